@@ -37,10 +37,10 @@ class Fields:
 
 class RequestHead:
     """The head of a request, validated. Equal header blocks of one connection may share one object (native engine),
-    so it is immutable but for `route` and `notes`: what the layers above resolved from it, kept beside it.
+    so it is immutable except for `route`, `metadata` and `forwarded`, which each cache one value derived from it.
     """
 
-    __slots__ = ("authority", "fields", "method", "notes", "path", "route", "scheme", "version")
+    __slots__ = ("authority", "fields", "forwarded", "metadata", "method", "path", "route", "scheme", "version")
 
     def __init__(
         self,
@@ -62,8 +62,10 @@ class RequestHead:
         self.version = version
         #: What the mux resolved this head to. Any, because this layer does not know routes.
         self.route: Any = None
-        #: What rpc derived from the metadata (deadline text, token, hasleader ...).
-        self.notes: Any = None
+        #: The parsed call metadata. Access it through `rpc.metadata.metadata_of` or its JSON counterpart.
+        self.metadata: object = None
+        #: The head that a proxy sends upstream. Access it through `proxy.forwarding.headers.forwarded_head`.
+        self.forwarded: object = None
 
     def get(self, name: bytes) -> bytes | None:
         """The first value under a lower-case name."""

@@ -51,7 +51,7 @@ def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
         builder.prefix(f"/raft/stream/{kind}/".encode(), StreamRoute(transport, kind))
     pages = PlainPages(transport, service)
     builder.path(b"/raft/probing", _Page(pages.probing))
-    builder.path(b"/members", _Page(pages.members))
+    builder.path(b"/members", _Page(pages.members, fields=pages.cluster_id_fields))
     builder.path(b"/version", _Page(pages.version))
     builder.path(b"/downgrade/enabled", _Page(pages.downgrade_enabled))
     builder.path(b"/members/hashkv", _Page(pages.hash_kv))
@@ -176,8 +176,9 @@ class _Page:
 
     body_limit = limits.PEER_BODY_BYTES
 
-    def __init__(self, page: Page, method: bytes = b"GET") -> None:
+    def __init__(self, page: Page, method: bytes = b"GET", fields: Callable[[], Pairs] = tuple) -> None:
         self._page = page
+        self._fields = fields
         self._method = method
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
@@ -191,8 +192,7 @@ class _Page:
             except _PageError as refused:
                 error(link, stream_id, refused.status, refused.text)
                 return
-            more = ((b"x-etcd-cluster-id", head.notes),) if isinstance(head.notes, bytes) else ()
-            answer(link, stream_id, status, content, content_type, more)
+            answer(link, stream_id, status, content, content_type, self._fields())
 
         link.spawn(respond)
         return None
@@ -222,9 +222,12 @@ class PlainPages:
         now = datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
         return 200, _json({"OK": True, "Now": now}), TEXT
 
+    def cluster_id_fields(self) -> Pairs:
+        """Return the response header that carries the cluster ID."""
+        return ((b"x-etcd-cluster-id", b"%x" % self._transport.identity.cluster_id),)
+
     async def members(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
         """Who the members are; the cluster's id is in a header."""
-        head.notes = b"%x" % self._transport.identity.cluster_id
         return 200, _members(self._service.members()), JSON
 
     async def version(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:

@@ -91,13 +91,14 @@ def _token(token: str | None, authorization: str | None) -> str | None:
 
 def metadata_of(head: RequestHead) -> CallMetadata:
     """The metadata of a gRPC request; heads of the same block share it."""
-    notes = head.notes
-    if notes is None:
-        notes = head.notes = CallMetadata(head.fields)
-        if head.method != b"POST":
-            notes.refusal = not_a_post(head.method)
-    assert isinstance(notes, CallMetadata)
-    return notes
+    cached = head.metadata
+    if isinstance(cached, CallMetadata):
+        return cached
+    metadata = CallMetadata(head.fields)
+    if head.method != b"POST":
+        metadata.refusal = not_a_post(head.method)
+    head.metadata = metadata
+    return metadata
 
 
 def not_a_post(method: bytes) -> RpcError:

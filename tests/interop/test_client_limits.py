@@ -149,3 +149,9 @@ def test_pages_hear_of_limits_too(tmp_path: Path) -> None:
         assert {answer.headers["access-control-allow-origin"] for answer in answers} == {"http://page"}
         with WebSocketClient(member.target, "/v3/watch", ("origin", "http://page")) as socket:
             assert "--max-bytes-per-second" in str(socket.next_text())
+
+
+@pytest.mark.parametrize("limit", ["--max-requests-per-second=500", "--max-bytes-per-second=1000000"])
+def test_a_proxy_with_a_limit_forwards_grpc_calls(member: Server, tmp_path: Path, limit: str) -> None:
+    with start_proxy(tmp_path, member.url, flags=(limit,)) as limited:
+        assert over_grpc(limited, "root")() == (0, 0.0)

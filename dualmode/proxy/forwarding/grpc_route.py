@@ -23,13 +23,13 @@ class GrpcForwardRoute:
     def __init__(self, upstreams: Upstreams, deadlines: Deadlines) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
+        self._scheme = upstreams.scheme
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        if head.notes is None:
-            head.notes = headers.ForwardedHead(head, self._upstreams.scheme)
+        forwarded = headers.forwarded_head(head, self._scheme)
         if body:
-            return forward_whole(self._upstreams, self._deadlines, link, stream_id, head, body)
-        call = Call(self._upstreams, self._deadlines, link, stream_id, head)
+            return forward_whole(self._upstreams, self._deadlines, link, stream_id, forwarded, body)
+        call = Call(self._upstreams, self._deadlines, link, stream_id, forwarded)
         call.start()
         return call.from_client
 

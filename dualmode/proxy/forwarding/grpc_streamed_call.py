@@ -13,11 +13,12 @@ from __future__ import annotations
 from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
-from dualmode.http.interface import ErrorCode, Fields, Pairs, RequestHead
+from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.connection_events import ClientSide, MemberSide
+from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.retained_request import RetainedRequest
 from dualmode.rpc.grpc.status import error_only, error_trailers
 from dualmode.rpc.timeouts import Deadlines, error_when_late
@@ -49,7 +50,7 @@ class Call:
     )
 
     def __init__(
-        self, upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: RequestHead
+        self, upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead
     ) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
@@ -87,7 +88,7 @@ class Call:
 
     def start(self) -> None:
         """The head has come. From here on the client's time runs."""
-        timeout_seconds = self.head.notes.timeout_seconds
+        timeout_seconds = self.head.timeout_seconds
         if timeout_seconds is not None:
             self._deadlines.park(self, timeout_seconds)
         self.begin()
@@ -127,7 +128,7 @@ class Call:
         self.connection = connection
         body = self._request.take()
         self._upstreams.count(self._request.attempts)
-        head = self.head.notes.fields
+        head = self.head.fields
         self.server_stream = connection.open_stream(head, self.from_server, body, self._is_client_done)
         if self._held_from_client:
             self.credit_client(0)

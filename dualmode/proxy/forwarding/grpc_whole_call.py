@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
-from dualmode.http.interface import ErrorCode, Pairs, RequestHead
+from dualmode.http.interface import ErrorCode, Pairs
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.grpc_streamed_call import Call
+from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.timeouts import Deadlines, error_when_late
@@ -38,7 +39,7 @@ class WholeCall:
     )
 
     def __init__(
-        self, upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: RequestHead, body: bytes
+        self, upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead, body: bytes
     ) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
@@ -71,7 +72,7 @@ class WholeCall:
         self.connection = connection
         self._attempts += 1
         self._upstreams.count(self._attempts)
-        self.server_stream = connection.open_stream(self._head.notes.fields, self, self._body, True)
+        self.server_stream = connection.open_stream(self._head.fields, self, self._body, True)
 
     def _go_on(self) -> None:
         if not self.is_over:
@@ -188,11 +189,11 @@ class WholeCallClient:
 
 
 def forward_whole(
-    upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: RequestHead, body: bytes
+    upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead, body: bytes
 ) -> Sink | None:
     """Sends it on; None when it is answered already."""
     call = WholeCall(upstreams, deadlines, link, stream_id, head, body)
-    timeout_seconds = head.notes.timeout_seconds
+    timeout_seconds = head.timeout_seconds
     if timeout_seconds is not None:
         deadlines.park(call, timeout_seconds)
     call.begin()

@@ -38,13 +38,22 @@ def end_to_end(fields: Pairs) -> Pairs:
 class ForwardedHead:
     """What the head of a gRPC call comes to, made once for equal ones."""
 
-    __slots__ = ("fields", "timeout_seconds")
+    __slots__ = ("fields", "path", "timeout_seconds")
 
     def __init__(self, head: RequestHead, scheme: bytes) -> None:
+        self.path = head.path
         #: What the member gets.
         self.fields = grpc_request(head, scheme)
         #: How long the client waits; None: for ever.
         self.timeout_seconds = timeout_of(head)
+
+
+def forwarded_head(head: RequestHead, scheme: bytes) -> ForwardedHead:
+    """Return the upstream form of a gRPC request head, computing it once per head."""
+    forwarded = head.forwarded
+    if not isinstance(forwarded, ForwardedHead):
+        forwarded = head.forwarded = ForwardedHead(head, scheme)
+    return forwarded
 
 
 def timeout_of(head: RequestHead) -> float | None:

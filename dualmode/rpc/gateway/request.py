@@ -17,21 +17,20 @@ _AS_THEY_ARE = (b"authorization", _TIMEOUT)
 
 def json_metadata(head: RequestHead) -> CallMetadata:
     """HTTP headers as metadata, with the names that grpc-gateway gives them; made once per head."""
-    notes = head.notes
-    if notes is None:
+    metadata = head.metadata
+    if not isinstance(metadata, CallMetadata):
         pairs = tuple(
             (name.removeprefix(_METADATA_PREFIX), value)
             for name, value in head.fields
             if name.startswith(_METADATA_PREFIX) or (name in _AS_THEY_ARE and not _is_endless(name, value))
         )
-        notes = head.notes = CallMetadata(pairs)
-        notes.is_gateway = True
+        metadata = head.metadata = CallMetadata(pairs)
+        metadata.is_gateway = True
         timeout = head.get(_TIMEOUT)
-        if notes.refusal is not None and notes.refusal.code is Code.INTERNAL and timeout is not None:
+        if metadata.refusal is not None and metadata.refusal.code is Code.INTERNAL and timeout is not None:
             message = f"invalid grpc-timeout: {timeout.decode(errors='replace')}"
-            notes.refusal = RpcError(Code.INVALID_ARGUMENT, message)
-    assert isinstance(notes, CallMetadata)
-    return notes
+            metadata.refusal = RpcError(Code.INVALID_ARGUMENT, message)
+    return metadata
 
 
 def _is_endless(name: bytes, value: bytes) -> bool:

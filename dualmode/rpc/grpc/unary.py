@@ -87,7 +87,7 @@ class GrpcUnaryRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         entry = self.entry
-        metadata = head.notes or metadata_of(head)
+        metadata = metadata_of(head)
         counters = entry.counters
         counters.started += 1
         call = GrpcCall(entry, link, stream_id, metadata)
