@@ -7,6 +7,9 @@ from importlib import import_module
 from os.path import isdir, join
 from typing import TYPE_CHECKING, Any
 
+from dualmode.version import ETCD_VERSION as ETCD_VERSION
+from dualmode.version import __version__ as __version__
+
 if TYPE_CHECKING:
     from dualmode.client.asynchronous.client import AsyncClient as AsyncClient
     from dualmode.client.asynchronous.reading import AsyncObserver as AsyncObserver
@@ -45,11 +48,6 @@ if TYPE_CHECKING:
     from dualmode.errors import StartError as StartError
 
     EtcdError = CallError
-
-__version__ = "0.1.0"
-
-#: The etcd release whose behaviour we answer with. Clients and peers switch features on by this number.
-ETCD_VERSION = "3.7.1"
 
 #: Public name -> (module, name there).
 _PUBLIC = {

@@ -21,9 +21,9 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode import log
 from dualmode.errors import DualmodeError
 from dualmode.rpc.loop_turns import TURNS
+from dualmode.runtime import log
 
 EXIT_ORDERLY: Final = 0
 EXIT_ERROR: Final = 1

@@ -152,8 +152,8 @@ def _ctl(arguments: Sequence[str], name: str, usage_code: int | None = None) -> 
 
 
 def _load_data_dirs() -> DataDirs:
-    from dualmode import log
     from dualmode.member import offline
+    from dualmode.runtime import log
 
     log.configure("warn", "auto")
     return offline

@@ -14,7 +14,7 @@ from typing import Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.config.settings import ServingSettings, TlsSettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.admission import Admission
@@ -31,6 +31,7 @@ from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
 from dualmode.rpc.loop_turns import TURNS
+from dualmode.runtime import log
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.urls import Url
 

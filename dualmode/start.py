@@ -22,7 +22,7 @@ from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
 from dualmode.config.settings import LogSettings, MemberSettings, ProxySettings
 from dualmode.frozen import frozen
-from dualmode.garbage_collection import freeze_memory, quick_imports
+from dualmode.runtime.garbage_collection import freeze_memory, quick_imports
 
 if TYPE_CHECKING:
     from dualmode import lifecycle
@@ -51,7 +51,7 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
         return 0
     choice = choose(loaded)
     with quick_imports("rich" if _writes_json(choice.settings.log) else ""):
-        from dualmode import log  # structlog takes longer to import than all of the above
+        from dualmode.runtime import log  # structlog takes longer to import than all of the above
 
     log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
     for notice in choice.notices:

@@ -15,7 +15,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.rpc.grpc.framing import Unframer, frame
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 Message = TypeVar("Message")
 

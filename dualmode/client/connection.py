@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.errors import PeerError
@@ -35,6 +35,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
+from dualmode.runtime import log
 from dualmode.urls import Url
 
 _log = log.get("client")

@@ -14,7 +14,7 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import PeerError, reason_of
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url, parse_url
 
 if TYPE_CHECKING:

@@ -7,9 +7,9 @@ import textwrap
 from importlib.util import find_spec
 from typing import Final
 
-from dualmode import ETCD_VERSION, __version__
 from dualmode.config.option import OURS, Mode, Option
 from dualmode.config.options import GROUPS
+from dualmode.version import ETCD_VERSION, __version__
 
 _WIDTH: Final = 100
 _INDENT: Final = "      "

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from importlib import import_module
 
 from dualmode.ctl.command_line.commands import Command
-from dualmode.garbage_collection import quick_imports
+from dualmode.runtime.garbage_collection import quick_imports
 
 
 class LazyCommands(Mapping[str, Command]):

@@ -9,8 +9,8 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.edge.certificate_dates import last_days
+from dualmode.runtime import log
 
 #: How long before the end it is said, and how often: each day.
 EXPIRY_NOTICE: Final = timedelta(days=30)

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from dualmode.errors import StartError
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import ssl

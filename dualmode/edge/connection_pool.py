@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 import trio
 
-from dualmode.lazy_imports import import_aside
+from dualmode.runtime.lazy_imports import import_aside
 
 #: To say goodbye to peers; they notice without it.
 PEER_CLOSE_SECONDS: Final = 0.5

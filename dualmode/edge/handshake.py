@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dualmode import log
 from dualmode.edge.sniff import Speech, sniff
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ServerTls
 from dualmode.errors import PeerError
 from dualmode.http.routing import PeerIdentity
+from dualmode.runtime import log
 
 _log = log.get("edge")
 

@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.admission import host_of
 from dualmode.edge.connection import Connection
 from dualmode.edge.flusher import Flusher
@@ -24,8 +24,9 @@ from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
 from dualmode.http.routing import Mux
-from dualmode.task_owner import TaskOwner
-from dualmode.waking import Signal
+from dualmode.runtime import log
+from dualmode.runtime.task_owner import TaskOwner
+from dualmode.runtime.waking import Signal
 
 #: Connections taken from one listener before others get their turn.
 ACCEPTS_PER_TURN: Final = 64

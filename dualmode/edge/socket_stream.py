@@ -23,7 +23,7 @@ import trio
 from dualmode import limits
 from dualmode.edge.tls_session import TlsSession
 from dualmode.errors import PeerError
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 #: Pieces of it handed to the kernel in one call: below every system's IOV_MAX.
 PIECES_PER_SEND: Final = 64

@@ -11,7 +11,6 @@ from typing import Any
 
 import trio
 
-from dualmode import log
 from dualmode.http.interface import (
     BodyTooLarge,
     ConnectionEnded,
@@ -25,6 +24,7 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.routing import Link, Sink
+from dualmode.runtime import log
 
 _log = log.get("edge")
 

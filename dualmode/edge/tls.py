@@ -17,7 +17,7 @@ from dualmode.edge.refusal_logging import Refusals
 from dualmode.edge.tls_session import TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.frozen import frozen
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import ssl

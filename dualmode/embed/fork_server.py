@@ -25,7 +25,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from dualmode.client.readiness import open_process, wait_readable
-from dualmode.garbage_collection import quick_imports
+from dualmode.runtime.garbage_collection import quick_imports
 
 if TYPE_CHECKING:
     from dualmode.config.settings import MemberSettings, ProxySettings
@@ -45,9 +45,9 @@ def serve(requests: socket.socket, program: int) -> None:
     try:
         with quick_imports("rich"):
             import dualmode.lifecycle
-            import dualmode.log
             import dualmode.main
             import dualmode.member.start
+            import dualmode.runtime.log
             import dualmode.start  # noqa: F401
     except Exception as error:  # a package that is missing, or is not for this Python
         if _wait(requests, program) and (message := requests.recv(EMBED_REQUEST_BYTES)):

@@ -16,13 +16,13 @@ from typing import Any, Unpack
 import structlog
 import trio
 
-from dualmode import log
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
 from dualmode.embed.options import MemberOptions
 from dualmode.embed.plan import Plan
 from dualmode.member.start import run
+from dualmode.runtime import log
 
 
 async def run_member(

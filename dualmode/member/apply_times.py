@@ -11,7 +11,7 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.state.applier import Applier, Effect
-from dualmode.metrics import Histogram, exponential_buckets
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 #: etcd's.
 BOUNDS_SECONDS: Final = exponential_buckets(0.0001, 2, 20)

@@ -42,12 +42,12 @@ from dualmode.member.state.missing_checks import UPDATED_LEARNERS
 from dualmode.member.state.quota import Quota
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.peer.identity_headers import is_before
 from dualmode.raft import RawNode
 from dualmode.rpc.calls import Reply
+from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit
-from dualmode.waking import WakeUp
 
 
 class MemberCore:

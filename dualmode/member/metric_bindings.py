@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import dualmode
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.server import MemberServer
 from dualmode.status.prometheus_text import Labels, Value
 from dualmode.status.rpc_metrics import Bindings
+from dualmode.version import ETCD_VERSION
 
 
 def bindings(member: MemberServer) -> Bindings:
@@ -38,7 +38,7 @@ def _server(member: MemberServer) -> Bindings:
         "dualmode_autopilot_decisions_total": lambda: member.cluster.autopilot_decisions,
         "etcd_server_proposals_failed_total": lambda: counters.proposals_failed,
         "etcd_server_quota_backend_bytes": lambda: -1 if quota_bytes is None else quota_bytes,
-        "etcd_server_version": lambda: _labelled((dualmode.ETCD_VERSION,)),
+        "etcd_server_version": lambda: _labelled((ETCD_VERSION,)),
         "etcd_server_id": lambda: _labelled((own_id,)),
         "etcd_cluster_version": lambda: _cluster_version(applier.membership.cluster_version),
         "etcd_debugging_server_alarms": lambda: _labelled(

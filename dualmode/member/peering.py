@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux
 from dualmode.member.cluster.autopilot_task import AutopilotTask
@@ -30,6 +30,7 @@ from dualmode.peer.member import Member
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message
+from dualmode.runtime import log
 
 #: A member that was removed is there for the others for so long, unless one of them says that it knows.
 REMOVED_STOP_SECONDS: Final = 1.0

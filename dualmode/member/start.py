@@ -13,8 +13,7 @@ from pathlib import Path
 
 import trio
 
-import dualmode
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.config.option import Mode
 from dualmode.config.settings import ClusterSettings, MemberSettings
 from dualmode.datadir import claim
@@ -41,9 +40,11 @@ from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.local_address import local_address
 from dualmode.peer.tls import peer_client_tls
 from dualmode.peer.transport import PeerTransport
+from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
 from dualmode.storage.directory_lock import DirectoryLock, locked_if_there
 from dualmode.storage.wal.files import list_segments
+from dualmode.version import ETCD_VERSION
 
 _log = log.get("member")
 
@@ -92,7 +93,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         core = replace(settings.core, snapshot_bytes=segment_bytes(wal_dir))
         peer_urls = tuple(map(str, cluster.advertise_peer_urls))
         transport = PeerTransport(
-            PeerIdentity(opened.member_id, opened.cluster_id, peer_urls, dualmode.ETCD_VERSION, data_dirs=data_dirs),
+            PeerIdentity(opened.member_id, opened.cluster_id, peer_urls, ETCD_VERSION, data_dirs=data_dirs),
             snapshot_dir=_snapshot_dir(settings),
             stream_tls=stream_tls,
             call_tls=call_tls,

@@ -18,8 +18,8 @@ from dualmode import limits
 from dualmode.errors import PeerError
 from dualmode.peer.codec import decode_entry, decode_message, encode_message
 from dualmode.raft import Entry, EntryType, Message, MessageType
+from dualmode.runtime.varints import LOW_BITS, SMALL, varint
 from dualmode.storage.raft_entries import encode_entries, forget_encoded
-from dualmode.storage.varints import LOW_BITS, SMALL, varint
 
 #: Entries of one append on a stream: Raft sends 1 MiB at a time, of entries that take at least eight bytes here.
 PEER_APPEND_ENTRIES: Final = 1 << 20

@@ -15,11 +15,11 @@ from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
 from dualmode.frozen import frozen
-from dualmode.lazy_imports import lazily
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import httpx

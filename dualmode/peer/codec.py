@@ -23,8 +23,8 @@ from dualmode.raft import (
     Snapshot,
     SnapshotMetadata,
 )
+from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries
-from dualmode.storage.varints import varint
 
 #: Member ids whose varints are kept.
 REMEMBERED_MEMBERS: Final = 256

@@ -20,8 +20,8 @@ from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
-from dualmode.lazy_imports import lazily
 from dualmode.peer.chunked_body import ChunkedBody
+from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import trio
 
-from dualmode.metrics import Histogram, exponential_buckets
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 
 class SnapshotCounters:

@@ -12,13 +12,13 @@ from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode.errors import PeerError, reason_of
-from dualmode.lazy_imports import lazily
 from dualmode.peer.codec import encode_message
 from dualmode.peer.data_dir_identity import HEADER
 from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.peer_counters import PeerCounters
 from dualmode.raft import Message, MessageType
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import httpx

@@ -7,10 +7,10 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.http.interface import RequestHead
 from dualmode.peer.identity_headers import CLUSTER, CLUSTER_MISMATCH, VERSION, sender_of
 from dualmode.peer.interface import PeerIdentity
+from dualmode.runtime import log
 
 #: Peers ask again ten times a second.
 REFUSAL_TOLD_SECONDS: Final = 30.0

@@ -14,9 +14,8 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.tls import ClientTls
-from dualmode.lazy_imports import lazily
 from dualmode.peer.attached_stream import APPEND, MESSAGE, Attached
 from dualmode.peer.data_dir_identity import MISMATCH, Difference
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
@@ -25,6 +24,8 @@ from dualmode.peer.pipeline import Pipeline
 from dualmode.peer.refusals import ADDRESSEE_MISMATCH, in_words, says_removed
 from dualmode.peer.stream_reader import StreamReader
 from dualmode.raft import Message, MessageType
+from dualmode.runtime import log
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import httpx

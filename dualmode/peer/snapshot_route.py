@@ -15,7 +15,6 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.errors import DualmodeError, PeerError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, Sink
@@ -24,7 +23,8 @@ from dualmode.peer.codec import decode_message
 from dualmode.peer.identity_headers import answer_fields
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
-from dualmode.waking import Signal
+from dualmode.runtime import log
+from dualmode.runtime.waking import Signal
 
 #: Message part of a snapshot between members (etcd 3.6.14): the JSON of the membership, not the database.
 PEER_SNAPSHOT_MESSAGE_BYTES: Final = 64 * 1024 * 1024

@@ -14,11 +14,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
-from dualmode.lazy_imports import lazily
 from dualmode.peer.append_stream import EntryBlocks
 from dualmode.peer.clock_difference import clock_difference
 from dualmode.peer.codec import encode_message
@@ -28,7 +27,9 @@ from dualmode.peer.pipeline import data_dir_of
 from dualmode.peer.refused_requests import RefusedRequests
 from dualmode.peer.remote_peer import RemotePeer
 from dualmode.raft import Message
-from dualmode.task_owner import TaskOwner
+from dualmode.runtime import log
+from dualmode.runtime.lazy_imports import lazily
+from dualmode.runtime.task_owner import TaskOwner
 
 if TYPE_CHECKING:
     import httpx

@@ -12,7 +12,6 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.config.option import Mode
 from dualmode.config.settings import ProxySettings
 from dualmode.datadir import claim
@@ -49,6 +48,7 @@ from dualmode.proxy.telling.call_metrics import CallMetrics
 from dualmode.proxy.telling.ended_calls import ObservedMux, Observer
 from dualmode.rpc.lasting_streams import LastingStreams
 from dualmode.rpc.timeouts import Deadlines
+from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings

@@ -10,8 +10,8 @@ from dataclasses import replace
 from typing import Any, Final, cast
 
 from dualmode.errors import RpcError
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, Turn, UnaryCall, UnaryHandler
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 #: Those of Prometheus' own library, as etcd has them for this histogram.
 BOUNDS_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)

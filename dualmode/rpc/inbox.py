@@ -13,7 +13,7 @@ import trio
 
 from dualmode.errors import RpcError
 from dualmode.http.routing import Link
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 #: Messages that one stream may take without a pause while others wait for the loop.
 MESSAGES_PER_TURN: Final = 32

@@ -13,7 +13,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link
 from dualmode.rpc.calls import Turn
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection

@@ -12,7 +12,7 @@ from typing import Final
 
 import trio
 
-from dualmode import log
+from dualmode.runtime import log
 
 #: A turn that is named in the log: as long as etcd's time between two heartbeats.
 LOGGED_TURN_SECONDS: Final = 0.1

@@ -15,7 +15,7 @@ from dualmode.rpc.inbox import Inbox, Splitter
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.tasks import run_call, scope_for
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection

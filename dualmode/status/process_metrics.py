@@ -7,7 +7,7 @@ import resource
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dualmode.lazy_imports import import_aside
+from dualmode.runtime.lazy_imports import import_aside
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.rpc_metrics import Bindings
 

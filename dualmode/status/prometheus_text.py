@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterable, Iterator, Mapping
 
 from dualmode.frozen import frozen
-from dualmode.metrics import Histogram
+from dualmode.runtime.metrics import Histogram
 
 Number = int | float
 Labels = tuple[str, ...]

@@ -22,7 +22,7 @@ from typing import Any
 from rocksdict import BottommostLevelCompaction, CompactOptions
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.metrics import Histogram, exponential_buckets
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.column_families import Database

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Protocol
 
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 
 class EntryLike(Protocol):

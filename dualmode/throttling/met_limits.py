@@ -7,8 +7,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Final
 
-from dualmode import log
 from dualmode.edge.refusal_logging import Refusals
+from dualmode.runtime import log
 
 #: Of whom it is known how often they had no line. Who was refused longest ago goes first.
 _REMEMBERED: Final = 1000

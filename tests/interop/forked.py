@@ -109,9 +109,9 @@ def start_child(command: list[str], log: Path) -> Child:
 def _serve() -> None:
     # The dispatcher imports a mode when it comes to it, which would be in each fork.
     import dualmode.lifecycle
-    import dualmode.log
     import dualmode.member.start
     import dualmode.proxy.start  # noqa: F401
+    import dualmode.runtime.log
 
     gc.freeze()  # the collector of a child would copy these pages by looking at them
     running = set()

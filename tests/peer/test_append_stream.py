@@ -12,8 +12,8 @@ from dualmode.peer.append_stream import PEER_APPEND_ENTRIES, AppendDecoder, Appe
 from dualmode.peer.codec import decode_entry, encode_message
 from dualmode.peer.message_stream import HEARTBEAT
 from dualmode.raft import Entry, EntryType, Message, MessageType
+from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries, encode_entry
-from dualmode.storage.varints import varint
 from tests.peer import captures
 from tests.peer.cuts import fed
 

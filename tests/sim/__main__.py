@@ -9,7 +9,7 @@ import sys
 import time
 from collections import Counter
 
-from dualmode import log
+from dualmode.runtime import log
 from tests.sim.run import Outcome, run_seed
 
 #: What a run counts, and how it is told in the end.

@@ -12,9 +12,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code
-from dualmode.metrics import Histogram
 from dualmode.rpc.calls import Kind, Method
 from dualmode.rpc.method_table import MethodTable
+from dualmode.runtime.metrics import Histogram
 from dualmode.status.catalogue import FAMILIES
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.process_metrics import process_page

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-import dualmode
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
+from dualmode.version import ETCD_VERSION
 
 
 def _version_command(program: str) -> Command:
     def tell(call: Call, words: tuple[str, ...]) -> None:
-        print(f"{program} version: {dualmode.ETCD_VERSION}")
-        print(f"API version: {dualmode.ETCD_VERSION.rpartition('.')[0]}")
+        print(f"{program} version: {ETCD_VERSION}")
+        print(f"API version: {ETCD_VERSION.rpartition('.')[0]}")
 
     return Command("version", tell, help="Prints the version.")
 

@@ -13,7 +13,7 @@ from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.streams import Streams
 from dualmode.http.interface import ErrorCode, Fields, HttpServerConnection
 from dualmode.http.routing import PeerIdentity, Sink
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 if TYPE_CHECKING:
     import socket

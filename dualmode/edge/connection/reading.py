@@ -8,12 +8,12 @@ from functools import partial
 
 import trio
 
-from dualmode import log
 from dualmode.edge.connection.sending import Sending
 from dualmode.edge.sniff import Speech
 from dualmode.errors import PeerError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Mux, PeerIdentity
+from dualmode.runtime import log
 
 _log = log.get("edge")
 

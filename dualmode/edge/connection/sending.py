@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.connection.answering import Answering
+from dualmode.runtime import log
 
 if TYPE_CHECKING:
     from dualmode.http.h1 import Http1ServerConnection

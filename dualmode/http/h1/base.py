@@ -14,7 +14,7 @@ from dualmode.http.h1.exchange import Exchange
 from dualmode.http.h1.head_cache import KnownHeads
 from dualmode.http.h1.messages import RefusedRequestError, refusal
 from dualmode.http.interface import Classifier, ConnectionEnded, ErrorCode, Event, StreamReset
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import h11

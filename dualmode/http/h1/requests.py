@@ -30,7 +30,7 @@ from dualmode.http.interface import (
     StreamEnded,
     streamed_at_most,
 )
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import h11

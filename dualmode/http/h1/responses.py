@@ -9,7 +9,7 @@ from dualmode.http.h1.base import ConnectionBase
 from dualmode.http.h1.exchange import BODILESS, Exchange, may_be_chunked, with_length
 from dualmode.http.h1.messages import reason, status_of, written_fields, written_head
 from dualmode.http.interface import Fields
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import h11

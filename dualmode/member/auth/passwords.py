@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import trio
 
 from dualmode import errors
-from dualmode.lazy_imports import lazily
 from dualmode.member.auth.verified_passwords import VerifiedPasswords
+from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import bcrypt

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
@@ -26,6 +26,7 @@ from dualmode.member.state.auth.rights import READWRITE
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 _log = log.get("auth")

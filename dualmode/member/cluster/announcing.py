@@ -13,13 +13,13 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import log
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
 from dualmode.member.cluster.releases import is_any_before_3_5
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.1

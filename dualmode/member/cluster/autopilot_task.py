@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.config.settings import AutopilotSettings
 from dualmode.errors import RpcError
 from dualmode.member.cluster.autopilot import Autopilot, Promotion
 from dualmode.member.cluster.reconfiguration import ConnectedSince
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
+from dualmode.runtime import log
 
 _log = log.get("autopilot")
 

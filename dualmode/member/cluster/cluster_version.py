@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
-import dualmode
 from dualmode.peer.identity_headers import release_of
+from dualmode.version import ETCD_VERSION
 
 #: What is agreed on while nobody knows better.
 _LOWEST: Final = "3.0.0"
@@ -20,8 +20,8 @@ _LOWEST: Final = "3.0.0"
 def counts_as(highest: str, cluster_version: str | None) -> str:
     """The release that a member says to others: "3.7.1"."""
     release = max(release_of(highest), release_of(cluster_version))
-    if release == release_of(dualmode.ETCD_VERSION):
-        return dualmode.ETCD_VERSION
+    if release == release_of(ETCD_VERSION):
+        return ETCD_VERSION
     return f"{release[0]}.{release[1]}.0"
 
 

@@ -12,7 +12,6 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError, StartError
 from dualmode.member.cluster.hash_comparison import SOMEBODY, ahead, differing
@@ -23,6 +22,7 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 from dualmode.storage.mvcc.hashing import StoreHash
 
 _log = log.get("member")

@@ -8,12 +8,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from dualmode import log
 from dualmode.errors import StorageError
 from dualmode.member.replica.data_dir_record import new_record, read_record, write_record
 from dualmode.member.replica.environment import RunBlocking, run_in_thread
 from dualmode.peer.data_dir_identity import KnownDataDirs
-from dualmode.waking import WakeUp
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 
 _log = log.get("member")
 _RUN_BYTES: Final = 4

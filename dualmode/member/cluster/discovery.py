@@ -11,7 +11,6 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import log
 from dualmode.api import etcdserverpb
 from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
@@ -22,6 +21,7 @@ from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.http.native import ClientConnection, Http2Options
 from dualmode.member.cluster.resolving import Resolve, resolve_host
+from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 
 #: A discovery service that does not answer is asked again after ever longer pauses, up to this.

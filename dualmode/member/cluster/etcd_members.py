@@ -8,7 +8,6 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster import etcd_releases
 from dualmode.member.replica.replica import Replica
@@ -16,6 +15,7 @@ from dualmode.member.state import missing_checks, requests
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 
 _log = log.get("member")
 

@@ -11,8 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
-import dualmode
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster import own_urls
 from dualmode.member.cluster.resolving import Resolve, resolve_host
@@ -22,7 +21,9 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
+from dualmode.runtime import log
 from dualmode.urls import parse_url
+from dualmode.version import ETCD_VERSION
 
 _log = log.get("member")
 
@@ -164,7 +165,7 @@ async def _check_versions(urls: Sequence[str], client: PeerClient) -> None:
             continue
         if version and version != "not_decided":
             known.append(version)
-    major, minor = release_of(dualmode.ETCD_VERSION)
+    major, minor = release_of(ETCD_VERSION)
     if known and max(map(release_of, known)) == (major, minor + 1) and await _is_downgrading(urls, client):
         minor += 1
     if not known or any(not (3, 0) <= release_of(version) <= (major, minor) for version in known):
@@ -176,7 +177,7 @@ def _why_incompatible(known: Sequence[str]) -> str:
     begin = "incompatible with current running cluster: "
     if not known:
         return begin + "none of its members says which version the cluster has. Start this one again when they lead"
-    major, minor = release_of(dualmode.ETCD_VERSION)
+    major, minor = release_of(ETCD_VERSION)
     hint = f"this release joins clusters of 3.0 to {major}.{minor}"
     if max(map(release_of, known)) > (major, minor):
         hint += (

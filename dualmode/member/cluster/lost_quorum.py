@@ -8,10 +8,10 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.member.cluster.reconfiguration import ConnectedSince
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
+from dualmode.runtime import log
 
 #: Elections take one or two timeouts. Who has none for so many has no quorum, or is kept from electing anybody.
 ELECTION_TIMEOUTS: Final = 4

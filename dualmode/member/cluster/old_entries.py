@@ -13,13 +13,13 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.member.replica.log_compaction import LogCompactor
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.identity_headers import release_of
 from dualmode.raft import Entry, EntryType, MemoryStorage
+from dualmode.runtime import log
 
 _log = log.get("member")
 _LOOK_SECONDS: Final = 1.0

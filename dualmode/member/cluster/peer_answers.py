@@ -7,7 +7,6 @@ from typing import Final
 
 import trio
 
-import dualmode
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.member.cluster.cluster_version import counts_as
@@ -19,6 +18,7 @@ from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.storage.mvcc.hashing import StoreHash
+from dualmode.version import ETCD_VERSION, __version__
 
 #: etcd's wait for what was committed when a lease call came from another member.
 WAIT_APPLIED_SECONDS: Final = 1.0
@@ -59,13 +59,13 @@ class PeerAnswers:
             "etcdserver": counts_as(self._highest_cluster_version, membership.cluster_version),
             "etcdcluster": membership.cluster_version or "not_decided",
             "storage": membership.storage_version or "unknown",
-            OURS: dualmode.__version__,
+            OURS: __version__,
         }
 
     def state(self) -> MemberState:
         store = self._replica.store
         sizes = store.total_size, store.in_use_size, self._quota_bytes
-        return MemberState(dualmode.ETCD_VERSION, store.applied_index, *sizes)
+        return MemberState(ETCD_VERSION, store.applied_index, *sizes)
 
     def is_downgrade_enabled(self) -> bool:
         return self._replica.applier.downgrade.is_enabled

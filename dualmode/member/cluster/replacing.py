@@ -16,7 +16,7 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import errors, limits, log
+from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
@@ -27,6 +27,7 @@ from dualmode.member.cluster.joining import replaced_by_hand
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
+from dualmode.runtime import log
 
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.5

@@ -8,7 +8,7 @@ from typing import Any, Protocol
 
 import trio
 
-from dualmode import errors, limits, log
+from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster import peer_urls, reconfiguration
@@ -21,6 +21,7 @@ from dualmode.raft import ConfChange
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 
 _SERVICE = "etcdserverpb.Cluster"
 _log = log.get("member")

@@ -12,14 +12,15 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.cluster.cluster_version import cluster_version_of, counts_as, has_arrived, next_version
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
-from dualmode.waking import WakeUp
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 
 _log = log.get("member")
 

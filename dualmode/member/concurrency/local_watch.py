@@ -14,7 +14,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ServerStream
 from dualmode.rpc.grpc.framing import unframed
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 
 class _Queue:

@@ -21,8 +21,8 @@ from dualmode.rpc.calls import ServerStream, UnaryCall
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.long_reply import patience
 from dualmode.rpc.long_work import LongWork
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.varints import varint
 
 
 class LongAnswers:

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from dualmode import limits
+from dualmode.runtime.varints import read_varint
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.varints import read_varint
 
 #: A segment of them is cut anew for every range that ends in it, and copied for every change: 35 KB take 3 us.
 SEGMENT_KEYS: Final = 128

@@ -8,11 +8,11 @@ from __future__ import annotations
 import time
 from typing import Any, Final
 
-from dualmode import log
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.replica.trace import tell_slow
 from dualmode.rpc.loop_turns import TURNS
+from dualmode.runtime import log
 
 #: So much of a slow request is logged; the rest says little.
 LOGGED_REQUEST_CHARACTERS: Final = 1000

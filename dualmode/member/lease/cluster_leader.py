@@ -7,10 +7,11 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import errors, limits, log
+from dualmode import errors, limits
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.client import PeerClient
+from dualmode.runtime import log
 
 _log = log.get("lease")
 

@@ -11,14 +11,15 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Leader, ProposeFor
 from dualmode.member.lease.lessor import Lessor
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY, Caller
-from dualmode.waking import WakeUp
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 
 #: Revocations proposed and not yet applied: one pass of the store takes that many within some 5 ms, and the next
 #: round begins when half of them are done.

@@ -13,7 +13,7 @@ from google.protobuf.message import DecodeError
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import prefix
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 
 class KeepAliveAnswer:

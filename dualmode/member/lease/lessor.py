@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final, Protocol
 
 from dualmode import errors
-from dualmode.metrics import Histogram, exponential_buckets
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 #: An expired lease whose revocation was proposed is proposed again after this time, if it is still there (etcd: 3 s).
 LEASE_REVOKE_RETRY_SECONDS: Final = 3.0

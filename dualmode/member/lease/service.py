@@ -20,7 +20,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 #: Of one stream, where the leader has to be asked: a proxy brings a thousand leases on one.
 LEASE_RENEWALS_AT_ONCE: Final = 32

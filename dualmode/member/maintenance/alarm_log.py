@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from dualmode import log
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
+from dualmode.runtime import log
 
 _NEXT_STEPS: Final = {
     NOSPACE: "alarm raised: all members refuse what would make the store grow. Delete keys, compact, then disarm it",

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.errors import RpcError
@@ -15,6 +15,7 @@ from dualmode.member.lease.interface import Propose
 from dualmode.member.maintenance.compaction_plans import Plan
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
 
 _log = log.get("compactor")
 

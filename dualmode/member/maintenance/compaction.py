@@ -8,14 +8,14 @@ from contextlib import suppress
 
 import trio
 
-from dualmode import log
 from dualmode.errors import NoSpaceError, RpcError
 from dualmode.member.maintenance.compaction_pace import CompactionPace
 from dualmode.member.replica.environment import RunBlocking
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.rpc.calls import Reply
+from dualmode.runtime import log
+from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.store import Store
-from dualmode.waking import WakeUp
 
 _log = log.get("maintenance")
 

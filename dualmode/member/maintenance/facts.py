@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
-import dualmode
 from dualmode.member.replica.replica import Replica
 from dualmode.status.facts import Versions
+from dualmode.version import ETCD_VERSION, __version__
 
 _ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 
@@ -45,7 +45,7 @@ class MemberFacts:
     def versions(self) -> Versions:
         membership = self._replica.applier.membership
         cluster, storage = membership.cluster_version, membership.storage_version
-        return Versions(dualmode.ETCD_VERSION, cluster, storage, dualmode.__version__)
+        return Versions(ETCD_VERSION, cluster, storage, __version__)
 
     @property
     def raft_status(self) -> Mapping[str, Any]:

@@ -11,8 +11,7 @@ from typing import Any, Final
 
 import trio
 
-import dualmode
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.config.durations import format_duration
 from dualmode.errors import Code, NoSpaceError, RpcError
@@ -22,12 +21,14 @@ from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import downgrade, requests
 from dualmode.member.state.auth.caller import NOBODY
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.runtime import log
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.hashing import StoreHash
+from dualmode.version import ETCD_VERSION
 
 _log = log.get("maintenance")
 
@@ -89,7 +90,7 @@ class MaintenanceService:
         problems += [alarm_text(one) for one in applier.alarms.raised()]
         member = applier.membership.get(applier.headers.member_id)
         answer = etcdserverpb.StatusResponse(
-            version=dualmode.ETCD_VERSION,
+            version=ETCD_VERSION,
             dbSize=store.total_size,
             dbSizeInUse=store.in_use_size,
             leader=node.leader,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Propose
@@ -12,6 +12,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE, Alarms
 from dualmode.member.state.quota import Quota
 from dualmode.rpc.calls import Reply
+from dualmode.runtime import log
 from dualmode.storage.mvcc.store import Store
 
 _log = log.get("quota")

@@ -16,9 +16,9 @@ from dualmode.errors import RpcError
 from dualmode.member.quotas.growth import Growth, GrowthOf
 from dualmode.member.quotas.usage import Usage, Usages
 from dualmode.rpc.calls import Reply
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
 from dualmode.throttling.met_limits import MetLimits
-from dualmode.waking import WakeUp
 
 #: Between two steps of a count, which take a millisecond each: the rest of the loop's time is everybody else's.
 COUNT_PAUSE_SECONDS: Final = 0.002

@@ -10,7 +10,7 @@ from typing import Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.flusher import Flusher
 from dualmode.member.replica.apply_passes import Passes
 from dualmode.member.replica.large_deletions import LongRequests
@@ -18,8 +18,9 @@ from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.reads import LinearizableReads
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.raft import ConfState, Entry
+from dualmode.runtime import log
+from dualmode.runtime.waking import Signal
 from dualmode.storage.mvcc import Store
-from dualmode.waking import Signal
 
 #: Between two looks whether it can be written to while a small disk, or a full one, has to be waited for.
 STORE_FULL_RETRY_SECONDS: Final = 0.01

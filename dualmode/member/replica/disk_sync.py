@@ -30,7 +30,7 @@ from typing import Final
 import trio
 
 from dualmode.member.replica.disk_watch import DiskWatch
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 #: Shorter WAL syncs are done on the loop; a disk with longer ones is synced in a thread (member/replica/disk_sync.py).
 INLINE_SYNC_SECONDS: Final = 0.001

@@ -11,7 +11,7 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from dualmode import log
+from dualmode.runtime import log
 
 #: A busy disk takes a second now and then. Behind this clients are told of timeouts, and others have elected a leader.
 DISK_PATIENCE_SECONDS: Final = 5.0

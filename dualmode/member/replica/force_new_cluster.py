@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from dualmode import log
 from dualmode.api import etcdserverpb
 from dualmode.errors import StartError
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.state.cluster.force_new_cluster import lone_member_entries
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import Entry, EntryType, HardState
+from dualmode.runtime import log
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import Recovered, WriteAheadLog
 

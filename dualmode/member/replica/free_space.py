@@ -11,7 +11,8 @@ import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from dualmode import limits, log
+from dualmode import limits
+from dualmode.runtime import log
 
 _log = log.get("disk")
 

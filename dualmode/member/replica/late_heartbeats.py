@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from dualmode import log
 from dualmode.member.replica.replica_counters import ReplicaCounters
+from dualmode.runtime import log
 
 #: A slow disk delays one heartbeat after the other: between two lines they are only counted.
 LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0

@@ -11,9 +11,10 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.raft import RawNode
+from dualmode.runtime import log
 
 _log = log.get("replica")
 

@@ -12,15 +12,16 @@ from typing import Protocol
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.raft import Entry, MemoryStorage
+from dualmode.runtime import log
+from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.storage.mvcc.store import Store
-from dualmode.waking import Signal, WakeUp
 
 _log = log.get("member")
 

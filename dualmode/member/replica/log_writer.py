@@ -20,12 +20,13 @@ from functools import partial
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import DiskSyncing
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Ready, Snapshot
+from dualmode.runtime import log
 from dualmode.storage.raft_entries import forget_encoded
 from dualmode.storage.wal import WriteAheadLog
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import NoSpaceError, StartError, StorageError
 from dualmode.frozen import frozen
@@ -23,6 +23,7 @@ from dualmode.member.state.cluster.conf_changes import add_member_entry
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import ConfState, HardState, MemoryStorage
+from dualmode.runtime import log
 from dualmode.storage.backend import Backend
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc.store import Store

@@ -10,7 +10,6 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dualmode import log
 from dualmode.errors import OtherHistoryError
 from dualmode.member.replica.held_proposals import HeldProposals
 from dualmode.member.replica.message_merging import merged
@@ -18,6 +17,7 @@ from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, ProposalDropped, RaftError, RawNode
+from dualmode.runtime import log
 
 #: etcd's receive buffer: messages of peers that wait for the replica's next turn.
 ARRIVED_MESSAGES: Final = 4096

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-import dualmode
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import Message
+from dualmode.version import ETCD_VERSION
 
 
 class Peers(Protocol):
@@ -51,7 +51,7 @@ class NoPeers:
 
     def server_version(self, member_id: int) -> str | None:
         """Whoever there may be is of our own release."""
-        return dualmode.ETCD_VERSION
+        return ETCD_VERSION
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
         """Nobody is spoken to."""

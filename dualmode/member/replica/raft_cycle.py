@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dualmode import errors, log
+from dualmode import errors
 from dualmode.member.replica.apply_passes import Passes
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.pending_requests import PendingRequests
@@ -15,6 +15,7 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.replica.trace import Trace, tell_slow
 from dualmode.member.state.applier import Applier
 from dualmode.raft import Entry, Message, MessageType, ProposalDropped, RawNode, Ready, StateType
+from dualmode.runtime import log
 
 _log = log.get("replica")
 

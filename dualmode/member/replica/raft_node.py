@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.raft import Config, Entry, EntryType, HardState, MemoryStorage, RawNode, Snapshot, SnapshotMetadata
+from dualmode.runtime import log
 from dualmode.storage.wal import Recovered
 
 

@@ -17,7 +17,6 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import log
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.apply_passes import Passes
@@ -47,8 +46,9 @@ from dualmode.raft import (
     StateType,
 )
 from dualmode.rpc.calls import Reply
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
-from dualmode.waking import WakeUp
 
 #: How often the file system is asked: who fills a disk is quick.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2

@@ -16,8 +16,8 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from dualmode import log
 from dualmode.errors import NoSpaceError, StorageError
+from dualmode.runtime import log
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog, read_snapshots

@@ -23,8 +23,8 @@ from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.snapshots.conf_state import encode_conf_state
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.raft import ConfState
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc import rows

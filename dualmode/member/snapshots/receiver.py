@@ -16,7 +16,6 @@ from typing import Final, TypeVar
 import trio
 from google.protobuf.message import DecodeError
 
-from dualmode import log
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.member.replica import store_folders
 from dualmode.member.replica.environment import RunBlocking
@@ -26,10 +25,11 @@ from dualmode.member.replica.replica import Replica
 from dualmode.member.snapshots import v2_store
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.raft import Message, Ready, Snapshot
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal.files import sync_directory
-from dualmode.waking import WakeUp
 
 #: The same for a store that has come whole and is to be opened.
 SNAPSHOT_FULL_RETRY_SECONDS: Final = 1.0

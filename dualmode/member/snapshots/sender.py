@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import IO
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
@@ -20,7 +20,8 @@ from dualmode.member.snapshots import v2_store
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, Snapshot, SnapshotMetadata, StateType
-from dualmode.waking import WakeUp
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 
 _log = log.get("snapshot")
 

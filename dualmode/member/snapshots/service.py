@@ -12,7 +12,6 @@ from typing import Any, Final
 
 import trio
 
-from dualmode import log
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError, StorageError
 from dualmode.member.replica.environment import RunBlocking
@@ -23,9 +22,10 @@ from dualmode.member.snapshots.pieces import SnapshotPieces
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.rpc.grpc import framing
+from dualmode.runtime import log
+from dualmode.runtime.varints import varint
 from dualmode.storage.bbolt.writer import MiscountError
 from dualmode.storage.mvcc import rows
-from dualmode.storage.varints import varint
 
 #: One message of a snapshot stream, as etcd has it.
 SNAPSHOT_BLOB_BYTES: Final = 32 * 1024

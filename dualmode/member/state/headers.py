@@ -6,7 +6,7 @@ only the revision is written anew.
 
 from __future__ import annotations
 
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 
 class ResponseHeaders:

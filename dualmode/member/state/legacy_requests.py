@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 
 _METHODS: Final = (b"PUT", b"POST", b"DELETE", b"QGET", b"GET", b"SYNC")
 _MEMBERS: Final = "/0/members/"

@@ -14,7 +14,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.member.state.buckets import BucketRows
-from dualmode.storage.varints import read_varint, varint
+from dualmode.runtime.varints import read_varint, varint
 
 #: Whether a user may do what a transaction inside a transaction does.
 NESTED_RIGHTS: Final = 1

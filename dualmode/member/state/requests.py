@@ -18,7 +18,7 @@ from dualmode.member.state import legacy_requests, missing_checks, names, unusua
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.kv import put_fast_path, transaction_fast_path
 from dualmode.member.state.kv.transaction import are_sound, take_apart
-from dualmode.storage.varints import LOW_BITS, read_varint, varint
+from dualmode.runtime.varints import LOW_BITS, read_varint, varint
 
 PUT: Final = 4
 DELETE_RANGE: Final = 5

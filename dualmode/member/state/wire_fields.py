@@ -9,7 +9,7 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint, varint
+from dualmode.runtime.varints import read_varint, varint
 
 #: The wire type of what begins with its length: text, bytes, messages.
 WITH_LENGTH: Final = 2

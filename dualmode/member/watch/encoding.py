@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
 from dualmode import limits
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.varints import varint
 
 #: What a watcher wants to hear, as bits: they select among the encodings of an event.
 WITH_PREVIOUS: Final = 1

@@ -15,7 +15,7 @@ from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import WatchStream
 from dualmode.rpc.calls import Kind, Method, ServerStream, Turn
 from dualmode.rpc.decode import decode
-from dualmode.waking import Signal, WakeUp
+from dualmode.runtime.waking import Signal, WakeUp
 
 #: Raises `RpcError` unless the caller may read from a key to a range end (both as in the request).
 Authorize = Callable[[ServerStream, bytes, bytes], None]

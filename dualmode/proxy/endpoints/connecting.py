@@ -18,7 +18,6 @@ from typing import Any, Final, Protocol
 import httpx
 import trio
 
-from dualmode import log
 from dualmode.client.connecting import connect
 from dualmode.client.connection import UpstreamConnection
 from dualmode.config.settings import UpstreamTls
@@ -30,6 +29,7 @@ from dualmode.proxy.endpoints.allowed_addresses import EndpointRule, Introductio
 from dualmode.proxy.endpoints.member_identity import introduce
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.endpoints.write_timeout import end_stalls
+from dualmode.runtime import log
 from dualmode.urls import Url
 
 #: Idle HTTP/1.1 connections kept per endpoint for plain requests.

@@ -18,7 +18,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
@@ -27,8 +27,9 @@ from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.proxy.endpoints.connection_count import MoreStreams
 from dualmode.proxy.endpoints.load_balancing import Spread
 from dualmode.proxy.endpoints.order import EndpointOrder
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url
-from dualmode.waking import WakeUp
 
 _log = log.get("proxy")
 

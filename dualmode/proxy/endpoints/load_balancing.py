@@ -12,11 +12,12 @@ from typing import Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.balancing_policies import Choice, Policy
 from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.runtime import log
 from dualmode.urls import Url
 
 #: The longest pause before an endpoint beside the one in use is tried again: when it is back it should soon be used.

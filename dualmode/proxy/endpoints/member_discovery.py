@@ -17,7 +17,7 @@ from collections.abc import Iterable
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.client.discovery_url import AskRegistry, registered_peers
 from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
@@ -31,8 +31,9 @@ from dualmode.proxy.endpoints.member_list import Asker, MemberList, dialable
 from dualmode.proxy.endpoints.peer_discovery import PeerSearch
 from dualmode.proxy.endpoints.srv_records import by_records
 from dualmode.proxy.endpoints.srv_selection import in_order
+from dualmode.runtime import log
+from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url, parse_address
-from dualmode.waking import WakeUp
 
 _log = log.get("proxy")
 

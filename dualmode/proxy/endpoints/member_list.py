@@ -11,7 +11,7 @@ from typing import Any, Final, Protocol
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.client.calls import UnaryCall
 from dualmode.client.connection import UpstreamConnection
@@ -22,6 +22,7 @@ from dualmode.proxy.endpoints.allowed_addresses import counts
 from dualmode.proxy.endpoints.member_identity import request_head
 from dualmode.proxy.endpoints.proxy_loops import MARK, marks
 from dualmode.proxy.endpoints.same_address import addresses_of
+from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 
 _log = log.get("proxy")

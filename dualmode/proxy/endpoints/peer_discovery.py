@@ -11,13 +11,13 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.client.discovery_url import AskRegistry, registered_peers
 from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.allowed_addresses import EndpointRule, Introduction
+from dualmode.runtime import log
 from dualmode.urls import Url
 
 #: Between two questions to a discovery URL, which is mostly somebody else's server.

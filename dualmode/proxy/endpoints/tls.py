@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import ssl
 
-from dualmode import log
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.tls import ALPN, ClientTls, ClientTlsOptions
 from dualmode.errors import PeerError, StartError
+from dualmode.runtime import log
 
 _log = log.get("proxy")
 

@@ -15,7 +15,7 @@ from dualmode import errors, limits
 from dualmode.api.methods import METHODS
 from dualmode.edge.mux import plain
 from dualmode.rpc.gateway.json_paths import with_aliases
-from dualmode.waking import WakeUp
+from dualmode.runtime.waking import WakeUp
 
 _IN_TURN: Final = ("v3lockpb.Lock/Lock", "v3electionpb.Election/Campaign")
 _PATHS: Final = frozenset(f"/{name}".encode() for name in _IN_TURN) | {

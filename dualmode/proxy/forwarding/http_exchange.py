@@ -11,7 +11,7 @@ import httpcore
 import httpx
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.mux import plain
 from dualmode.errors import Code, RpcError, reason_of
 from dualmode.http.interface import ErrorCode, Fields, Pairs, RequestHead
@@ -20,8 +20,9 @@ from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import request_reads
 from dualmode.rpc.gateway.answers import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
+from dualmode.runtime import log
+from dualmode.runtime.waking import Signal
 from dualmode.urls import Url
-from dualmode.waking import Signal
 
 _log = log.get("proxy")
 SWITCHED: Final = 101

@@ -14,7 +14,6 @@ from typing import Final
 import httpx
 import trio
 
-from dualmode import log
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import DEADLINE_EXCEEDED, HTTP_STATUS, REQUEST_CANCELED, Code, PeerError, RpcError, reason_of
@@ -28,6 +27,7 @@ from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_fo
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
 from dualmode.rpc.tasks import scope_for
+from dualmode.runtime import log
 from dualmode.urls import Url
 
 #: How far apart the connections to one endpoint may break: until then a request on one counts as answered or lost.

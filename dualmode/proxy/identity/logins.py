@@ -15,13 +15,13 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.client.status import CallError
 from dualmode.config.file_text import decode
 from dualmode.errors import Code, RpcError, StartError
 from dualmode.proxy.endpoints.own_calls import EndpointCalls
 from dualmode.proxy.identity.credentials import parse_credentials
 from dualmode.proxy.identity.own_user import PROXY_TOKEN_SECONDS, log_in
+from dualmode.runtime import log
 
 #: How long it is remembered that a login failed, or that members ask nobody who they are.
 PROXY_LOGIN_FAILURE_SECONDS: Final = 1.0

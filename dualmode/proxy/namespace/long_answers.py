@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from dualmode.errors import Code, RpcError, StorageError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
-from dualmode.storage.varints import read_varint, varint
+from dualmode.runtime.varints import read_varint, varint
 
 #: Fields and bytes in one step: half a millisecond, or less.
 STEP_FIELDS: Final = 256

@@ -10,11 +10,12 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.proxy.registration.timing import LeaseLife, pause_seconds
+from dualmode.runtime import log
 
 _log = log.get("proxy")
 

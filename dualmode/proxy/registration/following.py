@@ -10,12 +10,13 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.api.key_range import prefix_end
 from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.proxy.registration.announcements import Announcements
 from dualmode.proxy.registration.timing import pause_seconds
+from dualmode.runtime import log
 
 _log = log.get("proxy")
 

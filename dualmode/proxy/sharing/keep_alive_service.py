@@ -18,7 +18,7 @@ from dualmode.proxy.sharing.keep_alives import KeepAlives
 from dualmode.proxy.sharing.resumed_stream import LastingCall
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 _PATH: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 

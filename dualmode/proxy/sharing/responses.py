@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import SharedMessage
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 CREATED: Final = b"\x18\x01"
 CANCELED: Final = b"\x20\x01"

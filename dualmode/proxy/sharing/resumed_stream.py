@@ -21,7 +21,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.member_identity import request_head
 from dualmode.proxy.endpoints.own_calls import ready_connection
 from dualmode.proxy.forwarding.retry_rule import SAID_AT_A_LOSS
-from dualmode.waking import Signal, WakeUp
+from dualmode.runtime.waking import Signal, WakeUp
 
 #: How long a client's stream is held when its member is lost and no other one takes it; for a client that wants to hear
 #: when there is no leader (`hasleader`), about as long as a member would let it wait.

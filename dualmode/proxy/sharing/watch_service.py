@@ -19,7 +19,7 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watches import ClientStream
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
-from dualmode.waking import Signal
+from dualmode.runtime.waking import Signal
 
 #: Between two questions how far the watches are, so that they can go on elsewhere though the past is compacted.
 PROXY_PROGRESS_SECONDS: Final = 10.0

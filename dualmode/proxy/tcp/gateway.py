@@ -13,15 +13,16 @@ from typing import Final
 
 import trio
 
-from dualmode import limits, log
+from dualmode import limits
 from dualmode.edge.listener import Listener, keep_alive
 from dualmode.errors import PeerError, StartError
-from dualmode.metrics import Counter
 from dualmode.proxy.endpoints.srv_selection import Draw, Remote
 from dualmode.proxy.tcp.dial import SHORTAGES, bound_writes, dial
 from dualmode.proxy.tcp.relay import Relay
 from dualmode.proxy.tcp.remotes import Remotes
-from dualmode.waking import Signal
+from dualmode.runtime import log
+from dualmode.runtime.metrics import Counter
+from dualmode.runtime.waking import Signal
 
 #: Descriptors of one relayed connection of the TCP gateway: the client's and the remote's.
 GATEWAY_DESCRIPTORS_PER_RELAY: Final = 2

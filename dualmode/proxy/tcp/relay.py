@@ -16,7 +16,7 @@ import trio
 from trio.abc import HalfCloseableStream
 
 from dualmode import limits
-from dualmode.metrics import Counter
+from dualmode.runtime.metrics import Counter
 
 #: SO_LINGER switched on, with no time to linger: closing sends a reset.
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)

@@ -11,7 +11,6 @@ from typing import Final
 
 import trio
 
-from dualmode import log
 from dualmode.config.settings import ProxySettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import Listener, bind_all
@@ -22,6 +21,7 @@ from dualmode.proxy.tcp.endpoints import find_remotes
 from dualmode.proxy.tcp.gateway import Gateway
 from dualmode.proxy.tcp.pages import pages
 from dualmode.proxy.tcp.remotes import Remotes
+from dualmode.runtime import log
 from dualmode.serving import until_cancelled
 from dualmode.urls import Url
 

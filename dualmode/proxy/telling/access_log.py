@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from typing import Any, Final
 
-from dualmode import log
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code
 from dualmode.proxy.telling.ended_calls import ObservedCall
+from dualmode.runtime import log
 
 #: Of a path, as much as the access log prints: etcd's are shorter, and a client may send long ones without end.
 ACCESS_LOG_PATH_BYTES: Final = 256

@@ -11,9 +11,9 @@ from typing import Final
 from dualmode.api.methods import ROWS
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code
-from dualmode.metrics import Histogram, exponential_buckets
 from dualmode.proxy.telling.access_log import code_name
 from dualmode.proxy.telling.ended_calls import ObservedCall
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.status.rpc_metrics import Bindings
 
 _OTHER: Final = "other"

@@ -12,7 +12,7 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.rpc.gateway.json_encode import encode_fields
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 
 #: A message within the message that is longer is opened, if it has messages itself.
 OPENED_BYTES: Final = 64 * 1024

@@ -15,7 +15,7 @@ import re
 from typing import Final, NamedTuple
 
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint, varint
+from dualmode.runtime.varints import read_varint, varint
 
 KEY_TAG: Final = 0x0A
 CREATE_REVISION_TAG: Final = 0x10

@@ -21,6 +21,7 @@ from typing import Final
 
 from dualmode import errors, limits
 from dualmode.errors import NoSpaceError
+from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Backend
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.leases import Leases
@@ -30,7 +31,6 @@ from dualmode.storage.mvcc.compaction import DEFAULT_BOUNDS, Compaction, Compact
 from dualmode.storage.mvcc.long_deletion import LongDeletion
 from dualmode.storage.mvcc.reading import ReadableStore
 from dualmode.storage.mvcc.refused_pass import rows_of_pass
-from dualmode.storage.varints import varint
 
 _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 

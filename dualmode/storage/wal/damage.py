@@ -13,7 +13,7 @@ from __future__ import annotations
 from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 from dualmode.storage.wal.records import CRC, SECTOR_BYTES
 from dualmode.storage.wal.scan import Damage, is_zero
 

@@ -22,8 +22,8 @@ from typing import Final
 
 import google_crc32c
 
+from dualmode.runtime.varints import LOW_BITS, SMALL, varint
 from dualmode.storage.raft_entries import EntryLike, encode_entries
-from dualmode.storage.varints import LOW_BITS, SMALL, varint
 
 METADATA: Final = 1
 ENTRY: Final = 2

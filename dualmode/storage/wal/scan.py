@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 from dualmode.storage.wal.records import CRC, LENGTH_FIELD, METADATA, SNAPSHOT, HardState, LogEntry
 
 #: No cluster holds so many elections or entries: a larger number is a flipped bit that the checksum does not cover.

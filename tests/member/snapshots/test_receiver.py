@@ -20,9 +20,9 @@ from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, MessageType, Ready, Snapshot, SnapshotMetadata
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
-from dualmode.waking import WakeUp
 from tests.member.conftest import StartMember, ask
 
 PEER = 0xF00

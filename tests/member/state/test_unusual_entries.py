@@ -8,7 +8,7 @@ from google.protobuf.message import DecodeError
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import names, requests
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 from tests.member.state.conftest import Bench
 
 

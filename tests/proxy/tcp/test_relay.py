@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 from trio.abc import HalfCloseableStream
 
 from dualmode import limits
-from dualmode.metrics import Counter
 from dualmode.proxy.tcp.relay import Relay
+from dualmode.runtime.metrics import Counter
 
 PATIENCE_SECONDS = 10.0
 

@@ -8,7 +8,7 @@ from selenium.webdriver.common.keys import Keys
 
 import dualmode
 from dualmode import Client
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 from tests.interop.processes import free_port
 from tests.status.browser.screen import Screen, needs_browser
 

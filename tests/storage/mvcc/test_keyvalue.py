@@ -6,8 +6,8 @@ from hypothesis import strategies as st
 
 from dualmode.api import mvccpb
 from dualmode.errors import StorageError
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.varints import varint
 
 REVISIONS = st.one_of(st.integers(1, 200), st.integers(1, (1 << 63) - 1))
 INT64 = st.one_of(st.integers(-3, 300), st.integers(-(1 << 63), (1 << 63) - 1))

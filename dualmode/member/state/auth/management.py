@@ -18,7 +18,7 @@ from dualmode.member.state import names, requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT, Caller
 from dualmode.member.state.auth.rights import is_permission_range
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 #: The hash of a password, as bcrypt writes it.
 HashPassword = Callable[[str], bytes]

@@ -11,7 +11,7 @@ from __future__ import annotations
 from typing import ClassVar, Final
 
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 
 _KEY: Final = 0x0A
 _VALUE: Final = 0x12

@@ -11,9 +11,9 @@ from typing import Any, Final, NamedTuple, Protocol
 
 from dualmode.member.state.kv.counts import CountedView, Counting
 from dualmode.member.state.kv.keys_only import without_values
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.interval import interval
-from dualmode.storage.varints import varint
 
 #: Records read at a time by a range that wants keys only: their values need not all be in memory at once.
 KEYS_ONLY_PIECE: Final = 512

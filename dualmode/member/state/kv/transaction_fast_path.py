@@ -26,7 +26,7 @@ from dualmode.member.state.kv.transaction import (
     Transaction,
     operation_of,
 )
-from dualmode.storage.varints import read_varint
+from dualmode.runtime.varints import read_varint
 
 _COMPARE: Final = 0x0A
 _SUCCESS: Final = 0x12

@@ -18,8 +18,8 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.member.state.kv import ranges, writes
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Compare, Operation, Transaction
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.varints import varint
 
 _EQUAL: Final = 0
 _GREATER: Final = 1

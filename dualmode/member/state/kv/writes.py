@@ -7,8 +7,8 @@ from typing import Any, Final, Protocol
 
 from dualmode import errors
 from dualmode.member.state.kv import ranges
+from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.varints import varint
 
 _NOTHING: Final = (b"", 0, 0, 0, b"", 0)
 

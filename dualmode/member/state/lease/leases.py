@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
 from dualmode import errors
-from dualmode.storage.varints import varint
+from dualmode.runtime.varints import varint
 
 #: etcd refuses longer leases: 9e9 seconds still fits a Go duration.
 MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from dualmode.api import mvccpb
 from dualmode.errors import StorageError
-from dualmode.storage.varints import read_varint, varint
+from dualmode.runtime.varints import read_varint, varint
 
 EDGES = sorted({(1 << bits) + near for bits in range(63) for near in (-1, 0, 1)} | {(1 << 63) - 1})
 

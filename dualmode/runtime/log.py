@@ -1,6 +1,6 @@
 """Does: the program's log: one line an event, JSON with the field names of etcd's, or text for eyes.
 
-    from dualmode import log
+    from dualmode.runtime import log
     _log = log.get("member")
     _log.info("ready to serve client requests", address="127.0.0.1:2379")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import trio
 
-from dualmode.task_owner import TaskOwner
+from dualmode.runtime.task_owner import TaskOwner
 
 
 async def test_who_asks_at_the_end_gets_no_task_and_no_error() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dualmode.metrics import Counter, Histogram, exponential_buckets
+from dualmode.runtime.metrics import Counter, Histogram, exponential_buckets
 
 
 def test_buckets_are_etcds() -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from dualmode.lazy_imports import lazily
+from dualmode.runtime.lazy_imports import lazily
 
 #: Objects made before the collector of cycles looks at the youngest: the hot path makes no cycles, so it finds nothing.
 COLLECTOR_THRESHOLD: Final = 50_000

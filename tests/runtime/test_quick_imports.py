@@ -8,14 +8,14 @@ import sys
 
 import pytest
 
-from dualmode.garbage_collection import quick_imports
+from dualmode.runtime.garbage_collection import quick_imports
 
 
 def test_a_member_starts_without_what_it_seldom_needs() -> None:
     program = (
-        "import sys; from dualmode.garbage_collection import quick_imports\n"
+        "import sys; from dualmode.runtime.garbage_collection import quick_imports\n"
         "with quick_imports('rich'):\n"
-        "    from dualmode import log, lifecycle; import dualmode.member.start\n"
+        "    from dualmode import lifecycle; from dualmode.runtime import log; import dualmode.member.start\n"
         "print(*sorted(sys.modules))"
     )
     answer = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)

@@ -7,7 +7,7 @@ import trio
 import trio.testing
 
 import dualmode
-from dualmode.waking import Signal, WakeUp
+from dualmode.runtime.waking import Signal, WakeUp
 
 
 async def test_everybody_who_waits_is_woken_each_time(nursery: trio.Nursery) -> None:
@@ -93,4 +93,4 @@ def test_nobody_makes_events_anew() -> None:
                     and ast.unparse(one.value) == "trio.Event()"
                     and "self." in ast.unparse(one).partition("=")[0]
                 ]
-    assert faults == [], "use dualmode.waking.WakeUp or Signal"
+    assert faults == [], "use dualmode.runtime.waking.WakeUp or Signal"

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from dualmode import log
 from dualmode.errors import StartError
+from dualmode.runtime import log
 
 
 def _lines(text: str) -> list[dict[str, Any]]:

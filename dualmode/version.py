@@ -1,0 +1,8 @@
+"""The version of dualmode, and the etcd version that it reports."""
+
+from typing import Final
+
+__version__ = "0.1.0"
+
+#: The etcd release whose behaviour dualmode implements. Clients and peers enable features based on this number.
+ETCD_VERSION: Final = "3.7.1"
