@@ -14,12 +14,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.errors import StartError
-from dualmode.frozen import frozen
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
@@ -28,7 +28,7 @@ _EXPECTED: Final = frozenset({"member", "proxy", "fixtures", "lost+found"})
 _MARKER_BYTES: Final = 4096
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Listing:
     """What there is to see in a data dir; empty when it does not exist."""
 

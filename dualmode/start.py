@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,7 +22,6 @@ from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
 from dualmode.config.settings import LogSettings, MemberSettings, ProxySettings
-from dualmode.frozen import frozen
 from dualmode.runtime.garbage_collection import freeze_memory, quick_imports
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 Runner = Callable[[MemberSettings | ProxySettings], int]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Choice:
     """What `serve` has decided: the mode, its settings, and what to say about them."""
 

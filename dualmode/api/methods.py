@@ -7,10 +7,9 @@ forgotten to add to.)
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
-
-from dualmode.frozen import frozen
 
 
 class Caller(Enum):
@@ -39,7 +38,7 @@ class Keys(Enum):
     OF_ALL = "of all"  #: of all namespaces: refused
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Row:
     """What is true of one method."""
 

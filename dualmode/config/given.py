@@ -5,10 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from dualmode.config.option import Option
-from dualmode.frozen import frozen
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Source:
     """Where a value came from. `str()` is what faults and `dualmode config` call it."""
 
@@ -22,7 +21,7 @@ class Source:
 DEFAULT = Source("default", "default")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Given:
     """One value in text form, not parsed yet."""
 

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
 from dualmode.config.numbers import parse_whole
 from dualmode.config.urls import parse_initial_cluster, parse_origins, parse_urls
-from dualmode.frozen import frozen
 from dualmode.urls import Url, parse_endpoint
 
 #: What Go's flags take, and what YAML takes beside that, in any letter case.
@@ -17,7 +17,7 @@ _SWITCH: Final = dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True) | dic
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Kind:
     """One kind of value. `parse` raises ValueError; `parse(show(value))` is the value again."""
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import StrEnum
 from typing import Any, Final
 
 from dualmode.config.kinds import Kind
 from dualmode.config.wrapping import unquote, unwrap
-from dualmode.frozen import frozen
 
 
 class Mode(StrEnum):
@@ -31,7 +31,7 @@ SOCKET: Final = "socket-options"
 DISCOVERY: Final = "discovery-config"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Option:
     """One option: a flag, two environment variables and a key of the file, all from here."""
 
@@ -76,7 +76,7 @@ class Option:
         return self.default
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Group:
     """Options that belong together in help and documentation."""
 

@@ -6,18 +6,18 @@ Nothing here knows flags; `resolve.py` makes these from the options.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode import limits
-from dualmode.frozen import frozen
 from dualmode.urls import Url
 
 #: etcd's quota of the store where `--quota-backend-bytes` is 0 or not given.
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LogSettings:
     """What the log shows; the arguments of `log.configure`."""
 
@@ -26,7 +26,7 @@ class LogSettings:
     outputs: tuple[str, ...]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TlsSettings:
     """Files and rules of TLS on one kind of listener; empty strings are "not given"."""
 
@@ -48,7 +48,7 @@ class TlsSettings:
     max_version: str
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class RateSettings:
     """What each client may ask for in a second; 0: no limit."""
 
@@ -61,7 +61,7 @@ class RateSettings:
         return bool(self.requests_per_second or self.bytes_per_second)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ServingSettings:
     """What both modes serve their clients with."""
 
@@ -88,7 +88,7 @@ class ServingSettings:
     has_extensive_metrics: bool
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DiscoverySettings:
     """How a new cluster finds its members, when they are not named; all empty when they are."""
 
@@ -113,7 +113,7 @@ class DiscoverySettings:
         return bool(self.url or self.srv_domain or self.endpoints)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterSettings:
     """Who this member is to the others."""
 
@@ -131,7 +131,7 @@ class ClusterSettings:
     calls_from_advertised: bool = False  #: others are called from the address that they call this member at
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AuthSettings:
     """How users are recognised."""
 
@@ -141,7 +141,7 @@ class AuthSettings:
     trusts_certificates: bool = False  #: clients need a certificate, whose common name is a user
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PrefixLimit:
     """What may lie under one prefix of keys; 0: no limit."""
 
@@ -150,7 +150,7 @@ class PrefixLimit:
     max_bytes: int = 0  #: of keys and values
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AutopilotSettings:
     """Which changes of members a leader asks for by itself, after so many seconds; 0: never."""
 
@@ -162,7 +162,7 @@ class AutopilotSettings:
         return bool(self.promote_after_seconds or self.remove_after_seconds)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class CoreSettings:
     """What a member is told about itself; where and how it listens is not its business. Programs and tests that start
     one without options get these defaults."""
@@ -219,7 +219,7 @@ class CoreSettings:
         return 5.0 + 2 * self.election_seconds
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MemberSettings:
     """Everything `dualmode member` starts with."""
 
@@ -238,7 +238,7 @@ class MemberSettings:
         return self.data_dir / "member"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class UpstreamTls:
     """TLS of a proxy toward the members; empty strings are "not given"."""
 
@@ -249,7 +249,7 @@ class UpstreamTls:
     skip_verify: bool
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProxySettings:
     """Everything `dualmode proxy` starts with. One of endpoints, member_peer_urls, discovery_url and
     srv_domain says where to."""

@@ -7,12 +7,12 @@ takes both, told apart by the first bytes (`edge/sniff.py`).
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 
-from dualmode.frozen import frozen
 from dualmode.urls import Url, parse_address
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ListenSocket:
     """One socket to bind, and what may arrive on it."""
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import resource
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Final
 
 from dualmode import limits
 from dualmode.edge.admission import Admission
 from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
-from dualmode.frozen import frozen
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
@@ -34,7 +33,7 @@ def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getr
     return soft - RESERVED_DESCRIPTORS
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ServerOptions:
     """How to serve; the defaults are the program's own."""
 

@@ -9,6 +9,7 @@ not load (half written, key of another certificate), the old context stays and t
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +17,6 @@ from dualmode.edge.ciphers import openssl_ciphers, tls_version
 from dualmode.edge.refusal_logging import Refusals
 from dualmode.edge.tls_session import TlsSession
 from dualmode.errors import PeerError, StartError
-from dualmode.frozen import frozen
 from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ TLS_RELOAD_SECONDS: Final = 1.0
 ALPN = ["h2", "http/1.1"]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class TlsOptions:
     """What a server needs to speak TLS; empty strings are "not given". Names follow etcd's flags."""
 
@@ -56,7 +56,7 @@ class TlsOptions:
         return bool(self.client_cert_auth or self.trusted_ca_file)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClientTlsOptions:
     """What a client needs; empty strings are "not given"."""
 
@@ -73,7 +73,7 @@ class ClientTlsOptions:
     cipher_suites: tuple[str, ...] = ()
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _Loaded:
     context: ssl.SSLContext
     revoked: frozenset[int]

@@ -7,13 +7,13 @@ inline (hot path: no task), parks the call and answers later, or starts a task w
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any, Protocol
 
-from dualmode.frozen import frozen
 from dualmode.http.interface import Fields, Pairs, RequestHead
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PeerIdentity:
     """Who is at the other end: address as text, over TLS or not, and the subject CN of a verified certificate."""
 

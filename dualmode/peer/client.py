@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import trio
@@ -14,7 +15,6 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
-from dualmode.frozen import frozen
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
@@ -34,7 +34,7 @@ Made = TypeVar("Made")
 _PROTOBUF: Final = {"Content-Type": "application/protobuf"}
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _Answer:
     """The whole of it, read within bounds."""
 

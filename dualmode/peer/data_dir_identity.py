@@ -13,10 +13,10 @@ taken for what their ids say; but who had a data dir of ours cannot come back as
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final, NamedTuple
 
-from dualmode.frozen import frozen
 from dualmode.http.interface import Pairs
 
 HEADER: Final = b"x-dualmode-data-dir"
@@ -28,7 +28,7 @@ _WORDS: Final = 4
 REPLACE: Final = "delete the data dir and start with --initial-cluster-state existing --replace-lost-member"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DataDir:
     """One data dir. `begun_at` is the revision that it began with: 0 of a new cluster, that of the backup it was
     restored from; None for one that joined, or of which nobody knows."""

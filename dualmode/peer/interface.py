@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from dualmode.frozen import frozen
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.raft import Message
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PeerIdentity:
     """Who we are to the others. Versions are "3.6.0" and the like."""
 
@@ -65,7 +64,7 @@ class SnapshotSource(Protocol):
         """Called in the end, however that came, and whether or not anything was read."""
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class KvHash:
     """What a member answers when it is asked for the hash of its keys."""
 

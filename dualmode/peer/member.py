@@ -5,13 +5,13 @@ The JSON is etcd's, since it travels in the log (`ConfChange.context`), on the p
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Any
 
 from dualmode.api import etcdserverpb
-from dualmode.frozen import frozen
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Member:
     """One member as the cluster knows it. `name` and `client_urls` are empty until it has published them."""
 

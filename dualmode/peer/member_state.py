@@ -4,16 +4,15 @@ have no such pages."""
 from __future__ import annotations
 
 import base64
+from dataclasses import dataclass
 from typing import Any, Final
-
-from dualmode.frozen import frozen
 
 #: Paths on the peer listener.
 STATE_PATH: Final = "/dualmode/state"
 WATCHES_PATH: Final = "/dualmode/watches"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class MemberState:
     """How far a member is, and what it holds. A quota of 0 is none."""
 
@@ -40,7 +39,7 @@ class MemberState:
         return cls(str(fields["version"]), *numbers)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClientWatches:
     """Watches of one client on one interval. `user` is empty where nobody has logged in."""
 

@@ -8,11 +8,11 @@ when it raises `RpcError` with that status.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import dataclass
 from enum import Enum
 from typing import Any, Protocol
 
 from dualmode.errors import RpcError
-from dualmode.frozen import frozen
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import PeerIdentity
 
@@ -133,7 +133,7 @@ class Kind(Enum):
     BIDI = "bidi_stream"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Method:
     """One RPC: its full name, its message classes, who handles it and where the JSON gateway has it."""
 

@@ -7,14 +7,13 @@ connections, or asks for a hundred things on one, gets no more than who asks for
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from dataclasses import dataclass
 from typing import Generic, TypeVar
-
-from dualmode.frozen import frozen
 
 Waiting = TypeVar("Waiting")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Party:
     """Who asks: a user, or the host that they call from where nobody logs in; and their connection."""
 

@@ -6,9 +6,9 @@ gRPC calls are not asked: browsers cannot make them.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
-from dualmode.frozen import frozen
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.gateway.json_paths import READING_PLACES
@@ -38,7 +38,7 @@ _UNKNOWN_HOST: Final = (
 )
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Refusal:
     """An answer instead of what was asked for."""
 

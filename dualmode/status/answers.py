@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 from urllib.parse import parse_qs
 
-from dualmode.frozen import frozen
 from dualmode.http.interface import Fields, Pairs, RequestHead
 
 #: Parameters in the query of a status page; more are not looked at.
@@ -17,7 +17,7 @@ TEXT: Final = "text/plain; charset=utf-8"
 _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Answer:
     """A whole answer; the engine adds content-length where HTTP wants it."""
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from typing import Any
 
 from dualmode.errors import RpcError
-from dualmode.frozen import frozen
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
 from dualmode.rpc.calls import Metadata
@@ -16,7 +16,7 @@ from dualmode.rpc.gateway.request import json_metadata
 from dualmode.status.answers import JSON, Answer, not_allowed
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class PageCall:
     """Who asks for a page, as a service's rules see it."""
 

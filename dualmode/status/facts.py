@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Protocol
 
-from dualmode.frozen import frozen
 
-
-@frozen
+@dataclass(frozen=True, slots=True)
 class Versions:
     """What /version says. A cluster version that is not agreed on yet is None."""
 

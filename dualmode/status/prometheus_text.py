@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 
-from dualmode.frozen import frozen
 from dualmode.runtime.metrics import Histogram
 
 Number = int | float
@@ -19,7 +19,7 @@ Labels = tuple[str, ...]
 Value = Number | Histogram | Mapping[Labels, Number] | Mapping[Labels, Histogram]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Family:
     """One metric: its name, "counter", "gauge" or "histogram", what it means, and the names of its labels."""
 

@@ -5,11 +5,11 @@ Who counts the time is the lessor, not this. Everything written here belongs to 
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
-from dualmode.frozen import frozen
 from dualmode.runtime.varints import read_varint, varint
 from dualmode.storage.mvcc import rows
 from dualmode.storage.row_reading import first
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _UINT64 = (1 << 64) - 1
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LeaseRow:
     """`leasepb.Lease`: what survives a restart."""
 

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from dataclasses import dataclass
 
 from dualmode.config.option import MEMBER, Mode
 from dualmode.config.values import Values
-from dualmode.frozen import frozen
 
 Faults = Iterator[str]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Check:
     """`run` is asked when all `options` hold what was meant, in these modes."""
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from dualmode.frozen import frozen
+from dataclasses import dataclass
+
 from dualmode.http.routing import PeerIdentity
 from dualmode.member.auth.call_access import Access
 from dualmode.rpc.calls import Metadata
 from dualmode.throttling.clients import Clients
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class _Call:
     metadata: Metadata
     peer: PeerIdentity

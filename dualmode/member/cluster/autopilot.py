@@ -9,24 +9,24 @@ and never below three voters, since a cluster of two stands no loss at all. One 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from dualmode.config.settings import AutopilotSettings
-from dualmode.frozen import frozen
 from dualmode.peer.member import Member
 
 #: Voters below which nobody is removed.
 _FEWEST_VOTERS: Final = 3
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Promotion:
     """Make a voter of this learner."""
 
     member_id: int
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Removal:
     """Remove this member."""
 

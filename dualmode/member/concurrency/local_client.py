@@ -4,18 +4,18 @@ without a way over the network."""
 from __future__ import annotations
 
 import contextlib
+from dataclasses import dataclass
 from typing import Any
 
 from dualmode.api import concurrency, etcdserverpb
 from dualmode.errors import Code, RpcError
-from dualmode.frozen import frozen
 from dualmode.member.concurrency.local_watch import LocalWatch
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ServerStream, UnaryCall, UnaryHandler
 from dualmode.rpc.local_calls import LocalCall
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Services:
     """The handlers and the hub of one member."""
 

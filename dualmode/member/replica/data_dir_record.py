@@ -8,20 +8,19 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Mapping
-from dataclasses import field
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.datadir import write_durably
 from dualmode.errors import StorageError
-from dualmode.frozen import frozen
 from dualmode.peer.data_dir_identity import REPLACE, DataDir
 
 NAME: Final = "identity.json"
 _ID_BYTES: Final = 8
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class DataDirRecord:
     """`peers`: the ids of the other members' data dirs, by member. `forced_new_cluster`: the last start had that flag,
     so it has done what it was for. `is_fresh`: restored, and never started."""

@@ -10,12 +10,11 @@ import os
 import random
 import time
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 import trio
 
-from dualmode.frozen import frozen
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.free_space import StatVfs
 
@@ -51,7 +50,7 @@ async def run_in_thread(function: Callable[..., Any], /, *arguments: Any) -> Any
     return await trio.to_thread.run_sync(function, *arguments)
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Environment:
     """The defaults are the machine's own."""
 

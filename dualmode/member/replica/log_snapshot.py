@@ -8,10 +8,9 @@ reading a little more of the log.
 from __future__ import annotations
 
 import json
-from dataclasses import asdict, field
+from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 
-from dualmode.frozen import frozen
 from dualmode.member.state.buckets import BucketRows
 from dualmode.raft import ConfState
 
@@ -19,7 +18,7 @@ _BUCKET: Final = b"dualmode"
 _ROW: Final = b"logSnapshot"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class LogSnapshot:
     """Everything up to `index` is in the flushed store; `conf_state` is the configuration there."""
 

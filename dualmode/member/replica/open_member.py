@@ -13,7 +13,6 @@ from pathlib import Path
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import NoSpaceError, StartError, StorageError
-from dualmode.frozen import frozen
 from dualmode.member.replica import store_folders
 from dualmode.member.replica.force_new_cluster import check_reaches, forget_others, go_on_behind_store
 from dualmode.member.replica.log_snapshot import LogSnapshot
@@ -34,7 +33,7 @@ from dualmode.storage.wal.files import list_segments, made_aside
 _log = log.get("member")
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JoinedCluster:
     """A cluster that has let us in."""
 
@@ -43,7 +42,7 @@ class JoinedCluster:
     members: tuple[Member, ...]
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Bootstrap:
     """Whom a new cluster starts with: name -> peer URLs, and which of them we are."""
 

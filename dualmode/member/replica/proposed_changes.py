@@ -9,9 +9,9 @@ could undo one that came in between: that is asked for once.
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
-from dualmode.frozen import frozen
 from dualmode.raft import ConfChange, ConfChangeType
 from dualmode.rpc.calls import Reply
 
@@ -19,7 +19,7 @@ from dualmode.rpc.calls import Reply
 MEMBER_CHANGE_RETRY_SECONDS: Final = 1.0
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ProposedChange:
     """A change of members that was asked for here."""
 

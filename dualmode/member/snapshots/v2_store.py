@@ -9,17 +9,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.errors import StorageError
-from dualmode.frozen import frozen
 from dualmode.peer.member import Member
 
 _NEVER: Final = "0001-01-01T00:00:00Z"
 _EVENTS: Final = 1000
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class ClusterState:
     """What the JSON says. `version` is None while the cluster has decided none."""
 

@@ -6,13 +6,12 @@ input, bytes as base64, 64-bit integers as decimal strings, enums by name, defau
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import IntEnum, auto
 from functools import cache
 from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
-
-from dualmode.frozen import frozen
 
 
 class Shape(IntEnum):
@@ -49,7 +48,7 @@ _RANGES = {
 }
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class JsonField:
     """One field of a message class."""
 

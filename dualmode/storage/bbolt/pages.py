@@ -16,10 +16,10 @@ Facts: the public sources of go.etcd.io/bbolt (page.go, meta.go, node.go).
 from __future__ import annotations
 
 import struct
+from dataclasses import dataclass
 from typing import Final
 
 from dualmode.errors import StorageError
-from dualmode.frozen import frozen
 
 MAGIC: Final = 0xED0CDAED
 VERSION: Final = 2
@@ -47,7 +47,7 @@ ELEMENT_BYTES: Final = 16
 PAGE_SIZES: Final = tuple(1 << power for power in range(9, 17))
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Meta:
     """What a meta page says."""
 

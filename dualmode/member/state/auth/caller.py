@@ -6,15 +6,14 @@ entry by the same words.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from typing import Final
-
-from dualmode.frozen import frozen
 
 #: The user, and the role, that may do everything.
 ROOT: Final = "root"
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Caller:
     """A recognised user. Revision 0 is nobody's: counting starts at 1."""
 

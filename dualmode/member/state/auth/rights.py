@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Any, Final
 
-from dualmode.frozen import frozen
 from dualmode.member.state.auth.caller import ROOT
 from dualmode.member.state.auth.key_set import Interval, KeySet
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
@@ -13,7 +13,7 @@ from dualmode.storage.mvcc.interval import FROM_KEY, interval
 READ, WRITE, READWRITE = 0, 1, 2
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class Rights:
     """Of one user, all roles taken together."""
 

@@ -13,12 +13,11 @@ later ones leave what is written there as it is.
 from __future__ import annotations
 
 import json
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.frozen import frozen
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import ConfChange, ConfChangeType, ConfState, Entry, EntryType, RawNode, decode_change
@@ -58,7 +57,7 @@ def add_member_entry(index: int, term: int, member: Member) -> Entry:
     return Entry(EntryType.CONF_CHANGE, term, index, add_change(0, member).encode())
 
 
-@frozen
+@dataclass(frozen=True, slots=True)
 class AppliedChange:
     """What has become of one entry."""
 
