@@ -55,7 +55,7 @@ can-compile: $(READY_DEV)
 	@echo $(CAN_COMPILE)
 
 test-compiled: $(READY_COMPILED) ## the tests, against the compiled modules
-	rm -rf build/compiled/tests && cp -r tests docs conf certs examples packages README.md CHANGELOG.md LICENSE Makefile pyproject.toml build/compiled
+	rm -rf $(addprefix build/compiled/,tests benchmarks tools) && cp -r tests benchmarks tools docs conf certs examples packages README.md CHANGELOG.md LICENSE Makefile pyproject.toml build/compiled
 	cd build/compiled && PYTHONPATH=$$PWD ../../$(BIN)/python -m pytest -n $(JOBS) --dist worksteal $(ARGS)
 
 lint: $(READY_DEV) ## ruff, mypy strict, import-linter
@@ -71,28 +71,28 @@ judge: $(READY_DEV) ## an hour of clients at members that fail, each answer judg
 	$(BIN)/python -m tests.judge $(ARGS)
 
 guard: $(READY_DEV) ## CPU time of the hot path, beside what was recorded
-	$(BIN)/python -m tests.bench.guard $(ARGS)
+	$(BIN)/python -m benchmarks.guard $(ARGS)
 
 # ETCD=path/to/etcd: another one than the wheel's. Measured is what a release's wheel has; `make bench ARGS="--ours dualmode"` measures the plain modules.
 bench: $(READY_DEV) ## side by side with etcd; prints a table of ratios (ARGS=--plot: draws docs/charts)
 	$(if $(CAN_COMPILE),$(MAKE) wheel)
-	$(BIN)/python -m tests.bench $(if $(CAN_COMPILE),--ours compiled) $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+	$(BIN)/python -m benchmarks $(if $(CAN_COMPILE),--ours compiled) $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
 
 bench-proxies: $(READY_DEV) ## dualmode proxy beside etcd's gRPC proxy and gateway
-	$(BIN)/python -m tests.bench.proxies $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+	$(BIN)/python -m benchmarks.proxies $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
 
 bench-large: $(READY_DEV) ## a million keys, a million revisions and their compaction, a snapshot of a gigabyte
-	$(BIN)/python -m tests.bench.large
-	$(BIN)/python -m tests.bench.history
-	$(BIN)/python -m tests.bench.snapshots
+	$(BIN)/python -m benchmarks.large
+	$(BIN)/python -m benchmarks.history
+	$(BIN)/python -m benchmarks.snapshots
 
 bench-all: bench bench-proxies bench-large ## all three: the better part of an hour
 
 release: $(READY_DEV) ## source package and wheels for any Linux into dist/, each tried in an empty environment (ARGS=--plain: no compiling)
-	$(BIN)/python -m tests.release $(ARGS)
+	$(BIN)/python -m tools.release $(ARGS)
 
 protos: $(READY_DEV) ## compile dualmode/api/protos into the descriptor set that the package loads
-	$(BIN)/python -m tests.api.compile_protos
+	$(BIN)/python -m tools.compile_protos
 
 clean: ## remove the environment and caches (never data)
 	rm -rf $(VENV) .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

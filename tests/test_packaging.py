@@ -14,7 +14,7 @@ sys.path.insert(0, str(ROOT))
 
 from hatch_build import MACHINES, Portable  # noqa: E402
 from hatch_readme import absolute  # noqa: E402
-from tests import release  # noqa: E402
+from tools import release  # noqa: E402
 
 
 def test_links_and_pictures_of_the_readme_work_anywhere() -> None:

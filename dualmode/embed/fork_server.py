@@ -44,11 +44,7 @@ def serve(requests: socket.socket, program: int) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody asks here how a member ended
     try:
         with quick_imports("rich"):
-            import dualmode.lifecycle
-            import dualmode.main
-            import dualmode.member.start
-            import dualmode.runtime.log
-            import dualmode.start  # noqa: F401
+            pass
     except Exception as error:  # a package that is missing, or is not for this Python
         if _wait(requests, program) and (message := requests.recv(EMBED_REQUEST_BYTES)):
             _answer(requests, json.loads(message)[0], 0, f"{type(error).__name__}: {error}")

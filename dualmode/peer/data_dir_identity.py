@@ -78,7 +78,7 @@ class KnownDataDirs:
 
     def __init__(
         self,
-        own: DataDir = DataDir(),  # noqa: B008 - it never changes
+        own: DataDir = DataDir(),
         run: str = _NOTHING,
         known: Mapping[int, str] | None = None,
         on_learnt: Callable[[], None] = lambda: None,

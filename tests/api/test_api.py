@@ -8,7 +8,7 @@ import pytest
 from dualmode import api
 from dualmode.api import etcdserverpb, mvccpb, raftpb
 from dualmode.api.descriptors import POOL
-from tests.api.compile_protos import DESCRIPTORS, compile_protos
+from tools.compile_protos import DESCRIPTORS, compile_protos
 
 
 def test_the_descriptor_set_is_what_the_protos_say() -> None:

@@ -10,7 +10,7 @@ import pytest
 
 import dualmode
 from dualmode.client.synchronous.users import Users
-from tests.embed.api_page import page
+from tools.api_page import page
 
 PAGE = Path(__file__).parents[2] / "docs" / "python.md"
 SIGNATURES = Path(__file__).with_name("public.txt")
@@ -52,7 +52,7 @@ def test_the_page_names_all_that_is_public() -> None:
 
 def test_the_page_of_calls_is_made_from_the_docstrings() -> None:
     assert PAGE.with_name("python-api.md").read_text(encoding="utf-8") == page(), (
-        "python -m tests.embed.api_page > docs/python-api.md"
+        "python -m tools.api_page > docs/python-api.md"
     )
 
 

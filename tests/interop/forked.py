@@ -110,8 +110,8 @@ def _serve() -> None:
     # The dispatcher imports a mode when it comes to it, which would be in each fork.
     import dualmode.lifecycle
     import dualmode.member.start
-    import dualmode.proxy.start  # noqa: F401
-    import dualmode.runtime.log
+    import dualmode.proxy.start
+    import dualmode.runtime.log  # noqa: F401
 
     gc.freeze()  # the collector of a child would copy these pages by looking at them
     running = set()

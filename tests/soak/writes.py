@@ -19,11 +19,11 @@ from typing import Final
 
 import click
 
-from tests.bench.costs import cpu_seconds, resident_mib
-from tests.bench.fairness import after
-from tests.bench.h2load import LoadFailedError
-from tests.bench.measure import put_all
-from tests.bench.steady import SteadyLoad
+from benchmarks.costs import cpu_seconds, resident_mib
+from benchmarks.fairness import after
+from benchmarks.h2load import LoadFailedError
+from benchmarks.measure import put_all
+from benchmarks.steady import SteadyLoad
 from tests.interop.grpc_client import connect
 from tests.interop.servers import DUALMODE, Server, start_member
 

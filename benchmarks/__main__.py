@@ -1,0 +1,154 @@
+"""Does: `make bench`: etcd and dualmode in turns under the same loads; a table with ratios and bars."""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import tempfile
+from pathlib import Path
+
+import click
+
+from benchmarks import charts, report
+from benchmarks.cases import Case, plan
+from benchmarks.headline import MARK, headline
+from benchmarks.loaders import USUAL
+from benchmarks.measure import Bench
+from benchmarks.results import ETCD, MARKS, OURS, Results, markdown, replace_measured
+from benchmarks.targets import COMPILED, open_certificates, open_files, started
+from benchmarks.varied import REAL
+from benchmarks.workloads import TOPOLOGIES, Topology
+
+DOCS = Path(__file__).parents[1] / "docs"
+#: The long tables, and the page with the short one that is made from them.
+TABLES, PAGE = DOCS / "benchmark-tables.md", DOCS / "benchmarks.md"
+
+
+@click.command()
+@click.option("--quick", is_flag=True, help="One repetition of short runs: some minutes, for a first look.")
+@click.option("--repetitions", default=3, show_default=True)
+@click.option("--seconds", default=0.8, show_default=True, help="Of each run.")
+@click.option("--only", default="", help='Workloads whose name contains this, such as "put", "range of" or "watch".')
+@click.option("--real-use", is_flag=True, help="The first rows only: what programs ask for, other keys each time.")
+@click.option("--shape", "shape_name", default="", help='Only this shape, such as "10x10".')
+@click.option("--loader", type=click.Choice(["h2load", "native"]), help="h2load where it is installed.")
+@click.option(
+    "--ours",
+    type=click.Choice(["dualmode", "compiled", "etcd"]),
+    default="dualmode",
+    help="compiled: what `make wheel` has built. etcd: against itself.",
+)
+@click.option(
+    "--etcd", type=click.Path(exists=True, dir_okay=False), help="Another etcd than the wheel's, such as /usr/bin/etcd."
+)
+@click.option("--data", type=click.Path(file_okay=False, path_type=Path), help="Where data directories are made.")
+@click.option("--save", is_flag=True, help="Write the tables into docs/benchmark-tables.md and benchmarks.md.")
+@click.option("--plot", is_flag=True, help="Draw charts into docs/charts; with --save, show them on the page too.")
+def main(
+    quick: bool,
+    repetitions: int,
+    seconds: float,
+    only: str,
+    real_use: bool,
+    shape_name: str,
+    loader: str | None,
+    ours: str,
+    etcd: str | None,
+    data: Path | None,
+    save: bool,
+    plot: bool,
+) -> None:
+    """Loads etcd and dualmode in turns and prints what an operation costs on each."""
+    loader = loader or USUAL
+    if quick:
+        repetitions, seconds = 1, 0.4
+    chosen = possible([case for case in plan(only, shape_name) if case.is_real_use or not real_use])
+    if ours == "compiled" and not COMPILED.exists():
+        raise click.UsageError("there are no compiled modules yet: run `make wheel` first")
+    if save and ours == "etcd":
+        raise click.UsageError("the page compares dualmode with etcd")
+    programs = {ETCD: etcd or "etcd", OURS: ours}
+    if not chosen:
+        raise click.UsageError(f"nothing to measure with {only!r} in its name, shape {shape_name or 'any'}")
+    with contextlib.ExitStack() as stack:
+        root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=data)))
+        results = Results(report.machine(loader, repetitions, seconds, ours, programs[ETCD]))
+        for topology in TOPOLOGIES:
+            cases = [case for case in chosen if case.topology is topology]
+            if cases:
+                measure(results, topology, programs, root, loader, cases, repetitions, seconds)
+    report.show(results)
+    report.keep("", results.as_json())
+    drawn = charts.draw(results) if plot else []
+    if save:
+        tables = with_results(TABLES.read_text(), results, ours, charts.links(drawn))
+        TABLES.write_text(tables)
+        PAGE.write_text(replace_measured(PAGE.read_text(), headline(tables), MARK))
+        print(f"written into {TABLES.name} and {PAGE.name}")
+
+
+def with_results(page: str, results: Results, ours: str, links: str) -> str:
+    """The page with these tables in place of the former ones. What it has no place for is left out."""
+    real_use = {row.name for row in REAL}
+    for is_real_use in (True, False):
+        part, mark = results.part(real_use, is_real_use), MARKS.get((is_real_use, ours))
+        if part.rows and mark:
+            page = replace_measured(page, "\n\n".join(filter(None, (markdown(part), links))), mark)
+            links = ""
+    return page
+
+
+def measure(
+    results: Results,
+    topology: Topology,
+    programs: dict[str, str],
+    root: Path,
+    loader: str,
+    cases: list[Case],
+    repetitions: int,
+    seconds: float,
+) -> None:
+    """Rounds alternate between the two sides, and who begins alternates too: the machine's moods hit both."""
+    with contextlib.ExitStack() as stack:
+        benches: dict[str, Bench] = {}
+        of_many: dict[tuple[str, str], int] = {}
+        for name, program in programs.items():
+            directory = root / f"{name}{TOPOLOGIES.index(topology)}"
+            directory.mkdir()
+            tls = open_certificates(directory / "tls") if topology.has_tls else None
+            target = stack.enter_context(started(program, name, topology, directory, tls))
+            benches[name] = Bench(target, topology, directory, loader, of_many)
+            benches[name].fill()
+        total = len(cases) * repetitions
+        for number in range(total):
+            case = cases[number // repetitions]
+            say(f"{number + 1}/{total} {case.name} {case.shape}")
+            for name in in_turn(number):
+                row = results.row(case.name, case.shape, case.bar, case.judges_p99)
+                row.samples[name].append(case.take(benches[name], seconds))
+        for name, bench in benches.items():
+            results.resident_mib[name] = max(results.resident_mib.get(name, 0.0), bench.target.resident_mib())
+        say("")
+
+
+def possible(cases: list[Case]) -> list[Case]:
+    """Those for which a process may open enough files here."""
+    files = open_files()
+    for case in cases:
+        if not case.fits(files):
+            print(f"left out: {case.name} {case.shape}: a process may open {files} files here", file=sys.stderr)
+    return [case for case in cases if case.fits(files)]
+
+
+def in_turn(number: int) -> tuple[str, str]:
+    return (ETCD, OURS) if number % 2 == 0 else (OURS, ETCD)
+
+
+def say(text: str) -> None:
+    """One line that is written over."""
+    if sys.stderr.isatty():
+        print(f"\r\033[K{text}", end="", file=sys.stderr, flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,68 @@
+"""Does: Python's clients of etcd side by side: `python -m benchmarks.clients`.
+
+Each of the others lives in an environment that pip makes for it (`--keep DIRECTORY` keeps them for next time). All do
+the same calls, on etcd and on a member of ours; the table has the calls a second and the processor time of each.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Final
+
+import dualmode
+from benchmarks.client_scripts.measure import EVENTS
+from tests.interop.python_clients import CLIENTS, PythonClient, make_environment
+from tests.interop.servers import start_etcd
+
+_SCRIPT: Final = Path(__file__).parent / "client_scripts" / "measure.py"
+_OTHERS: Final = (*CLIENTS, PythonClient("etcd3gw", ("etcd3gw==2.8.0",)))
+_TIMEOUT_SECONDS: Final = 120
+#: etcd sends a thousand old revisions in one message, and clients take four megabytes.
+_PUTS_OF_A_REVISION: Final = 20
+
+
+def interpreters(directory: Path) -> dict[str, str]:
+    """Client -> the Python that has it."""
+    found = {"ours": sys.executable, "ours_asyncio": sys.executable}
+    for client in _OTHERS:
+        home = directory / client.name
+        python = home / "bin" / "python"
+        found[client.name] = str(python if python.exists() else make_environment(client, home))
+    return found
+
+
+def measure(pythons: dict[str, str], server: str, address: str) -> None:
+    """Prints a row for each client."""
+    host, _, port = address.rpartition(":")
+    with dualmode.Client(address) as etcd:
+        etcd.put("bench/start", "")
+        puts = [dualmode.Put(f"past/{number}", "x" * 32) for number in range(_PUTS_OF_A_REVISION)]
+        for _ in range(EVENTS // _PUTS_OF_A_REVISION):
+            etcd.transact(then=puts)
+    for client, python in pythons.items():
+        command = [python, str(_SCRIPT), client, host, port]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=_TIMEOUT_SECONDS, check=True)
+        cells = [f"{rate}/s {cost} us" for rate, cost in json.loads(done.stdout).values()]
+        print(f"| {server} | {client} | {' | '.join(cells)} |", flush=True)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--keep", type=Path, help="directory of the environments")
+    arguments = parser.parse_args()
+    with tempfile.TemporaryDirectory() as directory:
+        pythons = interpreters(arguments.keep or Path(directory))
+        print("| Server | Client | Put | Get | Watch |\n| --- | --- | --- | --- | --- |")
+        with start_etcd(Path(directory)) as etcd:
+            measure(pythons, "etcd 3.5.1", etcd.target)
+        with dualmode.Member() as member:
+            measure(pythons, "dualmode", member.url.removeprefix("http://"))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,364 @@
+"""Does: guards the hot path against getting slower unseen: CPU time as ratios to a loop that does nothing of ours.
+
+    python -m benchmarks.guard            compares with guard.json; ends with 1 where something takes too long
+    python -m benchmarks.guard --record   writes guard.json anew
+
+Each thing is done several times, and the least CPU time counts: what another process takes of the machine is not in it.
+The ratio to a calibration loop of the same kind of work (bytes, dicts, calls) takes the machine out. The two come in
+turns, since a machine that others share is twice as fast at one time as a minute later. The room is generous: the
+guard is for a pass too many, not for a per cent.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from random import Random
+from typing import Any, Final
+
+import click
+
+from benchmarks.workloads import VALUE, span_key
+from dualmode.api import etcdserverpb
+from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
+from dualmode.http.native import ClientConnection, ServerConnection
+from dualmode.http.options import Http2Options
+from dualmode.member.kv.read_caches import ReadMemory
+from dualmode.member.state import requests
+from dualmode.member.state.auth.caller import NOBODY
+from dualmode.member.state.kv import plain_reads, ranges
+from dualmode.member.state.kv.counts import LongCountError
+from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
+from tests.member.state.conftest import Bench
+
+RECORD: Final = Path(__file__).with_name("guard.json")
+ROOM: Final = 1.6
+REPETITIONS: Final = 7
+#: At what seems slower: two threads of one core take from each other for seconds at a time.
+SECOND_LOOKS: Final = 3
+CALLS: Final = 2_000
+PUTS: Final = 10_000
+PUTS_OF_A_PASS: Final = 100
+FIELD_KEYS: Final = 5_000
+RANGES: Final = 1_000
+
+#: Makes what a thing needs, and gives what is to be measured.
+Prepared = Callable[[], contextlib.AbstractContextManager[Callable[[], None]]]
+
+REQUEST_HEAD: Final = Fields(
+    (b":method", b"POST"),
+    (b":scheme", b"http"),
+    (b":path", b"/etcdserverpb.KV/Put"),
+    (b":authority", b"127.0.0.1:2379"),
+    (b"te", b"trailers"),
+    (b"content-type", b"application/grpc"),
+)
+
+
+def in_loops(prepare: Prepared) -> float:
+    """How many calibration loops take as long, each at its quickest."""
+    turns = []
+    for _ in range(REPETITIONS):
+        with prepare() as work:
+            turns.append((seconds_of(calibration), seconds_of(work)))
+    return min(spent for _, spent in turns) / min(loop for loop, _ in turns)
+
+
+def seconds_of(work: Callable[[], None]) -> float:
+    """CPU time of this thread."""
+    began = time.thread_time()
+    work()
+    return time.thread_time() - began
+
+
+def calibration() -> None:
+    """What our work is made of, without any of it."""
+    table: dict[bytes, int] = {}
+    pieces: list[bytes] = []
+    for number in range(60_000):
+        key = number.to_bytes(4, "big")
+        table[key] = table.get(key, 0) + 1
+        pieces.append(key[1:] + key[:1])
+        if len(pieces) == 100:
+            b"".join(pieces)
+            pieces.clear()
+
+
+def _opened(server: ServerConnection, client: ClientConnection) -> None:
+    for one in (server, client):
+        one.start(0.0)
+    for _ in range(3):
+        server.receive(client.take_output() or b"\0\0\0\4\1\0\0\0\0", 0.0)
+        client.receive(server.take_output() or b"\0\0\0\4\1\0\0\0\0", 0.0)
+
+
+@contextlib.contextmanager
+def unary_calls() -> Iterator[Callable[[], None]]:
+    """Frames in, frames out: 2,000 puts as a server's connection sees them, ten to a read."""
+    server = ServerConnection(lambda head: 1 << 20)
+    client = ClientConnection(Http2Options())
+    _opened(server, client)
+    body = frame(etcdserverpb.PutRequest(key=b"bench-01", value=VALUE).SerializeToString())
+    answer = frame(b"\x0a\x04\x08\x01\x18\x02")
+
+    def run() -> None:
+        for _ in range(CALLS // 10):
+            for _ in range(10):
+                client.open_stream(REQUEST_HEAD, body, end=True)
+            events: Any = server.receive(client.take_output(), 0.0)
+            for event in events:
+                server.respond(event.stream_id, HEAD, answer, OK_TRAILERS)
+            client.receive(server.take_output(), 0.0)
+
+    yield run
+
+
+@contextlib.contextmanager
+def forwarded_calls() -> Iterator[Callable[[], None]]:
+    """The same through both halves of a proxy's connections: in, out to a member, back in, out to the client."""
+    near, asking = ServerConnection(lambda head: WHOLE_OR_STREAMED), ClientConnection(Http2Options())
+    member, far = ServerConnection(lambda head: 1 << 20), ClientConnection(Http2Options(gathers_responses=True))
+    _opened(near, asking)
+    _opened(member, far)
+    body, answer = frame(bytes(300)), frame(b"\x0a\x04\x08\x01\x18\x02")
+
+    def run() -> None:
+        for _ in range(CALLS // 10):
+            for _ in range(10):
+                asking.open_stream(REQUEST_HEAD, body, end=True)
+            arrived: Any = near.receive(asking.take_output(), 0.0)
+            streams = {far.open_stream(REQUEST_HEAD, event.body, end=True): event.stream_id for event in arrived}
+            asked: Any = member.receive(far.take_output(), 0.0)
+            for event in asked:
+                member.respond(event.stream_id, HEAD, answer, OK_TRAILERS)
+            answered: Any = far.receive(member.take_output(), 0.0)
+            for event in answered:
+                near.respond(streams[event.stream_id], HEAD, event.data, OK_TRAILERS)
+            asking.receive(near.take_output(), 0.0)
+
+    yield run
+
+
+@contextlib.contextmanager
+def applied_puts() -> Iterator[Callable[[], None]]:
+    """10,000 puts of 1,000 keys, applied to a store in passes of a hundred."""
+    puts = [etcdserverpb.PutRequest(key=span_key(number % 1000), value=VALUE) for number in range(1000)]
+    with _store() as store:
+        applier = Bench(store).applier
+
+        def run() -> None:
+            index = 0
+            for _ in range(PUTS // PUTS_OF_A_PASS):
+                store.begin_pass()
+                for _ in range(PUTS_OF_A_PASS):
+                    index += 1
+                    applier.apply(requests.PUT, puts[index % 1000], NOBODY, index)
+                store.end_pass(index, 1)
+
+        yield run
+
+
+def put(store: Store, numbers: Iterable[int]) -> None:
+    """These keys, in a pass."""
+    store.begin_pass()
+    for number in numbers:
+        store.put(span_key(number), VALUE)
+    store.end_pass(store.applied_index + 1, 1)
+
+
+@contextlib.contextmanager
+def _store() -> Iterator[Store]:
+    """An empty one."""
+    with tempfile.TemporaryDirectory() as folder:
+        backend = Backend.open(Path(folder) / "store")
+        yield Store(backend)
+        backend.close()
+
+
+@contextlib.contextmanager
+def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
+    """Asks ranges of 5,000 keys, with what a member remembers of its store; every twentieth time one is put before.
+    What was before that is remembered too, or only the history knows it."""
+    with _store() as store:
+        dice = Random(1)
+        kv = ReadMemory(store)
+        store.on_change = kv.on_change
+
+        def ask(make: Callable[[Random, int], Any]) -> None:
+            for number in range(RANGES):
+                if number % 20 == 0:
+                    put(store, [dice.randrange(FIELD_KEYS)])
+                request = make(dice, store.revision)
+                while True:
+                    try:
+                        ranges.execute(store, request, b"", kv.counts, kv.records)
+                        break
+                    except ranges.LongRangeError:
+                        pass  # what was read is kept: the next time it gets further
+                    except LongCountError as long:
+                        while not kv.counts.advance(long):
+                            pass
+
+        put(store, range(FIELD_KEYS))
+        put(store, [dice.randrange(FIELD_KEYS) for _ in range(RANGES)])
+        if not is_past_known:
+            kv.past.forget(store.revision)
+        yield ask
+
+
+@contextlib.contextmanager
+def old_pages() -> Iterator[Callable[[], None]]:
+    """A hundred keys from anywhere, as they were some hundred revisions ago."""
+
+    def make(dice: Random, revision: int) -> Any:
+        then = revision - dice.randrange(RANGES)
+        key = span_key(dice.randrange(FIELD_KEYS - 100))
+        return etcdserverpb.RangeRequest(key=key, range_end=b"\0", limit=100, revision=then)
+
+    with _field() as ask:
+        yield lambda: ask(make)
+
+
+@contextlib.contextmanager
+def far_pages() -> Iterator[Callable[[], None]]:
+    """The same behind more changes than are remembered."""
+
+    def make(dice: Random, revision: int) -> Any:
+        key = span_key(dice.randrange(FIELD_KEYS - 100))
+        return etcdserverpb.RangeRequest(
+            key=key, range_end=b"\0", limit=100, revision=FIELD_KEYS + dice.randrange(RANGES)
+        )
+
+    with _field(is_past_known=False) as ask:
+        yield lambda: ask(make)
+
+
+@contextlib.contextmanager
+def transactions_of_puts() -> Iterator[Callable[[], None]]:
+    """Fifty keys from anywhere in each, applied one by one, with what a member remembers."""
+    dice = Random(1)
+    with _store() as store:
+        store.on_change = ReadMemory(store).on_change
+        put(store, range(FIELD_KEYS))
+
+        def run() -> None:
+            for _ in range(PUTS // 50):
+                store.begin_pass()
+                store.put_all([(span_key(number), VALUE) for number in dice.sample(range(FIELD_KEYS), 50)])
+                store.end_pass(store.applied_index + 1, 1)
+
+        yield run
+
+
+@contextlib.contextmanager
+def counts() -> Iterator[Callable[[], None]]:
+    """Of an interval from anywhere to anywhere."""
+
+    def make(dice: Random, revision: int) -> Any:
+        low, high = sorted((dice.randrange(FIELD_KEYS), dice.randrange(FIELD_KEYS)))
+        return etcdserverpb.RangeRequest(key=span_key(low), range_end=span_key(high + 1), count_only=True)
+
+    with _field() as ask:
+        yield lambda: ask(make)
+
+
+@contextlib.contextmanager
+def oldest_keys() -> Iterator[Callable[[], None]]:
+    """The key that was written first, of all from anywhere on."""
+    order = {"sort_target": etcdserverpb.RangeRequest.MOD, "sort_order": etcdserverpb.RangeRequest.ASCEND, "limit": 1}
+
+    def make(dice: Random, revision: int) -> Any:
+        return etcdserverpb.RangeRequest(key=span_key(dice.randrange(FIELD_KEYS)), range_end=b"\0", **order)
+
+    with _field() as ask:
+        yield lambda: ask(make)
+
+
+@contextlib.contextmanager
+def transactions_of_reads() -> Iterator[Callable[[], None]]:
+    """Fifty keys from anywhere in each, from their bytes to the answer's."""
+    dice, get = Random(1), etcdserverpb.RangeRequest
+    with _store() as store:
+        put(store, range(FIELD_KEYS))
+
+        def run() -> None:
+            for _ in range(RANGES):
+                reads = [get(key=span_key(dice.randrange(FIELD_KEYS))) for _ in range(50)]
+                request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=one) for one in reads])
+                keys = plain_reads.read(request.SerializeToString(), 128)
+                assert keys is not None
+                plain_reads.answer(store.get_all(keys), store.revision, b"")
+
+        yield run
+
+
+@contextlib.contextmanager
+def compacted_records() -> Iterator[Callable[[], None]]:
+    """Keys that were written again in any order, and what that has left of the first time removed."""
+    with _store() as store:
+        put(store, range(FIELD_KEYS))
+        put(store, Random(1).sample(range(FIELD_KEYS), FIELD_KEYS))
+
+        def run() -> None:
+            store.begin_pass()
+            store.compact(store.revision)
+            store.end_pass(store.applied_index + 1, 1)
+            while not store.compaction_step(1000):
+                pass
+
+        yield run
+
+
+GUARDED: Final[dict[str, Prepared]] = {
+    "unary calls": unary_calls,
+    "forwarded calls": forwarded_calls,
+    "applied puts": applied_puts,
+    "transactions of puts": transactions_of_puts,
+    "pages at an older revision": old_pages,
+    "pages far behind": far_pages,
+    "counts of any interval": counts,
+    "oldest of any interval": oldest_keys,
+    "transactions of reads": transactions_of_reads,
+    "compacted records": compacted_records,
+}
+
+
+def measured(names: Iterable[str]) -> dict[str, float]:
+    """Each thing's CPU time in calibration loops."""
+    return {name: in_loops(GUARDED[name]) for name in names}
+
+
+@click.command()
+@click.option("--record", is_flag=True, help="Take what is measured now for the figure to hold.")
+def main(record: bool) -> None:
+    """Compares the hot path with what it was."""
+    now = measured(GUARDED)
+    if record:
+        RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")
+    recorded = json.loads(RECORD.read_text())
+    for _ in range(SECOND_LOOKS):
+        slower = [name for name, ratio in now.items() if ratio > recorded[name] * ROOM]
+        if not slower:
+            break
+        now |= {name: min(ratio, now[name]) for name, ratio in measured(slower).items()}
+    is_slower = False
+    for name, ratio in now.items():
+        allowed = recorded[name] * ROOM
+        verdict = "ok" if ratio <= allowed else "SLOWER"
+        is_slower |= ratio > allowed
+        click.echo(
+            f"{name}: {ratio:.2f} calibration loops, recorded {recorded[name]:.2f}, allowed {allowed:.2f}: {verdict}"
+        )
+    if is_slower:
+        raise SystemExit(1)
+
+
+if __name__ == "__main__":
+    main()

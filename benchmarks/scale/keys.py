@@ -1,0 +1,85 @@
+"""Does: puts very many keys, restarts the member that has them, and reads some from anywhere."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import count
+from pathlib import Path
+from random import Random
+from statistics import median
+from typing import Final
+
+from benchmarks import real_use
+from benchmarks.h2load import LoadFailedError
+from benchmarks.measure import Bench
+from benchmarks.scale import bulk
+from benchmarks.scripts import Call, Script
+from benchmarks.targets import Target
+from benchmarks.workloads import ONE, Shape
+from dualmode.api import etcdserverpb as pb
+
+PREFIX: Final = b"scale/"
+END: Final = b"scale0"
+VALUE_BYTES: Final = 64
+PUTS_OF_A_TXN: Final = 100
+PAGE_KEYS: Final = 500
+SHAPE: Final = Shape(10, 10)
+#: A page also counts all keys that follow, which takes a server that walks through them a second or more.
+PAGE_SHAPE: Final = Shape(10, 1)
+
+
+def key(number: int) -> bytes:
+    return PREFIX + b"%08d" % number
+
+
+def measure(target: Target, keys: int, seconds: float) -> Iterator[tuple[str, float]]:
+    """`seconds` is how long a run of reads takes."""
+    yield "keys", keys
+    took, spent = bulk.cost(target, puts(keys), SHAPE, -(-keys // PUTS_OF_A_TXN))
+    prove(target, keys)
+    yield "until all keys are put, s", took
+    yield "CPU of a key, us", spent / keys * 1e6
+    yield "memory with the keys, MiB", target.resident_mib()
+    took = target.restart()
+    yield "restart with the keys until healthy, s", took
+    yield "memory after it, MiB", target.resident_mib()
+    prove(target, keys)
+    bench = Bench(target, ONE, Path(), "native")
+    for name, records, shape in (("a Get of any key", 1, SHAPE), (f"a page of {PAGE_KEYS}", PAGE_KEYS, PAGE_SHAPE)):
+        script = reads(keys, min(records, keys))
+        runs = [bench.scripted(name, lambda _, it=script: it, shape, seconds, shape.at_once) for _ in range(3)]  # type: ignore[misc]
+        yield f"CPU of {name}, us", median(run.cpu_microseconds for run in runs)
+
+
+def puts(keys: int) -> Script:
+    """Each key once, in transactions of a hundred. Values do not compress."""
+    firsts, noise = count(0, PUTS_OF_A_TXN), Random(1)
+
+    def chain(slot: int, turn: int) -> Sequence[Call]:
+        first = next(firsts)
+        numbers = range(first, min(first + PUTS_OF_A_TXN, keys))
+        requests = [pb.PutRequest(key=key(number), value=noise.randbytes(VALUE_BYTES)) for number in numbers]
+        txn = pb.TxnRequest(success=[pb.RequestOp(request_put=request) for request in requests])
+        return (real_use.call("Txn", txn, len(requests), 0),)
+
+    return real_use.script(chain)
+
+
+def reads(keys: int, records: int) -> Script:
+    """So many neighbours from a key on that is drawn anew each time; of a single one, the key alone."""
+    draw = Random(1)
+
+    def chain(slot: int, turn: int) -> Sequence[Call]:
+        first = key(draw.randrange(keys - records + 1))
+        page = {"range_end": END, "limit": records} if records > 1 else {}
+        return (real_use.call("Range", pb.RangeRequest(key=first, **page), records, VALUE_BYTES),)
+
+    return real_use.script(chain)
+
+
+def prove(target: Target, keys: int) -> None:
+    """Raises `LoadFailedError` unless so many are there."""
+    request = pb.RangeRequest(key=PREFIX, range_end=END, count_only=True)
+    found = target.client.call("Range", request, bulk.WHOLE_TIMEOUT_SECONDS).count
+    if found != keys:
+        raise LoadFailedError(f"{found} of {keys} keys are there")

@@ -1,0 +1,1 @@
+"""Maintenance commands: code and documentation generators, and the release build."""
