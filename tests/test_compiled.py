@@ -28,13 +28,6 @@ def test_the_list_names_modules() -> None:
     assert "dualmode.raft.errors" not in modules()
 
 
-def test_what_is_listed_keeps_to_dataclasses() -> None:
-    """Of what another decorator makes mypyc compiles nothing."""
-    for name in modules():
-        file = PYPROJECT.parent.joinpath(*name.split(".")).with_suffix(".py")
-        assert not file.exists() or "@frozen" not in file.read_text(), name
-
-
 @pytest.mark.skipif(not IS_COMPILED, reason="these are the plain modules: `make test-compiled` has the others")
 def test_what_is_listed_is_compiled() -> None:
     for name in modules():

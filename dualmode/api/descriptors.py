@@ -12,6 +12,8 @@ from typing import Any, Final
 
 from google.protobuf.descriptor_pool import DescriptorPool
 
+from dualmode.runtime.varints import read_varint
+
 _PATH: Final = Path(__file__).with_name("descriptors.binpb")
 
 #: A FileDescriptorSet is `repeated FileDescriptorProto file = 1`: this tag before each file.
@@ -24,15 +26,7 @@ def _split(data: bytes) -> list[bytes]:
     position = 0
     while position < len(data):
         assert data[position] == _FILE_TAG, "descriptors.binpb is no FileDescriptorSet"
-        position += 1
-        length = shift = 0
-        while True:
-            byte = data[position]
-            position += 1
-            length |= (byte & 0x7F) << shift
-            shift += 7
-            if byte < 0x80:
-                break
+        length, position = read_varint(data, position + 1)
         files.append(data[position : position + length])
         position += length
     return files

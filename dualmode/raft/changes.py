@@ -12,6 +12,7 @@ from enum import IntEnum
 
 from dualmode.raft.errors import ChangeDecodeError
 from dualmode.raft.types import Entry, EntryType
+from dualmode.runtime.varints import read_varint, varint
 
 
 class ConfChangeType(IntEnum):
@@ -54,9 +55,9 @@ class ConfChangeV2:
         return Entry(EntryType.CONF_CHANGE_V2, data=self.encode())
 
     def encode(self) -> bytes:
-        parts = [b"\x08", _varint(self.transition)]
+        parts = [b"\x08", varint(self.transition)]
         parts += [
-            _field(0x12, b"\x08" + _varint(change.type) + b"\x10" + _varint(change.node_id)) for change in self.changes
+            _field(0x12, b"\x08" + varint(change.type) + b"\x10" + varint(change.node_id)) for change in self.changes
         ]
         if self.context:
             parts.append(_field(0x1A, self.context))
@@ -96,7 +97,7 @@ class ConfChange:
         return Entry(EntryType.CONF_CHANGE, data=self.encode())
 
     def encode(self) -> bytes:
-        head = b"\x08" + _varint(self.id) + b"\x10" + _varint(self.type) + b"\x18" + _varint(self.node_id)
+        head = b"\x08" + varint(self.id) + b"\x10" + varint(self.type) + b"\x18" + varint(self.node_id)
         return head + _field(0x22, self.context) if self.context else head
 
     @staticmethod
@@ -136,30 +137,16 @@ def _decode_single(data: bytes) -> ConfChangeSingle:
     return ConfChangeSingle(_change_type(numbers[1]), numbers[2])
 
 
-def _varint(number: int) -> bytes:
-    groups = bytearray()
-    while number > 0x7F:
-        groups.append(number & 0x7F | 0x80)
-        number >>= 7
-    groups.append(number)
-    return bytes(groups)
-
-
 def _field(tag: int, payload: bytes) -> bytes:
-    return bytes((tag,)) + _varint(len(payload)) + payload
+    return bytes((tag,)) + varint(len(payload)) + payload
 
 
 def _read_varint(data: bytes, position: int) -> tuple[int, int]:
-    number = 0
-    for shift in range(0, 70, 7):
-        if position >= len(data):
-            break
-        byte = data[position]
-        position += 1
-        number |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return number & (2**64 - 1), position
-    raise ChangeDecodeError("configuration change: broken varint")
+    try:
+        number, end = read_varint(data, position)
+    except IndexError:
+        raise ChangeDecodeError("configuration change: broken varint") from None
+    return number & (2**64 - 1), end
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:

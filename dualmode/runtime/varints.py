@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.errors import StorageError
-
 _UINT64: Final = (1 << 64) - 1
 
 
@@ -41,7 +39,10 @@ def varint(number: int) -> bytes:
 
 
 def read_varint(data: bytes, position: int) -> tuple[int, int]:
-    """(number, position behind it). Raises `StorageError` when it does not end, `IndexError` when the data does."""
+    """Decode the varint at `position` and return its value and the position after it.
+
+    Raises `IndexError` if the varint is truncated or longer than ten bytes.
+    """
     first = data[position]
     if first < 0x80:
         return first, position + 1
@@ -57,4 +58,4 @@ def read_varint(data: bytes, position: int) -> tuple[int, int]:
             return number, position
         shift += 7
         if shift > 63:
-            raise StorageError("a number in a stored record has more than ten bytes")
+            raise IndexError("a varint is longer than ten bytes")

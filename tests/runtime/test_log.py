@@ -26,7 +26,7 @@ def test_a_line_has_zaps_fields_in_zaps_order(capsys: pytest.CaptureFixture[str]
     assert list(line) == ["level", "ts", "logger", "caller", "msg", "address", "port", "ok"]
     assert (line["level"], line["logger"], line["msg"]) == ("info", "member", "ready to serve client requests")
     assert (line["address"], line["port"], line["ok"]) == ("127.0.0.1:2379", 1, True)
-    assert re.fullmatch(r"main/test_log\.py:\d+", line["caller"])
+    assert re.fullmatch(r"runtime/test_log\.py:\d+", line["caller"])
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d{4})", line["ts"])
 
 

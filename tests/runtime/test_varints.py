@@ -5,7 +5,6 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dualmode.api import mvccpb
-from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint, varint
 
 EDGES = sorted({(1 << bits) + near for bits in range(63) for near in (-1, 0, 1)} | {(1 << 63) - 1})
@@ -30,5 +29,5 @@ def test_a_varint_that_is_cut_short_is_an_index_error() -> None:
 
 
 def test_a_varint_of_eleven_bytes_is_refused() -> None:
-    with pytest.raises(StorageError, match="ten bytes"):
+    with pytest.raises(IndexError, match="ten bytes"):
         read_varint(b"\x80" * 10 + b"\x01", 0)

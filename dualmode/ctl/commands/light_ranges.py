@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from dualmode.runtime.varints import read_varint, varint
+
 #: Names of the fields by number, from 1 on.
 _REQUEST: Final = (
     "key",
@@ -35,9 +37,9 @@ def request(fields: Mapping[str, bytes | int]) -> bytes:
     for number, name in enumerate(_REQUEST, 1):
         value = fields[name]
         if isinstance(value, bytes) and value:
-            parts += [_varint(number << 3 | _BYTES), _varint(len(value)), value]
+            parts += [varint(number << 3 | _BYTES), varint(len(value)), value]
         elif not isinstance(value, bytes) and value:
-            parts += [_varint(number << 3 | _VARINT), _varint(value)]
+            parts += [varint(number << 3 | _VARINT), varint(value)]
     return b"".join(parts)
 
 
@@ -55,29 +57,8 @@ def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
     """Number and bytes of each field that has bytes."""
     position = 0
     while position < len(message):
-        tag, position = _read_varint(message, position)
-        size, position = _read_varint(message, position)  # of a field that is a number it is the number
+        tag, position = read_varint(message, position)
+        size, position = read_varint(message, position)  # of a field that is a number it is the number
         if tag & 7 == _BYTES:
             yield tag >> 3, message[position : position + size]
             position += size
-
-
-def _varint(number: int) -> bytes:
-    number &= 2**64 - 1
-    encoded = bytearray()
-    while number > 0x7F:
-        encoded.append(number & 0x7F | 0x80)
-        number >>= 7
-    encoded.append(number)
-    return bytes(encoded)
-
-
-def _read_varint(data: bytes, position: int) -> tuple[int, int]:
-    number = shift = 0
-    while True:
-        byte = data[position]
-        position += 1
-        number |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return number, position
-        shift += 7

@@ -16,7 +16,6 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
-from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
 
 _METHODS: Final = (b"PUT", b"POST", b"DELETE", b"QGET", b"GET", b"SYNC")
@@ -34,7 +33,7 @@ def is_legacy(data: bytes) -> bool:
         if data[position] != 0x12:
             return False
         length, position = read_varint(data, position + 1)
-    except (IndexError, StorageError):
+    except IndexError:
         return False
     method = data[position : position + length]
     return len(method) == length and method in _METHODS

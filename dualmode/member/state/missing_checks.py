@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.errors import StorageError
 from dualmode.member.state.buckets import BucketRows
 from dualmode.runtime.varints import read_varint, varint
 
@@ -88,6 +87,6 @@ def read(data: bytes) -> tuple[int, int] | None:
         if end != start + length or data[end : end + len(_TAG)] != _TAG:
             return None
         checks, end = read_varint(data, end + len(_TAG))
-    except (IndexError, StorageError):
+    except IndexError:
         return None
     return (checks, request_id) if end == len(data) else None

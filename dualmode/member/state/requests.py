@@ -13,7 +13,6 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
-from dualmode.errors import StorageError
 from dualmode.member.state import legacy_requests, missing_checks, names, unusual_entries
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.kv import put_fast_path, transaction_fast_path
@@ -114,7 +113,7 @@ def may_delete_many(data: bytes) -> bool:
                     return True
                 operations += 1
             position += length
-    except (IndexError, StorageError):
+    except IndexError:
         return False
     return False
 
@@ -222,7 +221,7 @@ def _usual(data: bytes) -> Decoded | None:
         if data[end : end + 2] != _HEADER_TAG or len(data) != end + 3 + data[end + 2] or data[end + 3] != 0x08:
             return None
         request_id, behind = _read_id(data, end + 4)
-    except (IndexError, StorageError):
+    except IndexError:
         return None
     if behind != len(data):
         return None

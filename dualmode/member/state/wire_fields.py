@@ -8,7 +8,6 @@ from typing import Final
 
 from google.protobuf.message import DecodeError
 
-from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint, varint
 
 #: The wire type of what begins with its length: text, bytes, messages.
@@ -51,7 +50,7 @@ def read(data: bytes) -> Iterator[Field]:
             at = end
         if depth:
             raise IndexError
-    except (IndexError, KeyError, StorageError):
+    except (IndexError, KeyError):
         raise DecodeError("a message is cut short") from None
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from typing import ClassVar, Final
 
-from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
 
 _KEY: Final = 0x0A
@@ -46,7 +45,7 @@ def read(data: bytes) -> UsualPut | None:
         if not size or data[end] != _VALUE:
             return None
         value_size, value_start = read_varint(data, end + 1)
-    except (IndexError, StorageError):
+    except IndexError:
         return None
     if value_start + value_size != len(data):
         return None

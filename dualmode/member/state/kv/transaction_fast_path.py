@@ -18,7 +18,6 @@ from typing import Final
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import StorageError
 from dualmode.member.state.kv.transaction import (
     UNLIMITED,
     Compare,
@@ -50,7 +49,7 @@ def read(data: bytes, max_operations: int = UNLIMITED) -> Transaction | None:
     """The transaction; None: ask protobuf, which also says what is wrong with bytes that are no TxnRequest."""
     try:
         return _read(data, max_operations)
-    except (IndexError, StorageError, DecodeError):
+    except (IndexError, DecodeError):
         return None
 
 
