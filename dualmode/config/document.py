@@ -124,7 +124,7 @@ def _row(option: Option) -> str:
     default = f"`{option.default}`" if option.default else ""
     if option.proxy_default is not None:
         default = f"{default}; `{option.proxy_default}` for `dualmode proxy`".removeprefix("; ")
-    notes = []
+    notes = [f"etcd's default: {option.etcd_default}."] if option.etcd_default else []
     if option.modes == (Mode.PROXY,):
         notes.append("Proxy only.")
     if option.place is not None:

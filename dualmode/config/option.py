@@ -51,6 +51,8 @@ class Option:
     ignored: str = ""
     #: The default of `dualmode proxy`, where it differs.
     proxy_default: str | None = None
+    #: etcd's default, for the reference page, if it differs from `default`.
+    etcd_default: str = ""
     is_secret: bool = False
     #: Spaces at its ends may be meant.
     keeps_spaces: bool = False

@@ -131,8 +131,8 @@ def test_notices_of_what_does_nothing() -> None:
     loaded = load("member", ["--enable-v2", "--endpoints=a:1"], {"ETCD_NAMESPACE": "n", "ETCD_LOGGER": "zap"})
     assert loaded.notices_for(Mode.MEMBER) == [
         "--endpoints means nothing to a member",
-        "ETCD_LOGGER is accepted and does nothing: lines have zap's field names in any case",
-        "--enable-v2 is accepted and does nothing: the v2 API is gone, as from etcd 3.6",
+        "ETCD_LOGGER is accepted and does nothing: logs always use zap's field names",
+        "--enable-v2 is accepted and does nothing: the v2 API is not supported, as in etcd 3.6",
     ]
     loaded.settings(Mode.MEMBER)
 
