@@ -115,7 +115,7 @@ class MemberCore:
         self._make_snapshot_services()
         self._compacted = self.store.compacted
         # The write of a client that is alone goes to the log where the connection that has read it ends its
-        # `with flusher` (`edge/connection/reading.py`).
+        # `with flusher` (`edge/connection.py`).
         flusher.before_answers = self.replica.single_writes.at_end_of_read
 
     def _make_snapshot_services(self) -> None:

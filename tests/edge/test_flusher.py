@@ -4,7 +4,7 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.edge.connection.answering import LONG_ANSWER_BYTES
+from dualmode.edge.connection import LONG_ANSWER_BYTES
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
 from dualmode.http.interface import RequestHead

@@ -9,8 +9,7 @@ import pytest
 import trio
 
 from dualmode import limits
-from dualmode.edge.connection.answering import LONG_ANSWER_BYTES
-from dualmode.edge.connection.sending import PIPELINED_PER_SEND
+from dualmode.edge.connection import LONG_ANSWER_BYTES, PIPELINED_PER_SEND
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.http.h1 import Http1ServerConnection

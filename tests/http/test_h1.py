@@ -11,8 +11,7 @@ from hypothesis import strategies as st
 
 from dualmode import limits
 from dualmode.http.h1 import Http1ServerConnection
-from dualmode.http.h1.base import HTTP1_IDLE_TIMEOUT_SECONDS
-from dualmode.http.h1.connection import HALF_CLOSED_SECONDS
+from dualmode.http.h1.connection import HALF_CLOSED_SECONDS, HTTP1_IDLE_TIMEOUT_SECONDS
 from dualmode.http.interface import (
     STREAMED,
     BodyTooLarge,

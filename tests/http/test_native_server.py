@@ -21,10 +21,12 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.native import Http2Options, ServerConnection
-from dualmode.http.native.base import HTTP2_FRAME_TIMEOUT_SECONDS
 from dualmode.http.native.budgets import HTTP2_RESETS_PER_SECOND
-from dualmode.http.native.connection import HTTP2_CONTINUATION_FRAMES
-from dualmode.http.native.control import HTTP2_SENT_FRAME_BYTES
+from dualmode.http.native.connection import (
+    HTTP2_CONTINUATION_FRAMES,
+    HTTP2_FRAME_TIMEOUT_SECONDS,
+    HTTP2_SENT_FRAME_BYTES,
+)
 from dualmode.http.native.server import JOINED_DATA_BYTES
 from dualmode.http.native.stream_table import HTTP2_REMEMBERED_RESETS
 from dualmode.http.options import (

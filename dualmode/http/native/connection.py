@@ -13,29 +13,84 @@ The hot path is written out flat: two frames per call, hundreds of calls per rea
 
 from __future__ import annotations
 
-from typing import Final
+from functools import lru_cache
+from typing import Any, Final
 
 from dualmode import limits
-from dualmode.http.interface import ErrorCode, Event
-from dualmode.http.native.control import ControlFrames
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError, protocol_error
+from dualmode.http.interface import (
+    ConnectionEnded,
+    ErrorCode,
+    Event,
+    Fields,
+    GoawayReceived,
+    StreamDrained,
+    StreamReset,
+)
+from dualmode.http.keepalive import Due, Keepalive
+from dualmode.http.native import settings
+from dualmode.http.native.budgets import Budgets
+from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError, frame_size_error, protocol_error
+from dualmode.http.native.flow import MAX_WINDOW, ReceiveWindow
+from dualmode.http.native.frame_reader import FrameReader
 from dualmode.http.native.frames import (
+    ACK,
     CONTINUATION,
     DATA,
     END_HEADERS,
     END_STREAM,
+    GOAWAY,
     HEADERS,
+    MAX_STREAM_ID,
     NAMES,
     PADDED,
+    PING,
+    PREFACE,
+    PRIORITY,
     PRIORITY_FLAG,
+    PUSH_PROMISE,
+    RST_STREAM,
     SETTINGS,
+    WINDOW_UPDATE,
+    build,
+    build_goaway,
+    build_reset,
+    build_window_update,
     check_shape,
+    depends_on_itself,
+    read_u32,
     strip_padding,
     strip_priority,
 )
-from dualmode.http.native.states import HALF_CLOSED_LOCAL
+from dualmode.http.native.header_blocks import HeaderDecoder
+from dualmode.http.native.outgoing import Outgoing
+from dualmode.http.native.states import HALF_CLOSED_LOCAL, IDLE, OPEN, RESET_BY_PEER, RESET_BY_US
 from dualmode.http.native.stream import Stream
+from dualmode.http.native.stream_table import StreamTable
 from dualmode.http.options import Http2Options
+
+#: A frame or header block that has begun must be complete within this time: the slow trickle.
+HTTP2_FRAME_TIMEOUT_SECONDS: Final = 30.0
+
+#: Our pings carry what they are for.
+KEEPALIVE_PING: Final = b"keepaliv"
+DRAIN_PING: Final = b"draining"
+
+
+@lru_cache(maxsize=16)  # a process has a handful of options
+def _greeting(options: Http2Options, is_client: bool) -> bytes:
+    """What a connection begins with."""
+    greeting = PREFACE if is_client else b""
+    greeting += build(SETTINGS, 0, 0, settings.announce(options, is_client))
+    extra_bytes = options.connection_window_bytes - settings.DEFAULT_WINDOW_BYTES
+    return greeting + build_window_update(0, extra_bytes) if extra_bytes > 0 else greeting
+
+
+#: The greatest frame we send to a peer that takes more: above it streams wait for each other and nothing is won.
+HTTP2_SENT_FRAME_BYTES: Final = 256 * 1024
+
+_GOAWAY_BYTES: Final = 8
+#: A SETTINGS frame that moves every stream's window costs one idle frame more for so many streams.
+_STREAMS_PER_CHARGE: Final = 64
 
 #: CONTINUATION frames per header block: more is the 2024 flood (CVE-2024-27316), unless they carry as much as this.
 HTTP2_CONTINUATION_FRAMES: Final = 16
@@ -62,14 +117,399 @@ class _OpenBlock:
         self.since = now
 
 
-class Connection(ControlFrames):
-    """What the two roles have in common."""
+class Connection:
+    """The state and behaviour that the client and server roles share."""
+
+    _is_client = False
+    #: Each role remembers blocks in its own terms.
+    _decoder: HeaderDecoder[Any]
 
     def __init__(self, options: Http2Options) -> None:
-        super().__init__(options)
+        self._options = options
+        self._table = StreamTable()
+        #: The table's live streams; the hot path goes straight to them.
+        self._streams = self._table.live
+        self._outgoing = Outgoing()
+        self._budgets = Budgets()
+        self._reader = FrameReader(options.frame_bytes, b"" if self._is_client else PREFACE)
+        self._keepalive = Keepalive(options)
+        self._events: list[Event] = []
+        #: Counts what was read: events of the read under way have not been seen by anybody.
+        self._reads = 0
+        self._now = 0.0
+        #: What the peer may send. Until it has acknowledged our SETTINGS it may go by the protocol's default.
+        self._incoming = ReceiveWindow(max(options.connection_window_bytes, settings.DEFAULT_WINDOW_BYTES))
+        self._stream_window = max(options.stream_window_bytes, settings.DEFAULT_WINDOW_BYTES)
+        self._settings_sent_at: float | None = None
+        #: The last stream we take, once said.
+        self._goaway_last: int | None = None
+        self._drain_since: float | None = None
+        self._peer_is_leaving = False
+        self._is_ended = False
         #: The only frame type that may come now, or _ANY. The first one is SETTINGS (section 3.4).
         self._expected = SETTINGS
         self._block: _OpenBlock | None = None
+
+    def start(self, now: float) -> None:
+        """Queues preface (client), SETTINGS, and the rest of the connection's window."""
+        self._now = now
+        self._settings_sent_at = now
+        self._reader.partial_since = now  # the peer's preface is due
+        self._keepalive.last_heard_at = now
+        self._budgets.refilled_at = now
+        self._outgoing.parts.append(_greeting(self._options, self._is_client))
+
+    def take_output(self) -> bytes:
+        """All bytes to send now."""
+        return self._outgoing.take()
+
+    @property
+    def open_streams(self) -> int:
+        """Streams that are open or half-closed."""
+        return len(self._streams)
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether only the sending of the output is left to do."""
+        return self._is_ended or (not self._streams and (self._goaway_last is not None or self._peer_is_leaving))
+
+    # --- Sending -------------------------------------------------------------------------------------------------
+
+    def unsent_bytes(self, stream_id: int) -> int:
+        """Bytes that wait for windows on a stream."""
+        stream = self._streams.get(stream_id)
+        return 0 if stream is None else stream.queued_bytes
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        """Body bytes, sent or queued."""
+        stream = self._sendable(stream_id)
+        if stream is None:
+            return
+        self._note_useful_output()
+        if self._outgoing.send(stream, b"" if stream.is_head_method else data, end):
+            self._our_half_ended(stream)
+
+    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
+        """Ends our half, after what is queued."""
+        stream = self._sendable(stream_id)
+        if stream is None:
+            return
+        self._note_useful_output()
+        if self._outgoing.finish(stream, None if stream.is_head_method else trailers):
+            self._our_half_ended(stream)
+
+    def reset_stream(self, stream_id: int, error_code: int) -> None:
+        """RST_STREAM; the stream is forgotten with what is queued for it."""
+        stream = self._streams.get(stream_id)
+        if stream is not None:
+            self._remove(stream)
+            self._send_reset(stream_id, error_code)
+
+    def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
+        """The driver has consumed so much of a streamed body."""
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            return  # credited when the stream went
+        flow_bytes = min(flow_bytes, stream.unacknowledged)
+        stream.unacknowledged -= flow_bytes
+        self._incoming.consumed += flow_bytes
+        self._credit_connection()
+        self._credit_stream(stream)
+
+    def _sendable(self, stream_id: int) -> Stream | None:
+        """The stream, if our half of it is open."""
+        stream = self._streams.get(stream_id)
+        if stream is None or stream.state == HALF_CLOSED_LOCAL or (stream.queue is not None and stream.queue.ends):
+            return None
+        return stream
+
+    def _pump(self, stream: Stream, frames: int = -1) -> None:
+        """A window has opened for a stream: sends what waits, and tells the driver when little is left."""
+        if stream.queue is None:
+            return
+        before = stream.queued_bytes
+        has_ended = self._outgoing.pump(stream, frames)  # which takes the queue away when it is empty
+        after = stream.queued_bytes
+        if has_ended or after < before:
+            self._note_useful_output()
+        if has_ended:
+            self._our_half_ended(stream)
+            return
+        if before >= limits.HTTP2_LOW_WATER_BYTES > after:
+            self._events.append(StreamDrained(stream.stream_id))
+
+    def _our_half_ended(self, stream: Stream) -> None:
+        """END_STREAM has been sent. The roles differ."""
+        raise NotImplementedError
+
+    def _note_useful_output(self) -> None:
+        """A frame that carries something leaves: the peer has a reason to answer it with credit and pings."""
+        self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+
+    # --- Credit for the peer -------------------------------------------------------------------------------------
+
+    def _credit_connection(self) -> None:
+        """Gives back what is consumed of the connection's window, when it is half of it."""
+        increment = self._incoming.credit()
+        if increment:
+            self._outgoing.parts.append(build_window_update(0, increment))
+
+    def _credit_stream(self, stream: Stream) -> None:
+        """The same for a stream, while the peer may still send on it."""
+        spent = self._stream_window - stream.window_left - stream.unacknowledged
+        if spent > self._stream_window // 2 and stream.state <= HALF_CLOSED_LOCAL:
+            stream.window_left += spent
+            self._outgoing.parts.append(build_window_update(stream.stream_id, spent))
+
+    # --- Streams that go -----------------------------------------------------------------------------------------
+
+    def _remove(self, stream: Stream) -> None:
+        """Takes a stream out of the table; what it held is given back."""
+        del self._streams[stream.stream_id]
+        self._incoming.consumed += stream.unacknowledged
+        if stream.queue is not None:
+            self._outgoing.drop(stream)
+
+    def _send_reset(self, stream_id: int, error_code: int) -> None:
+        self._table.note_reset(stream_id, RESET_BY_US)
+        self._outgoing.parts.append(build_reset(stream_id, error_code))
+
+    def _reset_faulty(self, fault: StreamFaultError) -> None:
+        """The peer broke a rule on one stream. On a stream that was never opened there is nothing to reset: then it is
+        the connection's fault (allowed by RFC 9113 section 5.4.2)."""
+        stream_id = fault.stream_id
+        if self._table.state_of(stream_id) == IDLE:
+            raise ConnectionFaultError(fault.code, fault.text)
+        stream = self._streams.get(stream_id)
+        if stream is not None:
+            if self._is_told(stream):
+                self._events.append(StreamReset(stream_id, fault.code, by_peer=False))
+            self._remove(stream)
+        self._send_reset(stream_id, fault.code)
+        self._budgets.charge_reset()
+
+    @staticmethod
+    def _is_told(stream: Stream) -> bool:
+        """Whether the driver has heard of a stream: not while its body is being gathered."""
+        return stream.body_limit < 0 or stream.state > OPEN
+
+    # --- The end -------------------------------------------------------------------------------------------------
+
+    def close(self, error_code: int = 0, debug: bytes = b"") -> None:
+        """GOAWAY. The orderly end of a server first only asks the client to open no more streams, and says which ones
+        it takes after one round trip (RFC 9113 section 6.8): no call is refused that was on its way."""
+        if self._is_ended or self._goaway_last is not None:
+            return
+        if error_code or self._is_client:
+            self._send_goaway(error_code, debug)
+        elif self._drain_since is None:
+            self._drain_since = self._now
+            self._outgoing.parts.append(build_goaway(MAX_STREAM_ID, error_code, debug))
+            self._outgoing.parts.append(build(PING, 0, 0, DRAIN_PING))
+
+    def _send_goaway(self, error_code: int, debug: bytes) -> None:
+        """The last word. Streams above are ignored from now on, and safe for the client to try elsewhere."""
+        last = 0 if self._is_client else max(self._table.highest, 0)
+        self._goaway_last = last
+        self._decoder.memory.clear()  # from now on every header block is looked at
+        self._outgoing.parts.append(build_goaway(last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
+
+    def _fail(self, fault: ConnectionFaultError) -> None:
+        """The peer broke the connection: GOAWAY, and everything on it is lost."""
+        self._send_goaway(fault.code, fault.text.encode())
+        self._end(fault.text, fault.code, fault.code)
+
+    def _end(self, error: str, error_code: int, lost_code: int) -> None:
+        """Nothing more is read. `lost_code` is what the open streams hear."""
+        self._is_ended = True
+        for stream in self._streams.values():
+            if self._is_told(stream):
+                self._events.append(StreamReset(stream.stream_id, lost_code, by_peer=not error))
+            self._outgoing.drop(stream)
+        self._streams.clear()
+        self._events.append(ConnectionEnded(error, error_code))
+
+    def _take_events(self) -> list[Event]:
+        events = self._events
+        self._events = []
+        return events
+
+    # --- Timers --------------------------------------------------------------------------------------------------
+
+    def tick(self, now: float) -> list[Event]:
+        """Looks at the timers: unacknowledged SETTINGS, slow trickle, draining, keepalive."""
+        if self._is_ended:
+            return self._take_events()
+        self._now = now
+        self._budgets.refill(now)
+        try:
+            self._check_timeouts(now)
+        except ConnectionFaultError as fault:
+            self._fail(fault)
+        return self._take_events()
+
+    def _check_timeouts(self, now: float) -> None:
+        sent_at, partial_since = self._settings_sent_at, self._partial_since()
+        if sent_at is not None and now - sent_at >= self._options.settings_timeout_seconds:
+            raise ConnectionFaultError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
+        if partial_since is not None and now - partial_since >= HTTP2_FRAME_TIMEOUT_SECONDS:
+            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "a frame or header block stayed incomplete")
+        if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
+            self._finish_draining()
+        may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
+        due = self._keepalive.look(now, may_ping)
+        if due is Due.PING:
+            self._outgoing.parts.append(build(PING, 0, 0, KEEPALIVE_PING))
+        elif due is Due.GIVE_UP:
+            raise ConnectionFaultError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
+
+    def _partial_since(self) -> float | None:
+        """Since when the peer owes us the rest of something."""
+        return self._reader.partial_since if self._block is None else self._block.since
+
+    def _finish_draining(self) -> None:
+        self._drain_since = None
+        if self._goaway_last is None:
+            self._send_goaway(ErrorCode.NO_ERROR, b"")
+
+    # --- Control frames ------------------------------------------------------------------------------------------
+
+    def _on_control(self, kind: int, flags: int, stream_id: int, payload: bytes) -> None:
+        self._budgets.charge_idle_frame()
+        check_shape(kind, stream_id, len(payload))
+        if kind == WINDOW_UPDATE:
+            self._on_window_update(stream_id, payload)
+        elif kind == RST_STREAM:
+            self._on_reset(stream_id, payload)
+        elif kind == SETTINGS:
+            self._on_settings(flags, payload)
+        elif kind == PING:
+            self._on_ping(flags, payload)
+        elif kind == GOAWAY:
+            self._on_goaway(payload)
+        elif kind == PRIORITY:
+            # Priorities are deprecated and ignored (section 5.3.2), but for one that makes no sense (RFC 7540 5.3.1).
+            if depends_on_itself(stream_id, payload):
+                raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
+        elif kind == PUSH_PROMISE:
+            raise protocol_error("PUSH_PROMISE, though push is off")
+        # Unknown types are ignored (section 4.1).
+
+    # --- Streams -------------------------------------------------------------------------------------------------
+
+    def _on_reset(self, stream_id: int, payload: bytes) -> None:
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            self._table.judge(RST_STREAM, stream_id)
+            return
+        if self._is_told(stream):
+            self._events.append(StreamReset(stream_id, read_u32(payload, 0)[0], by_peer=True))
+        self._remove(stream)
+        self._table.note_reset(stream_id, RESET_BY_PEER)
+        if not self._is_client:
+            self._budgets.charge_reset()
+
+    def _on_window_update(self, stream_id: int, payload: bytes) -> None:
+        increment: int = read_u32(payload, 0)[0] & MAX_WINDOW
+        if stream_id:
+            self._widen_stream(stream_id, increment)
+            return
+        if increment == 0:
+            raise protocol_error("WINDOW_UPDATE of 0 on the connection")
+        outgoing = self._outgoing
+        outgoing.window += increment
+        if outgoing.window > MAX_WINDOW:
+            raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
+        while (stream := outgoing.next_waiting()) is not None:
+            self._pump(stream, frames=1)
+
+    def _widen_stream(self, stream_id: int, increment: int) -> None:
+        stream = self._streams.get(stream_id)
+        if stream is None:
+            self._table.judge(WINDOW_UPDATE, stream_id)
+            return
+        if increment == 0:
+            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
+        stream.send_window += increment
+        if stream.send_window > MAX_WINDOW:
+            raise StreamFaultError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
+        self._pump(stream)
+
+    # --- The connection ------------------------------------------------------------------------------------------
+
+    def _on_settings(self, flags: int, payload: bytes) -> None:
+        if flags & ACK:
+            self._on_settings_ack(payload)
+            return
+        values = settings.parse(payload, from_server=self._is_client)
+        if settings.HEADER_TABLE_SIZE in values:
+            self._outgoing.limit_table(values[settings.HEADER_TABLE_SIZE])
+        if settings.MAX_FRAME_SIZE in values:
+            self._outgoing.frame_bytes = min(values[settings.MAX_FRAME_SIZE], HTTP2_SENT_FRAME_BYTES)
+        if settings.MAX_CONCURRENT_STREAMS in values:
+            self._peer_allows_streams(values[settings.MAX_CONCURRENT_STREAMS])
+        if settings.INITIAL_WINDOW_SIZE in values:
+            self._move_send_windows(values[settings.INITIAL_WINDOW_SIZE])
+        self._outgoing.parts.append(build(SETTINGS, ACK, 0))
+
+    def _on_settings_ack(self, payload: bytes) -> None:
+        """Our settings are in force with the peer: an initial window below the default shrinks the streams now."""
+        if payload:
+            raise frame_size_error("SETTINGS acknowledgement with a payload")
+        if self._settings_sent_at is None:
+            return
+        self._settings_sent_at = None
+        change = self._options.stream_window_bytes - self._stream_window
+        if change:
+            self._stream_window += change
+            for stream in self._streams.values():
+                stream.window_left += change
+
+    def _move_send_windows(self, initial_window: int) -> None:
+        """A new initial window moves the windows of all streams by the difference, below zero if need be (6.9.2)."""
+        change = initial_window - self._outgoing.initial_window
+        if not change:
+            return
+        self._budgets.charge_idle_frame(len(self._streams) // _STREAMS_PER_CHARGE)
+        self._outgoing.initial_window = initial_window
+        for stream in self._streams.values():
+            stream.send_window += change
+            if stream.send_window > MAX_WINDOW:
+                raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, "SETTINGS make a stream's window overflow")
+        if change > 0:
+            self._pump_all()
+
+    def _pump_all(self) -> None:
+        waiting: list[Stream] = [stream for stream in self._streams.values() if stream.queue is not None]
+        for stream in waiting:
+            self._pump(stream)
+
+    def _peer_allows_streams(self, count: int) -> None:
+        """SETTINGS_MAX_CONCURRENT_STREAMS: of use to clients only."""
+
+    def _on_ping(self, flags: int, payload: bytes) -> None:
+        if not flags & ACK:
+            self._judge_ping()
+            self._outgoing.parts.append(build(PING, ACK, 0, payload))
+        elif payload == DRAIN_PING and self._drain_since is not None:
+            self._finish_draining()
+
+    def _judge_ping(self) -> None:
+        """Whether the peer pings too often. Only servers mind."""
+
+    def _on_goaway(self, payload: bytes) -> None:
+        if len(payload) < _GOAWAY_BYTES:
+            raise frame_size_error(f"GOAWAY of {len(payload)} bytes")
+        last: int = read_u32(payload, 0)[0] & MAX_STREAM_ID
+        code: int = read_u32(payload, 4)[0]
+        self._peer_is_leaving = True
+        self._events.append(GoawayReceived(last, code, payload[_GOAWAY_BYTES:]))
+        self._lose_streams_above(last)
+
+    def _lose_streams_above(self, last: int) -> None:
+        """Streams the peer will not take: of meaning to clients only."""
+
+    # --- Receiving -----------------------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now: float) -> list[Event]:
         """Bytes from the peer in any cut; b"" says that it has closed its half."""
@@ -117,9 +557,6 @@ class Connection(ControlFrames):
             raise protocol_error(f"{name} where only {NAMES[self._expected]} may come")
         if kind == SETTINGS:
             self._expected = _ANY
-
-    def _partial_since(self) -> float | None:
-        return self._reader.partial_since if self._block is None else self._block.since
 
     # --- Header blocks -------------------------------------------------------------------------------------------
 

@@ -1,0 +1,449 @@
+"""Does: one client connection: read, hand all that is complete to its routes, write once.
+
+A connection is a `Link` that is called when there is something to read (`edge/polling.py`). It handles everything that
+one read brought: the HTTP engine parses it, every complete call is given to its route, and what was answered leaves in
+one write (`edge/flusher.py`). Neither a connection nor a unary call has a task. Routes that need one get it with
+`spawn`, in the server's nursery, and a connection has one while it waits for a peer that does not read.
+
+Time is looked after from outside: `tick`, every second or two. There is no timer per connection or per read.
+
+The life of a connection: opening (`edge/handshake.py`), open, ending (our half is shut, the peer's last bytes are
+thrown away), over.
+"""
+
+from __future__ import annotations
+
+import ssl
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+import trio
+
+from dualmode import limits
+from dualmode.edge.flusher import Flusher, FlusherMember
+from dualmode.edge.handshake import Handshake
+from dualmode.edge.options import ServerOptions
+from dualmode.edge.polling import Polling
+from dualmode.edge.sniff import Speech
+from dualmode.edge.socket_stream import SocketStream
+from dualmode.edge.streams import Streams
+from dualmode.errors import PeerError
+from dualmode.http.interface import ErrorCode, Fields, HttpServerConnection, RequestHead
+from dualmode.http.routing import Mux, PeerIdentity, Sink
+from dualmode.runtime import log
+from dualmode.runtime.waking import Signal
+
+if TYPE_CHECKING:
+    import socket
+
+    from dualmode.http.h1 import Http1ServerConnection
+    from dualmode.http.native import ServerConnection as Http2ServerConnection
+
+
+class Host(Protocol):
+    """`edge/server.py`."""
+
+    mux: Mux
+    options: ServerOptions
+    flusher: Flusher
+    polling: Polling
+    now: Callable[[], float]
+
+    def start_task(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
+        """Starts a task that lives no longer than the server."""
+
+    def forget(self, connection: Any) -> None:
+        """The connection is over."""
+
+
+#: Answers of this length are handed to the kernel one by one, shorter ones leave together.
+LONG_ANSWER_BYTES: Final = 64 * 1024
+
+_log = log.get("edge")
+
+#: Answers to them that leave together: up to this many times `LONG_ANSWER_BYTES` is held for it.
+PIPELINED_PER_SEND: Final = 16
+
+
+class Connection(FlusherMember):
+    """An accepted connection, open from `begin` until it calls `Host.forget`."""
+
+    __slots__ = (
+        "_deadline",
+        "_flusher",
+        "_handshake",
+        "_http",
+        "_http1",
+        "_left_at_deadline",
+        "_server",
+        "_socket_stream",
+        "_streams",
+        "_unsent_bytes",
+        "_wanted",
+        "is_ending",
+        "peer",
+    )
+
+    def __init__(
+        self, server: Host, sock: socket.socket, address: str, allows_plain: bool, allows_tls: bool, now: float
+    ) -> None:
+        super().__init__()
+        self._server = server
+        self._flusher = server.flusher
+        self._socket_stream = SocketStream(sock, server.start_task, self._sent_all)
+        self._handshake: Handshake | None = Handshake(
+            self._socket_stream, address, server.options.tls, server.now, allows_plain, allows_tls
+        )
+        #: Mostly ours for HTTP/2: where that is said, compiled code calls it without looking its methods up.
+        self._http: Http2ServerConnection | HttpServerConnection | None = None
+        #: The same engine when it is HTTP/1.1, which has two wishes more: see `_pause` and `flush`.
+        self._http1: Http1ServerConnection | None = None
+        self._wanted = Signal()
+        self._streams = Streams(server.options.on_reset)
+        #: Above so much of it nothing is read.
+        self._unsent_bytes = server.options.unsent_bytes
+        #: When the connection is cut unless it has got on by then; None while it may live for ever.
+        self._deadline: float | None = now + server.options.handshake_timeout_seconds
+        self._left_at_deadline = 0
+        self.peer: PeerIdentity = self._handshake.peer
+        self.is_ending = False
+
+    # --- The Link interface --------------------------------------------------------------------------------------
+
+    def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
+        self._http.respond(stream_id, head, body, trailers)  # type: ignore[union-attr]
+        if self._streams.sinks:
+            self._streams.sinks.pop(stream_id, None)
+        if len(body) >= LONG_ANSWER_BYTES:
+            self.send_now()  # gathering is for short answers: a hundred of these would be copied together in vain
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def start_response(self, stream_id: int, head: Fields) -> None:
+        self._http.start_response(stream_id, head)  # type: ignore[union-attr]
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        self._http.send_data(stream_id, data, end)  # type: ignore[union-attr]
+        if end:
+            self._streams.sinks.pop(stream_id, None)
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
+        self._http.end_stream(stream_id, trailers)  # type: ignore[union-attr]
+        self._streams.sinks.pop(stream_id, None)
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def reset_stream(self, stream_id: int, error_code: int) -> None:
+        self._http.reset_stream(stream_id, error_code)  # type: ignore[union-attr]
+        self._streams.sinks.pop(stream_id, None)
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
+        self._http.acknowledge(stream_id, flow_bytes)  # type: ignore[union-attr]
+        if not self.is_dirty:
+            self._flusher.mark(self)
+
+    def unsent_bytes(self, stream_id: int) -> int:
+        """See routing.Link. Counts what waits in the socket's queue too, when anything does."""
+        return self._http.unsent_bytes(stream_id) + self._socket_stream.unsent_bytes  # type: ignore[union-attr]
+
+    def attach(self, stream_id: int, sink: Sink) -> None:
+        if self._is_open(stream_id):
+            self._streams.sinks[stream_id] = sink
+        else:
+            sink.on_reset(ErrorCode.CANCEL)
+
+    def is_awaited(self, stream_id: int) -> bool:
+        if not self._is_open(stream_id):
+            return False
+        return self._http1 is None or not self._socket_stream.has_been_left(limits.USUAL_ANSWER_SECONDS)
+
+    def _is_open(self, stream_id: int) -> bool:
+        http = self._http
+        return http is not None and not self._socket_stream.is_closed and http.is_awaited(stream_id, self._server.now())
+
+    def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
+        self._streams.spawn(self, self._server.start_task, function, args)
+
+    def _sent_all(self) -> None:
+        """The peer reads again: those who held back because of `unsent_bytes` may go on."""
+        self._go_on()
+        with self._flusher:
+            self._streams.drained(self)
+
+    def _go_on(self) -> None:
+        """There may be room for requests that were held back."""
+        if self._http1 is not None:
+            with self._flusher:
+                self._flusher.mark(self)
+
+    # --- Reading -------------------------------------------------------------------------------------------------
+
+    def begin(self) -> None:
+        """From here on it is called when there is something to read."""
+        try:
+            self._server.polling.watch(self._socket_stream.sock, self._on_readable)
+        except (OSError, trio.ClosedResourceError):
+            self.cut()  # the kernel watches no more of them, or the server has ended
+
+    def _on_readable(self) -> None:
+        """Reads once and answers what can be answered. Never raises."""
+        try:
+            if self._http1 is not None and not self._wants_input and not self.is_ending:
+                self._wait_in_task(self._pause)  # what it has sent before comes before what it sends now, or its end
+                return
+            if not self.is_ending:
+                data = self._socket_stream.receive_now()
+                if self._http is None:
+                    self._open(data)
+                elif data != b"":  # TLS may have given nothing yet
+                    self._take_in(data)
+            if self.is_ending:
+                self._linger()
+            elif not self._wants_input:
+                self._wait_in_task(self._pause)
+        except PeerError as error:
+            if self._handshake is not None:
+                self._handshake.tell_refusal(str(error), isinstance(error.__cause__, ssl.SSLEOFError))
+            else:
+                _log.debug("connection ended by a fault of the peer", peer=self.peer.address, error=str(error))
+            self._socket_stream.finish()
+            self.cut()
+        except OSError:
+            self.cut()  # the peer has reset it
+        except Exception:
+            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            self.cut()
+
+    def _open(self, data: bytes | None) -> None:
+        """Sets the engine up as soon as it is known what the peer speaks."""
+        handshake, options = self._handshake, self._server.options
+        assert handshake is not None
+        speech = Speech.UNKNOWN if data is None else handshake.take(data)
+        if speech is Speech.UNDECIDED:
+            if handshake.names:
+                self._wait_in_task(self._check_names)
+            return
+        if speech is Speech.UNKNOWN:
+            self._end()
+            return
+        self.peer = handshake.peer
+        self._handshake = None
+        classify = partial(_classify, self._server.mux, self.peer)
+        if speech is Speech.HTTP2:
+            http = options.http2(classify)
+        else:
+            scheme = b"https" if self.peer.is_tls else b"http"
+            http = self._http1 = options.http1(classify, scheme)
+        self._http = http
+        self._deadline = None  # from here on the engine's own timers hold
+        http.start(self._server.now())
+        if handshake.received:
+            self._take_in(handshake.received)
+        else:  # TLS has given nothing yet, but we may begin
+            self._flusher.mark(self)
+
+    def _take_in(self, data: bytes | None) -> None:
+        """Everything that these bytes bring (None: the peer's half has ended) is handled, and leaves in one write."""
+        http, flusher = self._http, self._flusher
+        assert http is not None
+        flusher.reader = self
+        with flusher:
+            events = http.receive(data or b"", self._server.now())
+            self._streams.handle(self, events)
+            if self._http1 is not None and self._server.polling.has_peer_ended:
+                self._server.options.on_reset()  # it has asked, and may be gone: whoever begins with it looks
+            is_answered = self.is_dirty
+            flusher.mark(self)
+        if len(events) == 1 and (is_answered or not self._streams.sinks):
+            self._server.polling.answered += 1
+        if data is None and (self._http1 is None or self._http1.is_finished):
+            self._end()
+
+    @property
+    def _wants_input(self) -> bool:
+        """Whether reading may go on: a peer that does not read our answers is not read from either."""
+        if self._http1 is not None and not self._http1.wants_input:
+            return False
+        return self._has_room
+
+    def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
+        """What takes waiting has a task; until it is over nothing is read."""
+        self._server.polling.forget(self._socket_stream.sock)
+        self._server.start_task(wait)
+
+    async def _check_names(self) -> None:
+        """A member is let in once DNS has said that its certificate is for the address it calls from."""
+        assert self._handshake is not None
+        await self._handshake.check_names()
+        if not self._socket_stream.is_closed:
+            self.begin()
+            self._on_readable()
+
+    async def _pause(self) -> None:
+        """Waits until the peer reads our answers; HTTP/1.1 has no flow control but not reading, so there also while a
+        body or pipelined requests pile up."""
+        while not self._wants_input and not self.is_ending:
+            if not self._has_room:
+                await self._socket_stream.wait_for_room()
+                self._go_on()
+            else:
+                await self._wanted.wait()
+        if not self._socket_stream.is_closed:
+            self.begin()
+
+    def _linger(self) -> None:
+        """Throws away what the peer still sends until it ends its half; `tick` cuts it when that takes too long."""
+        if self._socket_stream.discard():
+            return
+        if self._socket_stream.unsent_bytes:
+            self._wait_in_task(self._send_rest)
+        else:
+            self.cut()
+
+    async def _send_rest(self) -> None:
+        await self._socket_stream.wait_until_sent()
+        self.cut()
+
+    # --- Sending, timers and closing -----------------------------------------------------------------------------
+
+    def send_now(self) -> None:
+        """Sends what the engine has, and does nothing else: nobody is served and nothing ends before `flush`."""
+        if self._flusher.is_silent:
+            return
+        try:
+            data = self._http.take_output()  # type: ignore[union-attr]
+            if data:
+                self._socket_stream.send(data)
+        except Exception:
+            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            self.cut()
+
+    def flush(self) -> None:
+        """Sends what the engine has, and does what follows from that; called by the flusher."""
+        if self._flusher.is_silent:
+            return
+        self.is_dirty = False
+        http = self._http
+        assert http is not None
+        try:
+            if self._http1 is not None:
+                self._advance(self._http1)
+            self.send_now()
+            if self._streams.are_over or http.is_finished:
+                if self._streams.sinks:  # the engine has given the peer up while something was sent
+                    self._streams.handle(self, http.tick(self._server.now()))
+                self._end()
+        except Exception:
+            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            self.cut()
+
+    def _advance(self, http1: Http1ServerConnection) -> None:
+        """An answer may have made room for a request that is here already, or for more input."""
+        served = 0
+        while http1.has_more and self._has_room:
+            events = http1.tick(self._server.now())
+            if not events:
+                break
+            self._streams.handle(self, events)
+            served += 1
+            if served % PIPELINED_PER_SEND == 0:
+                self.send_now()
+        self._wanted.set()
+
+    @property
+    def _has_room(self) -> bool:
+        """Whether the peer reads what it was answered. Until it does, requests that it has pipelined wait too."""
+        return self._socket_stream.unsent_bytes <= self._unsent_bytes
+
+    @property
+    def is_urgent(self) -> bool:
+        """It has a deadline, so it is looked at in every tick."""
+        return self._deadline is not None
+
+    def tick(self, now: float) -> None:
+        """Looks at the timers; the server calls it, and flushes afterwards."""
+        if self._deadline is not None:
+            if now >= self._deadline and not self._is_still_sending(now):
+                self.cut()
+        elif self._http is not None:
+            http1 = self._http1
+            try:
+                events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_room)
+                self._streams.handle(self, events)
+            except Exception:
+                _log.exception(
+                    "connection ended by a fault in dualmode itself, please report it", peer=self.peer.address
+                )
+                self.cut()
+            self._flusher.mark(self)
+
+    def close(self) -> None:
+        """Orderly: calls in flight may finish, new ones are refused, then the connection ends."""
+        if self._http is None:
+            self.cut()
+        elif not self.is_ending:
+            self._http.close()
+            self._flusher.mark(self)
+
+    def leave(self) -> None:
+        """After `close`, again and again: goes on without an answer of the peer's. It hears which calls were taken
+        (others are safe to repeat elsewhere), and once it has been told everything the connection is cut."""
+        if self.is_ending:
+            if not self._socket_stream.unsent_bytes:
+                self.cut()
+        elif self._http is not None and self._http1 is None:
+            self.tick(self._server.now() + limits.HTTP2_GOAWAY_GRACE_SECONDS)
+
+    def cut(self) -> None:
+        """Ends it now: nobody may wait for this connection any longer."""
+        if self._socket_stream.is_closed:
+            return
+        self.is_ending = self.is_dirty = True  # dirty for ever: nothing is marked any more
+        self._wanted.set()
+        self._server.polling.forget(self._socket_stream.sock, is_closing=True)
+        self._socket_stream.abort()
+        if self._http is not None and not self._streams.are_over:
+            try:
+                self._streams.handle(self, self._http.receive(b"", self._server.now()))
+            except Exception:
+                _log.exception(
+                    "a connection was not ended in order, by a fault in dualmode itself, please report it",
+                    peer=self.peer.address,
+                )
+        self._streams.cut(self)
+        self._server.forget(self)
+
+    def _end(self) -> None:
+        """The polite end: what is queued leaves, then our half is shut."""
+        if self.is_ending:
+            return
+        self.is_ending = True
+        self._left_at_deadline = self._socket_stream.unsent_bytes
+        self._deadline = self._server.now() + self._server.options.linger_seconds
+        self._socket_stream.discard()  # a peer that says goodbye has mostly closed already
+        self._socket_stream.finish()
+
+    def _is_still_sending(self, now: float) -> bool:
+        """A last answer may be long and its reader slow: while it gets shorter, the deadline moves."""
+        left = self._socket_stream.unsent_bytes
+        if left >= self._left_at_deadline:
+            return False
+        self._left_at_deadline = left
+        self._deadline = now + self._server.options.linger_seconds
+        return True
+
+
+def _classify(mux: Mux, peer: PeerIdentity, head: RequestHead) -> int:
+    """The engine's Classifier: resolves the route, once per head."""
+    route = head.route
+    if route is None:
+        route = head.route = mux.resolve(head, peer)
+    limit: int = route.body_limit
+    return limit
