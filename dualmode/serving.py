@@ -18,7 +18,6 @@ from dualmode import limits
 from dualmode.config.settings import ServingSettings, TlsSettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.admission import Admission
-from dualmode.edge.certificate_watch import CertificateWatch
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.http_date import HttpClock
 from dualmode.edge.listener import Listener, bind_all
@@ -26,6 +25,7 @@ from dualmode.edge.mux import PartialMux
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
+from dualmode.edge.tls.expiry import ExpiryMonitor
 from dualmode.http.engines import ENGINES
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.options import Http2Options
@@ -60,7 +60,7 @@ class Serving:
         self._flusher = flusher
         groups = [settings.tls] if peer_tls is None else [settings.tls, peer_tls]
         #: Says when certificates end; whoever serves runs it.
-        self.certificates = CertificateWatch(
+        self.certificates = ExpiryMonitor(
             (*(file for one in groups for file in (one.cert_file, one.client_cert_file)), *other_certificates),
             (one.trusted_ca_file for one in groups),
         )
@@ -197,7 +197,7 @@ def server_tls(group: TlsSettings, fixtures: Path, urls: Iterable[Url]) -> Serve
         return None
     cert_file, key_file = group.cert_file, group.key_file
     if group.is_automatic and not cert_file:
-        from dualmode.edge.self_signed import self_signed_pair  # what makes certificates is long to import
+        from dualmode.edge.tls.self_signed import self_signed_pair  # what makes certificates is long to import
 
         hosts = [url.host for url in tls_urls if not url.is_unix]
         now = datetime.datetime.now(datetime.UTC)

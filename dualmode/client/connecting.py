@@ -11,10 +11,10 @@ import trio
 
 from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
-from dualmode.edge.client_handshake import shake_hands
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ClientTls
+from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, reason_of
 from dualmode.http.interface import HttpClientConnection
 from dualmode.urls import Url
@@ -38,7 +38,7 @@ async def connect(
             holder: list[UpstreamConnection] = []
             socket_stream = SocketStream(sock, start_task, lambda: holder[0].sent_all() if holder else None)
             try:
-                first = await shake_hands(socket_stream, tls, target, wants_http2=True) if target.is_tls else b""
+                first = await client_handshake(socket_stream, tls, target, wants_http2=True) if target.is_tls else b""
                 connection = UpstreamConnection(socket_stream, make_http(), target, flusher)
                 holder.append(connection)
                 start_task(connection.run, first)

@@ -113,9 +113,9 @@ def from_reset(error_code: int, may_have_left: bool) -> CallError:
 def reason_lost(error: Any) -> str:
     """What has ended a connection, or kept it from being made."""
     if getattr(error, "reason", None):  # of TLS: who has no such connection need not load what is known of it
-        from dualmode.edge import tls_reasons
+        from dualmode.edge.tls.errors import describe_error
 
-        return tls_reasons.in_words(error)
+        return describe_error(error)
     if isinstance(error, TimeoutError):  # TLS has words of its own for it
         return "no answer in time"
     return str(getattr(error, "strerror", None) or error) or type(error).__name__

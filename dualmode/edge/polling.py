@@ -21,8 +21,6 @@ from typing import Final
 
 import trio
 
-from dualmode.edge.backoff import Backoff
-
 #: Connections read from before other tasks get their turn. More of them share a write to the log, fewer wait less.
 READS_PER_TURN: Final = 256
 #: How long the loop stands still for the next request of a client that is alone and was just answered: longer than one
@@ -34,6 +32,32 @@ POLLING_TURN_SECONDS: Final = 0.001
 _PEER_ENDED: Final[int] = select.EPOLLRDHUP
 #: After waiting in vain that many requests at most are not waited for.
 NEXT_REQUESTS_SKIPPED: Final = 64
+
+
+class WaitHeuristic:
+    """Asked at each chance to wait. After a vain wait twice as many chances are let pass as after the one before, up to
+    `limit`; one that was worth it makes good for all."""
+
+    __slots__ = ("_limit", "_next", "_passing")
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        self._passing = 0
+        self._next = min(1, limit)
+
+    def allows(self) -> bool:
+        """Whether to take this chance."""
+        if self._passing:
+            self._passing -= 1
+            return False
+        return True
+
+    def note(self, has_come: bool) -> None:
+        """What came of a wait."""
+        if has_come:
+            self._next = min(1, self._limit)
+        else:
+            self._passing, self._next = self._next, min(2 * self._next, self._limit)
 
 
 class Polling:
@@ -55,7 +79,7 @@ class Polling:
         #: Which descriptor had something to read last, -1 when it was several; and whether it had the time before, too.
         self._last_reader = -1
         self._is_alone = False
-        self._backoff = Backoff(most_skipped)
+        self._heuristic = WaitHeuristic(most_skipped)
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -96,10 +120,10 @@ class Polling:
 
     def _next_requests(self) -> list[tuple[int, int]]:
         """What has come since, or comes within a moment."""
-        if not self._is_alone or not self._backoff.allows():
+        if not self._is_alone or not self._heuristic.allows():
             return self._epoll.poll(0, READS_PER_TURN)
         ready = self._epoll.poll(NEXT_REQUEST_SECONDS, READS_PER_TURN)
-        self._backoff.note(has_come=bool(ready))
+        self._heuristic.note(has_come=bool(ready))
         return ready
 
     def watch(self, sock: socket.socket, on_readable: Callable[[], None]) -> None:

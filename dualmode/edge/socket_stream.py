@@ -21,7 +21,7 @@ from typing import Any, Final
 import trio
 
 from dualmode import limits
-from dualmode.edge.tls_session import TlsSession
+from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError
 from dualmode.runtime.waking import Signal
 

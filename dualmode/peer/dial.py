@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any
 import trio
 
 from dualmode import limits
-from dualmode.edge.client_handshake import shake_hands
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ClientTls
+from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
@@ -103,7 +103,7 @@ async def opened_stream(
         try:
             with trio.fail_after(read_seconds):
                 if target.is_tls:
-                    rest = await shake_hands(socket_stream, tls, target, wants_http2=False)
+                    rest = await client_handshake(socket_stream, tls, target, wants_http2=False)
                     if rest:
                         connection.receive_data(rest)
                 request = h11.Request(method="GET", target=path, headers=[("host", target.address), *fields])

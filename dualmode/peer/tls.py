@@ -21,7 +21,7 @@ def peer_client_tls(
     key_file = group.client_key_file or group.key_file
     automatic = group.is_automatic and not group.cert_file
     if automatic and any(url.is_tls for url in urls):
-        from dualmode.edge.self_signed import self_signed_pair  # what makes certificates is long to import
+        from dualmode.edge.tls.self_signed import self_signed_pair  # what makes certificates is long to import
 
         hosts = [url.host for url in urls if url.is_tls and not url.is_unix]
         now = datetime.datetime.now(datetime.UTC)

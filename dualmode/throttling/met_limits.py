@@ -7,7 +7,7 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Final
 
-from dualmode.edge.refusal_logging import Refusals
+from dualmode.edge.log_limiter import LogLimiter
 from dualmode.runtime import log
 
 #: Of whom it is known how often they had no line. Who was refused longest ago goes first.
@@ -22,7 +22,7 @@ class MetLimits:
     def __init__(self, text: str, now: Callable[[], float] = monotonic) -> None:
         self._text = text
         self._now = now
-        self._refusals = Refusals()
+        self._refusals = LogLimiter()
         self._untold: Counter[str] = Counter()
 
     def tell(self, option: str, **whose: str) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from dualmode.edge.self_signed import self_signed_pair
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
+from dualmode.edge.tls.self_signed import self_signed_pair
 from dualmode.errors import DualmodeError, StorageError
 from dualmode.peer.attached_stream import APPEND, MESSAGE
 from dualmode.peer.pipeline import PEER_POSTS, PEER_WAITING_POSTS

@@ -30,7 +30,7 @@ def make_management(
 def _tokens(settings: AuthSettings, now: Callable[[], float], has_early_members: Callable[[], bool]) -> Tokens:
     kind, _, rest = settings.token.partition(",")
     if kind == _WEB_TOKENS:
-        from dualmode.member.auth.web_tokens import WebTokens, read_keys  # what signs them is long to import
+        from dualmode.member.auth.jwt_tokens import JwtTokens, read_keys  # what signs them is long to import
 
-        return WebTokens(read_keys(rest), time.time)
+        return JwtTokens(read_keys(rest), time.time)
     return SimpleTokens(settings.token_ttl_seconds, now, has_early_members)

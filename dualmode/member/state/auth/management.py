@@ -25,7 +25,7 @@ HashPassword = Callable[[str], bytes]
 
 
 class Tokens(Protocol):
-    """The tokens of one kind. `simple_tokens` and `web_tokens` are the kinds."""
+    """The tokens of one kind. `simple_tokens` and `jwt_tokens` are the kinds."""
 
     def sign(self, username: str, auth_revision: int) -> str | None:
         """A token for a user whose password was right, made here; None where all members make it, through the log."""

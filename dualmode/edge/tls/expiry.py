@@ -9,8 +9,8 @@ from typing import Final
 
 import trio
 
-from dualmode.edge.certificate_dates import last_days
 from dualmode.runtime import log
+from dualmode.runtime.lazy_imports import import_aside
 
 #: How long before the end it is said, and how often: each day.
 EXPIRY_NOTICE: Final = timedelta(days=30)
@@ -19,7 +19,7 @@ LOOK_SECONDS: Final = 24 * 3600.0
 _log = log.get("edge")
 
 
-class CertificateWatch:
+class ExpiryMonitor:
     """Of one server. Files are read anew at each look: they are replaced while it runs."""
 
     def __init__(
@@ -36,10 +36,14 @@ class CertificateWatch:
 
     def ends(self) -> dict[str, datetime]:
         """File -> when what is in it is no longer good."""
+        if not self._files:
+            return {}
+        from dualmode.edge.tls.certificates import expiry_times  # slow to import
+
         found = {}
         for file, choose in self._files.items():
             try:
-                days = last_days(Path(file).read_bytes())
+                days = expiry_times(Path(file).read_bytes())
             except OSError:
                 continue
             if days:
@@ -53,6 +57,7 @@ class CertificateWatch:
     async def run(self) -> None:
         """Works until cancelled."""
         while self._files:
+            await import_aside("dualmode.edge.tls.certificates")
             now = self._now()
             for file, end in self.ends().items():
                 if end <= now:

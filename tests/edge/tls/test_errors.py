@@ -4,7 +4,7 @@ import ssl
 
 import pytest
 
-from dualmode.edge.tls_reasons import in_words
+from dualmode.edge.tls.errors import describe_error
 
 
 def error(reason: str) -> ssl.SSLError:
@@ -23,4 +23,4 @@ def error(reason: str) -> ssl.SSLError:
     ],
 )
 def test_what_a_reason_means(reason: str, words: str) -> None:
-    assert in_words(error(reason)).startswith(words)
+    assert describe_error(error(reason)).startswith(words)

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, ed448, ed25519, rsa
 
 from dualmode import errors
 from dualmode.errors import StartError
-from dualmode.member.auth.web_tokens import WEB_TOKEN_CHARACTERS, WebTokens, read_keys
+from dualmode.member.auth.jwt_tokens import JWT_CHARACTERS, JwtTokens, read_keys
 from dualmode.member.state.auth.caller import Caller
 
 MAKERS: dict[str, Any] = {
@@ -63,8 +63,8 @@ def options(files: Path, method: str, *, private: bool = True, public: bool = Tr
     return ",".join([*parts, f"ttl={ttl}"])
 
 
-def tokens(options_text: str) -> WebTokens:
-    return WebTokens(read_keys(options_text), time.time)
+def tokens(options_text: str) -> JwtTokens:
+    return JwtTokens(read_keys(options_text), time.time)
 
 
 @pytest.mark.parametrize("method", METHODS)
@@ -160,7 +160,7 @@ def test_what_is_not_believed(files: Path) -> None:
         encoded(files, GOOD, "PS256"),
         encoded(files, GOOD, "RS512"),
         encoded(files, GOOD, "RS256", "RSx.key"),
-        good + "x" * WEB_TOKEN_CHARACTERS,
+        good + "x" * JWT_CHARACTERS,
         "[" * 5000 + ".a.b",
     ):
         assert ours.caller_of(text, 7) is None, text[:50]
@@ -168,7 +168,7 @@ def test_what_is_not_believed(files: Path) -> None:
 
 def test_remembered_no_longer_than_it_lives(files: Path) -> None:
     clock = [time.time()]
-    ours = WebTokens(read_keys(options(files, "ES256", ttl="1h")), lambda: clock[0])
+    ours = JwtTokens(read_keys(options(files, "ES256", ttl="1h")), lambda: clock[0])
     text = ours.sign("alice", 7)
     assert ours.caller_of(text, 7) is not None
     clock[0] += 3601
@@ -176,7 +176,7 @@ def test_remembered_no_longer_than_it_lives(files: Path) -> None:
 
 
 def test_remembers_a_bounded_number(files: Path) -> None:
-    ours = WebTokens(read_keys(options(files, "HS256")), time.time, most_checked=2)
+    ours = JwtTokens(read_keys(options(files, "HS256")), time.time, most_checked=2)
     for name in ("a", "b", "c"):
         ours.caller_of(ours.sign(name, 7), 7)
     assert len(ours._checked) == 2

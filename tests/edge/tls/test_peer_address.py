@@ -10,10 +10,9 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from dualmode.edge.caller_names import CallerNames, addresses_of, names_of
-from dualmode.edge.certificate_addresses import is_one_of, names_to_ask_for
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.tls import ServerTls, TlsOptions
+from dualmode.edge.tls.peer_address import PeerNameVerifier, addresses_of, is_one_of, names_of, names_to_ask_for
 from dualmode.errors import PeerError
 from tests.edge import certificates
 from tests.edge.certificates import Certificates
@@ -66,9 +65,9 @@ def test_names_of_an_address_are_held_against_the_certificate(pattern: str, name
     assert is_one_of(["other.example", pattern], ["unknown.test", name]) == is_it
 
 
-def dns(table: dict[str, Sequence[str]]) -> CallerNames:
+def dns(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
     """A resolver that knows this much, and forgets which way it was asked."""
-    return CallerNames(lambda asked: table.get(asked, ()), lambda asked: table.get(asked, ()))
+    return PeerNameVerifier(lambda asked: table.get(asked, ()), lambda asked: table.get(asked, ()))
 
 
 async def test_a_name_counts_by_either_way_of_dns() -> None:
@@ -92,7 +91,7 @@ def member(certs: Certificates, directory: Path, *hosts: str) -> tuple[str, str]
     return files
 
 
-def options(certs: Certificates, callers: CallerNames | None = None, *, checks: bool = True) -> ServerOptions:
+def options(certs: Certificates, callers: PeerNameVerifier | None = None, *, checks: bool = True) -> ServerOptions:
     settings = TlsOptions(
         certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True, checks_caller_address=checks
     )
@@ -142,7 +141,7 @@ async def test_others_are_served_while_dns_is_silent(certs: Certificates, tmp_pa
     by_name, by_address = trusting(certs), trusting(certs)
     by_name.load_cert_chain(*member(certs, tmp_path, "localhost"))
     by_address.load_cert_chain(*member(certs, tmp_path, "127.0.0.1"))
-    callers = CallerNames(silent, lambda name: ())
+    callers = PeerNameVerifier(silent, lambda name: ())
     try:
         async with serving(mux(), "https://127.0.0.1:0", options=options(certs, callers)) as (_, address):
             waiting = await dial_tls(address, by_name, ["http/1.1"])

@@ -12,10 +12,10 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 
-from dualmode.edge.certificates import is_for_any, revoked_numbers
-from dualmode.edge.ciphers import OPENSSL_NAMES, openssl_ciphers, tls_version
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
-from dualmode.edge.tls_session import TlsSession
+from dualmode.edge.tls.certificates import is_for_any, revoked_numbers
+from dualmode.edge.tls.ciphers import OPENSSL_NAMES, openssl_ciphers, tls_version
+from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from tests.edge import certificates
 from tests.edge.certificates import Certificates

@@ -1,16 +1,16 @@
 """Some refusals have a line, and the next line says how many had none."""
 
-from dualmode.edge.refusal_logging import Refusals
+from dualmode.edge.log_limiter import LogLimiter
 
 
 def test_some_lines_a_period() -> None:
-    refusals = Refusals(lines=2, period_seconds=10)
+    refusals = LogLimiter(lines=2, period_seconds=10)
     assert [refusals.take(now, "") for now in (0, 1, 2, 3, 9.9)] == [0, 0, None, None, None]
     assert [refusals.take(now, "") for now in (10, 11, 12)] == [3, 0, None]
     assert refusals.take(100, "") == 1
 
 
 def test_one_reason_does_not_hide_the_others() -> None:
-    refusals = Refusals(lines=5)
+    refusals = LogLimiter(lines=5)
     assert [refusals.take(0, reason) for reason in "aaaab"] == [0, 0, 0, None, 1]
     assert [refusals.take(0, reason) for reason in "cd"] == [0, None]

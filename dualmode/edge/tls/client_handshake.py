@@ -10,7 +10,7 @@ from dualmode.errors import PeerError
 from dualmode.urls import Url
 
 
-async def shake_hands(socket_stream: SocketStream, tls: ClientTls | None, target: Url, wants_http2: bool) -> bytes:
+async def client_handshake(socket_stream: SocketStream, tls: ClientTls | None, target: Url, wants_http2: bool) -> bytes:
     """Gives the plaintext that came along with the end of the handshake. Raises PeerError, which names the server."""
     if tls is None:
         raise PeerError(f"{target}: https needs TLS settings")

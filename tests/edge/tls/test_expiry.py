@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from structlog.testing import capture_logs
 
-from dualmode.edge.certificate_dates import last_days
-from dualmode.edge.certificate_watch import CertificateWatch
+from dualmode.edge.tls.certificates import expiry_times
+from dualmode.edge.tls.expiry import ExpiryMonitor
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -30,15 +30,15 @@ def certificate(end: datetime) -> bytes:
 @pytest.mark.parametrize("year", [1999, 2030, 2049, 2050, 9999])
 def test_the_last_day_of_a_certificate(year: int) -> None:
     end = datetime(year, 12, 31, 23, 59, 58, tzinfo=UTC)
-    assert last_days(b"a comment\n" + certificate(end) * 2) == [end, end]
+    assert expiry_times(b"a comment\n" + certificate(end) * 2) == [end, end]
 
 
 def test_what_is_no_certificate_is_passed_over() -> None:
     whole = certificate(NOW)
     cut = whole[:200] + b"\n-----END CERTIFICATE-----\n"
     rubbish = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
-    assert last_days(cut + rubbish + whole) == [NOW]
-    assert last_days(b"") == []
+    assert expiry_times(cut + rubbish + whole) == [NOW]
+    assert expiry_times(b"") == []
 
 
 async def test_it_is_told_weeks_before_and_each_day(tmp_path: Path, autojump_clock: Any) -> None:
@@ -48,7 +48,7 @@ async def test_it_is_told_weeks_before_and_each_day(tmp_path: Path, autojump_clo
     chain.write_bytes(b"".join(ends))
     bundle.write_bytes(b"".join(ends))
     began = trio.current_time()
-    watch = CertificateWatch(
+    watch = ExpiryMonitor(
         [str(chain), "", missing], [str(bundle)], lambda: NOW + timedelta(seconds=trio.current_time() - began)
     )
     assert watch.metric() == {

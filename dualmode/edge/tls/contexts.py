@@ -13,16 +13,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from dualmode.edge.ciphers import openssl_ciphers, tls_version
-from dualmode.edge.refusal_logging import Refusals
-from dualmode.edge.tls_session import TlsSession
+from dualmode.edge.log_limiter import LogLimiter
+from dualmode.edge.tls.ciphers import openssl_ciphers, tls_version
+from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import ssl
 
-    from dualmode.edge.caller_names import CallerNames
+    from dualmode.edge.tls.peer_address import PeerNameVerifier
 else:  # who speaks without TLS never loads it
     ssl = lazily("ssl")
 
@@ -130,14 +130,16 @@ class _Reloading:
 class ServerTls:
     """Makes a TlsSession for each accepted connection, and judges the client's certificate."""
 
-    def __init__(self, settings: TlsOptions, report: Callable[[str], None], callers: CallerNames | None = None) -> None:
+    def __init__(
+        self, settings: TlsOptions, report: Callable[[str], None], callers: PeerNameVerifier | None = None
+    ) -> None:
         """Raises StartError naming the file that cannot be used. `callers` asks DNS, by the system's resolver unless
         given."""
         self.settings = settings
         files = (settings.cert_file, settings.key_file, settings.trusted_ca_file, settings.crl_file)
         self._reloading = _Reloading(files, lambda: _load_server(settings), report)
         #: Of clients that the handshake has turned away.
-        self.refusals = Refusals()
+        self.refusals = LogLimiter()
         self._callers = callers
 
     def session(self, now: float) -> TlsSession:
@@ -156,7 +158,7 @@ class ServerTls:
             if has_rules:
                 raise PeerError("TLS: the client gave no certificate")
             return  # nobody asked for one, so there is nothing that could be revoked
-        from dualmode.edge import certificates
+        from dualmode.edge.tls import certificates
 
         if revoked:
             for place, one in enumerate(session.peer_chain()):
@@ -173,16 +175,16 @@ class ServerTls:
         PeerError when its certificate is for other addresses. A client of a unix socket has no `host`."""
         if not (self.settings.checks_caller_address and host):
             return ()
-        from dualmode.edge.certificate_addresses import names_to_ask_for
+        from dualmode.edge.tls.peer_address import names_to_ask_for
 
         return names_to_ask_for(session.certificate, host)
 
     async def check_names(self, host: str, names: Sequence[str]) -> None:
         """Raises PeerError when the address belongs to none of them."""
         if self._callers is None:
-            from dualmode.edge.caller_names import CallerNames
+            from dualmode.edge.tls.peer_address import PeerNameVerifier
 
-            self._callers = CallerNames()
+            self._callers = PeerNameVerifier()
         await self._callers.check(host, names)
 
 
@@ -280,9 +282,9 @@ def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     try:
         context.load_cert_chain(cert_file, key_file, password=refuse)
     except ssl.SSLError as error:
-        from dualmode.edge import certificate_faults
+        from dualmode.edge.tls import file_errors
 
-        fault = certificate_faults.of_pair(cert_file, certificate, key_file, key, error.reason or "")
+        fault = file_errors.of_pair(cert_file, certificate, key_file, key, error.reason or "")
         raise StartError(fault) from error
 
 
@@ -291,18 +293,16 @@ def _load_authorities(context: ssl.SSLContext, file: str) -> None:
     try:
         context.load_verify_locations(cafile=file)
     except ssl.SSLError as error:
-        from dualmode.edge import certificate_faults
+        from dualmode.edge.tls import file_errors
 
-        raise StartError(
-            f"{file}: {certificate_faults.of_certificates(data) or 'holds a damaged certificate'}"
-        ) from error
+        raise StartError(f"{file}: {file_errors.of_certificates(data) or 'holds a damaged certificate'}") from error
 
 
 def _load_revoked(file: str) -> frozenset[int]:
     if not file:
         return frozenset()
     data = _read(file)
-    from dualmode.edge import certificates
+    from dualmode.edge.tls import certificates
 
     try:
         return certificates.revoked_numbers(data)
@@ -312,7 +312,7 @@ def _load_revoked(file: str) -> frozenset[int]:
 
 def _refuse_common_name(file: str) -> None:
     """As etcd's gRPC proxy does."""
-    from dualmode.edge import certificates
+    from dualmode.edge.tls import certificates
 
     name = certificates.common_name(_read(file))
     if name:

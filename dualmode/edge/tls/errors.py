@@ -29,7 +29,7 @@ _REASONS: Final = {
 }
 
 
-def in_words(error: ssl.SSLError) -> str:
+def describe_error(error: ssl.SSLError) -> str:
     """OpenSSL's reason in words, without file and line of its source, and what it means."""
     if isinstance(error, ssl.SSLCertVerificationError):
         meaning = _VERDICTS.get(error.verify_message, "")

@@ -27,7 +27,7 @@ from dualmode.member.state.auth.caller import Caller
 #: JWTs whose signature has been checked, which costs from 10 to 500 microseconds.
 VERIFIED_WEB_TOKENS: Final = 4096
 #: A longer JWT is no token of ours: one carries a name and two numbers.
-WEB_TOKEN_CHARACTERS: Final = 16 * 1024
+JWT_CHARACTERS: Final = 16 * 1024
 
 _SHARED_KEY_METHODS: Final = frozenset(("HS256", "HS384", "HS512"))
 _KEY_PAIR_METHODS: Final = frozenset(
@@ -156,7 +156,7 @@ def _check_curve(method: str, key: Any) -> None:
         raise StartError("--auth-token jwt: EdDSA needs an Ed25519 key")
 
 
-class WebTokens:
+class JwtTokens:
     """JWTs of one key. `now` gives Unix seconds: what they say of time is for other machines too."""
 
     def __init__(self, keys: WebTokenKeys, now: Callable[[], float], most_checked: int = VERIFIED_WEB_TOKENS) -> None:
@@ -194,7 +194,7 @@ class WebTokens:
         return caller
 
     def _check(self, token: str) -> Caller | None:
-        if len(token) > WEB_TOKEN_CHARACTERS:
+        if len(token) > JWT_CHARACTERS:
             return None
         keys = self._keys
         try:

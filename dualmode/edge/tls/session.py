@@ -11,7 +11,7 @@ import ssl
 from collections.abc import Iterator
 from typing import Any
 
-from dualmode.edge import tls_reasons
+from dualmode.edge.tls.errors import describe_error
 from dualmode.errors import PeerError
 
 #: The most plaintext one TLS record carries (RFC 8446 section 5.1): more per read call buys nothing.
@@ -34,7 +34,7 @@ class TlsSession:
 
     def start(self) -> None:
         """Client: queues the first handshake message."""
-        self._shake_hands()
+        self._handshake()
 
     def receive(self, data: bytes) -> bytes:
         """Ciphertext from the peer; gives the plaintext that is complete. b"" says the peer closed its half.
@@ -46,7 +46,7 @@ class TlsSession:
             self._incoming.write(data)
         else:
             self._incoming.write_eof()
-        if not self.is_established and not self._shake_hands():
+        if not self.is_established and not self._handshake():
             return b""
         return b"".join(self._plaintext())
 
@@ -60,7 +60,7 @@ class TlsSession:
         try:
             self._tls.write(plaintext)
         except ssl.SSLError as error:
-            raise PeerError(f"TLS: {tls_reasons.in_words(error)}") from error
+            raise PeerError(f"TLS: {describe_error(error)}") from error
 
     def take_output(self) -> bytes:
         """Ciphertext to send now."""
@@ -108,13 +108,13 @@ class TlsSession:
             )
         )
 
-    def _shake_hands(self) -> bool:
+    def _handshake(self) -> bool:
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:
             return False
         except ssl.SSLError as error:
-            raise PeerError(f"TLS handshake: {tls_reasons.in_words(error)}") from error
+            raise PeerError(f"TLS handshake: {describe_error(error)}") from error
         self.is_established = True
         pending, self._pending = self._pending, []
         for plaintext in pending:
@@ -131,7 +131,7 @@ class TlsSession:
                 # Truncation (no close_notify) is no danger here: both HTTP versions mark their own ends.
                 data = b""
             except ssl.SSLError as error:
-                raise PeerError(f"TLS: {tls_reasons.in_words(error)}") from error
+                raise PeerError(f"TLS: {describe_error(error)}") from error
             if not data:
                 self.is_closed_by_peer = True
                 return

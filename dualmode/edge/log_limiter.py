@@ -12,7 +12,7 @@ TOLD_REFUSALS_OF_A_REASON: Final = 3
 TOLD_REFUSALS_SECONDS: Final = 60.0
 
 
-class Refusals:
+class LogLimiter:
     """Of one kind of listener: some lines a period, and how many were left out before each."""
 
     def __init__(self, lines: int = TOLD_REFUSALS, period_seconds: float = TOLD_REFUSALS_SECONDS) -> None:

@@ -6,14 +6,32 @@ listeners never read a certificate themselves.
 
 from __future__ import annotations
 
+import base64
 import ipaddress
 import re
 from collections.abc import Iterable
+from contextlib import suppress
+from datetime import datetime
 
 from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 _PEM_LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
+_PEM_CERTIFICATE = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(.*?)-----END", re.DOTALL)
+
+
+def read_certificates(pem: bytes) -> list[x509.Certificate]:
+    """Return the certificates in a PEM file, skipping blocks that cannot be parsed."""
+    found = []
+    for block in _PEM_CERTIFICATE.findall(pem):
+        with suppress(ValueError, x509.InvalidVersion):
+            found.append(x509.load_der_x509_certificate(base64.b64decode(block)))
+    return found
+
+
+def expiry_times(pem: bytes) -> list[datetime]:
+    """Return the expiry time of each certificate in a PEM file."""
+    return [certificate.not_valid_after_utc for certificate in read_certificates(pem)]
 
 
 def serial_number(der: bytes) -> int:
