@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 import trio
 
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
+from dualmode.member.auth.assembly import make_management
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.method_rules import guarded
 from dualmode.member.auth.passwords import Passwords
@@ -20,30 +23,62 @@ from dualmode.member.cluster.service import ClusterService
 from dualmode.member.concurrency.election import ElectionService
 from dualmode.member.concurrency.local_client import LocalClient, Services
 from dualmode.member.concurrency.lock import LockService
-from dualmode.member.core import MemberCore
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.range_stream import RangeStream
 from dualmode.member.kv.service import KvService
+from dualmode.member.lease.applied_leases import AppliedLeases
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.lease.expiry import LeaseExpiry
+from dualmode.member.lease.lessor import Lessor, minimum_ttl_seconds
 from dualmode.member.lease.service import LeaseService
+from dualmode.member.maintenance import alarm_log
+from dualmode.member.maintenance.auto_compaction import AutoCompactor
+from dualmode.member.maintenance.compaction import Compactor
+from dualmode.member.maintenance.compaction_pace import CompactionPace
+from dualmode.member.maintenance.compaction_plans import make_plan
 from dualmode.member.maintenance.service import MaintenanceService
+from dualmode.member.maintenance.space_guard import SpaceGuard
+from dualmode.member.quotas.guard import PrefixQuotas
 from dualmode.member.quotas.service import LimitsService
 from dualmode.member.replica.environment import Environment
+from dualmode.member.replica.free_space import FreeSpace, reserve_of
 from dualmode.member.replica.leader_streams import LeaderStreams
+from dualmode.member.replica.log_compaction import LogCompactor
+from dualmode.member.replica.log_snapshot import LogSnapshot
+from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.open_member import OpenMember
-from dualmode.member.replica.peers import Peers
+from dualmode.member.replica.peers import NoPeers, Peers
+from dualmode.member.replica.raft_node import make_node
+from dualmode.member.replica.replica import Replica
+from dualmode.member.replica.replica_counters import ReplicaCounters
+from dualmode.member.replica.wanted_snapshots import WantedSnapshots
+from dualmode.member.snapshots.file import SnapshotFiles
+from dualmode.member.snapshots.receiver import SnapshotReceiver
+from dualmode.member.snapshots.sender import SnapshotSender
 from dualmode.member.snapshots.service import SnapshotService
+from dualmode.member.state.alarms import Alarms
+from dualmode.member.state.applier import Applier
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.member.state.headers import ResponseHeaders
+from dualmode.member.state.identity import RequestIds
+from dualmode.member.state.missing_checks import UPDATED_LEARNERS
+from dualmode.member.state.quota import Quota
+from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.service import WatchService
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds
 from dualmode.peer.client import PeerClient
-from dualmode.rpc.calls import Method
+from dualmode.peer.identity_headers import is_before
+from dualmode.raft import RawNode
+from dualmode.rpc.calls import Method, Reply
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.long_work import LongWork
+from dualmode.runtime.metrics import Histogram, exponential_buckets
+from dualmode.runtime.waking import WakeUp
+from dualmode.storage.mvcc import Commit
 from dualmode.throttling.met_limits import MetLimits
 
 
-class MemberServer(MemberCore):
+class MemberServer:
     """One member, whole: what its core does, offered to clients."""
 
     def __init__(
@@ -56,9 +91,244 @@ class MemberServer(MemberCore):
         peer_client: PeerClient | None = None,
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
     ) -> None:
-        super().__init__(settings, opened, flusher, environment, peers, watch_bounds)
+        """`peers` is the way to the other members; without it there are none."""
+        self.settings = settings
+        self.peers = peers or NoPeers()
+        self.environment = environment or Environment()
+        self.opened = opened
+        self.flusher = flusher
+        self.store = opened.store
+        self.headers = ResponseHeaders(opened.cluster_id, opened.member_id)
+        self.request_ids = RequestIds(opened.member_id, int(self.environment.unix_seconds() * 1000))
+        self.wal_sync_seconds = Histogram(exponential_buckets(0.001, 2, 14))
+        self.counters = ReplicaCounters()
+        self.disk_sync = self.environment.make_disk_sync(self.wal_sync_seconds.observe)
+        checkpoint_seconds = settings.lease_checkpoint_interval_seconds if settings.lease_checkpoint else None
+        self.lessor = Lessor(minimum_ttl_seconds(settings.election_seconds), checkpoint_seconds)
+        self.lessor.load(self.store.leases.all())
+        self.membership = Membership(self.store, settings.max_learners, self._on_member_change, self._forgets_learners)
+        #: Set when this member is none any more.
+        self.left = trio.Event()
+        self.management = make_management(self.store, settings.auth, trio.current_time, self._has_early_members)
+        self.watch_hub = WatchHub(
+            self.store,
+            self.headers.field,
+            interval_seconds=self._with_jitter(settings.watch_progress_seconds),
+            bounds=watch_bounds,
+        )
+        #: Held by whoever has the store worked on in a thread: one at a time, and none is closed meanwhile. It may be
+        #: replaced, though, by a snapshot from the leader, which cannot wait for so long.
+        self.store_guard = trio.Lock()
+        self.log_writer = LogWriter(
+            opened.wal, opened.raft_storage, self.disk_sync, settings.fsync, settings.disk_full_retry_seconds
+        )
+        self._snapshot_wanted = WakeUp()
+        self.wanted_snapshots = WantedSnapshots(trio.current_time, self._snapshot_wanted.set)
+        quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), Alarms(self.store)
+        alarm_log.tell_of(alarms)
+        #: The quota is asked twice: before a request is proposed, and when it is applied.
+        self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
+        #: None where no prefix has a limit.
+        self.prefix_quotas = PrefixQuotas(settings.prefix_limits, self.store) if settings.prefix_limits else None
+        self.replica = self._make_replica(quota, alarms)
+        run_blocking = self.environment.run_blocking
+        self.compactor = Compactor(
+            self.store,
+            CompactionPace(settings.compaction_step_rows, settings.compaction_pause_seconds),
+            until_writable=self.replica.applying.until_writable,
+            run_blocking=run_blocking,
+            store_guard=self.store_guard,
+        )
+        self.auto_compactor = self._make_auto_compactor()
+        self.log_compactor = self._make_log_compactor()
+        self._make_snapshot_services()
+        self._compacted = self.store.compacted
+        # The write of a client that is alone goes to the log where the connection that has read it ends its
+        # `with flusher` (`edge/connection.py`).
+        flusher.before_answers = self.replica.single_writes.at_end_of_read
+        self._make_services(peer_client)
+
+    def _make_snapshot_services(self) -> None:
+        """What makes files of the store, sends them to others and takes theirs."""
+        run_blocking, data_dir = self.environment.run_blocking, self.settings.data_dir
+        self.snapshot_files = SnapshotFiles(self.store, data_dir, run_blocking, reserve_bytes=reserve_of(data_dir))
+        self.snapshot_receiver = SnapshotReceiver(
+            self.replica,
+            self.log_writer,
+            data_dir / "member",
+            run_blocking,
+            self.store_guard,
+            self._reload,
+        )
+        self.snapshot_sender = SnapshotSender(
+            self.replica,
+            self.wanted_snapshots,
+            self._snapshot_wanted,
+            self.snapshot_files,
+            run_blocking,
+            self.peers.send_snapshot,
+        )
+
+    def _make_replica(self, quota: Quota, alarms: Alarms) -> Replica:
+        settings, opened = self.settings, self.opened
+        applier = Applier(
+            self.store,
+            AppliedLeases(self.lessor, trio.current_time, settings.lease_checkpoint_persist),
+            alarms,
+            self.membership,
+            self.headers,
+            self.management,
+            quota,
+            self.space_guard.raise_alarm,
+        )
+        return Replica(
+            self._make_node(),
+            opened.conf_state,
+            self.store,
+            applier,
+            self.log_writer,
+            self.counters,
+            request_timeout_seconds=settings.request_timeout_seconds,
+            tick_seconds=settings.heartbeat_seconds,
+            max_request_bytes=settings.max_request_bytes,
+            slow_apply_seconds=settings.slow_apply_seconds,
+            next_request_id=self.request_ids.next,
+            publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
+            flusher=self.flusher,
+            free_space=FreeSpace(
+                (settings.data_dir, opened.wal.directory),
+                settings.free_space_bytes,
+                self.environment.statvfs,
+                store_goes_on=lambda: self.store.backend.has_recovered,
+                on_short=lambda: self.log_compactor.shorten(),
+            ),
+            peers=self.peers,
+            snapshots=self.wanted_snapshots,
+            admit=self.space_guard.admit if self.prefix_quotas is None else self._admit,
+            on_applied=self._on_applied,
+            install=lambda ready, snapshot: self.snapshot_receiver.install(ready, snapshot),
+        )
+
+    def _admit(self, kind: int, request: Any, reply: Reply) -> Reply:
+        """Where prefixes have limits."""
+        assert self.prefix_quotas is not None
+        return self.prefix_quotas.admit(kind, request, self.space_guard.admit(kind, request, reply))
+
+    def _publish(self, commits: list[Commit]) -> None:
+        assert self.prefix_quotas is not None
+        self.prefix_quotas.take(commits)
+        self.watch_hub.publish(commits)
+
+    def _make_node(self) -> RawNode:
+        settings = self.settings
+        ticks = max(2, round(settings.election_seconds / settings.heartbeat_seconds))
+        return make_node(
+            self.opened.member_id,
+            self.opened.raft_storage,
+            self.store.applied_index,
+            ticks,
+            settings.pre_vote,
+            self.environment.dice.randrange,
+        )
+
+    def _make_auto_compactor(self) -> AutoCompactor | None:
+        settings, replica, store = self.settings, self.replica, self.store
+        plan = make_plan(
+            settings.auto_compaction_mode,
+            settings.auto_compaction_seconds,
+            settings.auto_compaction_revisions,
+            trio.current_time(),
+        )
+        if plan is None:
+            return None
+        return AutoCompactor(
+            plan, replica.pending.propose, revision=lambda: store.revision, is_leader=lambda: replica.is_leader
+        )
+
+    def _make_log_compactor(self) -> LogCompactor:
+        settings, opened = self.settings, self.opened
+        return LogCompactor(
+            self.store,
+            self.log_writer,
+            opened.raft_storage,
+            opened.log_snapshot,
+            snapshot_count=settings.snapshot_count,
+            snapshot_bytes=settings.snapshot_bytes,
+            snapshot_catch_up_entries=settings.snapshot_catch_up_entries,
+            wal_segments_kept=settings.wal_segments_kept,
+            disk_full_retry_seconds=settings.disk_full_retry_seconds,
+            has_space=lambda: self.replica.free_space.has_space,
+            mark=self.replica.applying.mark,
+            in_pass=self.replica.applying.in_pass,
+            until_writable=self.replica.applying.until_writable,
+            run_blocking=self.environment.run_blocking,
+            store_guard=self.store_guard,
+            needed_index=self._needed_index,
+            followed_index=lambda: self.replica.slowest_follower_index,
+        )
+
+    def _needed_index(self) -> int | None:
+        """Behind which the log is kept for members that are getting a snapshot."""
+        progress = self.replica.node.status().progress
+        return self.wanted_snapshots.needed_index(lambda one: progress[one].match if one in progress else 0)
+
+    def _propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
+        """What this member itself has to say through the log."""
+        self.replica.pending.propose(kind, message, request, reply)
+
+    def _has_early_members(self) -> bool:
+        """Whether one of the peers writes simple tokens as etcd did before 3.5.3."""
+        versions = [self.peers.server_version(one.id) for one in self.membership.members()]
+        return any(version is not None and is_before(version, 3, 5, 3) for version in versions)
+
+    def _forgets_learners(self) -> bool:
+        return self.replica.applier.missing_checks.checks & UPDATED_LEARNERS != 0
+
+    def _on_member_change(self, member_id: int) -> None:
+        member = self.membership.get(member_id)
+        if member is not None:
+            self.peers.add_peer(member_id, member.peer_urls)
+        elif member_id != self.opened.member_id:
+            self.peers.remove_peer(member_id)
+        else:
+            self.left.set()
+
+    def _reload(self, snapshot: LogSnapshot) -> None:
+        """The store is that of a snapshot from the leader: whoever remembers something of it reads it anew."""
+        applier = self.replica.applier
+        applier.membership.load()
+        applier.alarms.load()
+        applier.downgrade.load()
+        applier.missing_checks.load()
+        self.management.accounts.load()
+        self.lessor.load(self.store.leases.all())
+        if self.prefix_quotas is not None:
+            self.prefix_quotas.start_over()
+        self.watch_hub.replace_history(self.store)
+        self.log_compactor.replaced(snapshot)
+        self._compacted = self.store.compacted
+        self.compactor.schedule()
+        self.peers.set_peers((one.id, one.peer_urls) for one in self.membership.members())
+        if self.membership.is_removed(self.opened.member_id):
+            self.left.set()
+
+    def _on_applied(self) -> None:
+        self.log_compactor.note_applied(self.store.applied_index)
+        self.space_guard.note_size()
+        compacted = self.store.compacted
+        if compacted != self._compacted:
+            self._compacted = compacted
+            self.compactor.schedule()
+
+    def _with_jitter(self, interval_seconds: float) -> Callable[[], float]:
+        """etcd spreads progress notifications by up to a tenth, so that not all streams are woken together."""
+        dice = self.environment.dice
+        return lambda: interval_seconds * (1 + dice.random() / 10)
+
+    def _make_services(self, peer_client: PeerClient | None) -> None:
+        """Create the services that clients call."""
         self.peer_client = peer_client or PeerClient(None)
-        replica, accounts = self.replica, self.management.accounts
+        settings, replica, accounts = self.settings, self.replica, self.management.accounts
         self.access = Access(
             accounts,
             self.management.tokens,

@@ -4,7 +4,7 @@ Read `types` for the words, `rawnode` for how it is driven, `step` for what meet
 the roles: `follower`, `candidate`, `leader`.
 """
 
-from dualmode.raft.changes import (
+from dualmode.raft.conf_change import (
     AnyConfChange,
     ConfChange,
     ConfChangeSingle,

@@ -13,7 +13,7 @@ from dualmode.raft.config import Config
 from dualmode.raft.errors import fatal
 from dualmode.raft.log import Log
 from dualmode.raft.progress import Progress
-from dualmode.raft.reads import ReadQueue
+from dualmode.raft.read_queue import ReadQueue
 from dualmode.raft.storage import Storage
 from dualmode.raft.tracker import Tracker
 from dualmode.raft.types import (

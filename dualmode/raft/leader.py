@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from dualmode.raft import printing, reading
+from dualmode.raft import printing, read_index
 from dualmode.raft.core import Core
 from dualmode.raft.progress import Progress, ProgressState
 from dualmode.raft.proposals import propose
@@ -79,7 +79,7 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
     peer = message.sender
     _adapt_state(core, message, progress)
     if maybe_commit(core):
-        reading.release_postponed(core)
+        read_index.release_postponed(core)
         broadcast_append(core)
     elif peer != core.id and progress.commit_may_help(core.log.commit):
         send_append(core, peer)
@@ -113,7 +113,7 @@ def handle_heartbeat_response(core: Core, message: Message, progress: Progress) 
     progress.flow_paused = False
     if progress.match < core.log.last_index() or progress.state == ProgressState.PROBE:
         send_append(core, message.sender)
-    reading.confirm(core, message)
+    read_index.confirm(core, message)
 
 
 def handle_snapshot_status(core: Core, message: Message, progress: Progress) -> None:
@@ -181,7 +181,7 @@ def _may_transfer(core: Core, to: int, progress: Progress) -> bool:
 
 HANDLERS: Final[dict[MessageType, Callable[[Core, Message], None]]] = {
     MessageType.PROPOSAL: handle_proposal,
-    MessageType.READ_INDEX: reading.handle_read_index,
+    MessageType.READ_INDEX: read_index.handle_read_index,
     MessageType.APPEND_RESPONSE: step_peer(handle_append_response),
     MessageType.HEARTBEAT_RESPONSE: step_peer(handle_heartbeat_response),
     MessageType.SNAPSHOT_STATUS: step_peer(handle_snapshot_status),

@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from dualmode.raft import changes, types
+from dualmode.raft import conf_change as changes
+from dualmode.raft import types
 from dualmode.raft.progress import Progress
 from dualmode.raft.tracker import Configuration
 

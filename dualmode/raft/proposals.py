@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from dualmode.raft import printing
-from dualmode.raft.changes import ConfChangeV2, decode_change
+from dualmode.raft.conf_change import ConfChangeV2, decode_change
 from dualmode.raft.core import Core
 from dualmode.raft.errors import ChangeDecodeError, ProposalDropped
 from dualmode.raft.replication import append_entries, broadcast_append

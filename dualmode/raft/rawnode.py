@@ -14,14 +14,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.raft import alone, membership, proposals, ticking
-from dualmode.raft.changes import AnyConfChange
+from dualmode.raft import alone, membership, proposals
+from dualmode.raft.conf_change import AnyConfChange
 from dualmode.raft.config import Config
 from dualmode.raft.core import Core, RandomTimeout
 from dualmode.raft.errors import LocalMessage, PeerNotFound, ProposalDropped, RaftError
 from dualmode.raft.progress import Progress
 from dualmode.raft.ready import EMPTY_HARD_STATE, Ready, accept, build
-from dualmode.raft.step import step
+from dualmode.raft.step import step, tick
 from dualmode.raft.storage import Storage
 from dualmode.raft.tracker import Configuration
 from dualmode.raft.types import (
@@ -156,7 +156,7 @@ class RawNode:
 
     def tick(self) -> None:
         """One unit of time has passed."""
-        ticking.tick(self.core)
+        tick(self.core)
 
     def step(self, message: Message) -> None:
         """A message from a peer or a local thread. Raises `LocalMessage`, `PeerNotFound`, `ProposalDropped`."""

@@ -5,14 +5,41 @@ This is the one place where a message meets the state; everything else is called
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final
 
-from dualmode.raft import acknowledging, candidate, elections, follower, leader
+from dualmode.raft import candidate, elections, follower, leader, membership
 from dualmode.raft.core import Core
-from dualmode.raft.types import CAMPAIGN_TRANSFER, NONE, Message, MessageType, StateType
+from dualmode.raft.replication import broadcast_heartbeat, release_uncommitted
+from dualmode.raft.types import CAMPAIGN_TRANSFER, NONE, Entry, Message, MessageType, Snapshot, StateType
 
 Handler = Callable[[Core, Message], None]
+
+
+def handle_storage_append_response(core: Core, message: Message) -> None:
+    """Entries up to (log term, index), and a snapshot, are on disk."""
+    if message.index:
+        core.log.unstable.stable_to(message.index, message.log_term)
+    if message.snapshot is not None:
+        snapshot_applied(core, message.snapshot)
+
+
+def handle_storage_apply_response(core: Core, message: Message) -> None:
+    """The application has applied these entries."""
+    if message.entries:
+        _applied_to(core, message.entries[-1].index, message.entries)
+        release_uncommitted(core, message.entries)
+
+
+def snapshot_applied(core: Core, snapshot: Snapshot) -> None:
+    index = snapshot.metadata.index
+    core.log.unstable.stable_snapshot_to(index)
+    _applied_to(core, index, ())
+
+
+def _applied_to(core: Core, index: int, entries: Sequence[Entry]) -> None:
+    core.log.applied_to(max(index, core.log.applied), entries)
+    membership.leave_automatically(core)
 
 
 def _handle_hup(core: Core, message: Message) -> None:
@@ -24,8 +51,8 @@ _ANY_ROLE: Final[dict[MessageType, Handler]] = {
     MessageType.HUP: _handle_hup,
     MessageType.VOTE: elections.handle_vote_request,
     MessageType.PRE_VOTE: elections.handle_vote_request,
-    MessageType.STORAGE_APPEND_RESPONSE: acknowledging.handle_storage_append_response,
-    MessageType.STORAGE_APPLY_RESPONSE: acknowledging.handle_storage_apply_response,
+    MessageType.STORAGE_APPEND_RESPONSE: handle_storage_append_response,
+    MessageType.STORAGE_APPLY_RESPONSE: handle_storage_apply_response,
 }
 
 #: Role -> message type -> what to do. What is not in the table is ignored.
@@ -100,9 +127,40 @@ def _answer_lower_term(core: Core, message: Message) -> None:
                 f"with lower term [term: {message.term}]"
             )
         if message.snapshot is not None:
-            acknowledging.snapshot_applied(core, message.snapshot)
+            snapshot_applied(core, message.snapshot)
     else:
         core.logger.info(
             f"{core.id:x} [term: {core.term}] ignored a {kind.printed} message with lower term "
             f"from {message.sender:x} [term: {message.term}]"
         )
+
+
+def tick(core: Core) -> None:
+    """One tick has passed."""
+    if core.state == StateType.LEADER:
+        _tick_leader(core)
+    else:
+        _tick_others(core)
+
+
+def _tick_others(core: Core) -> None:
+    core.election_elapsed += 1
+    if core.promotable() and core.election_elapsed >= core.randomized_election_timeout:
+        core.election_elapsed = 0
+        elections.hup(core)
+
+
+def _tick_leader(core: Core) -> None:
+    core.heartbeat_elapsed += 1
+    core.election_elapsed += 1
+    if core.election_elapsed >= core.config.election_ticks:
+        core.election_elapsed = 0
+        if core.config.check_quorum:
+            leader.check_quorum(core)
+        if core.state != StateType.LEADER:
+            return
+        # A transferee that has not taken over by now will not do so.
+        core.transferee = NONE
+    if core.heartbeat_elapsed >= core.config.heartbeat_ticks:
+        core.heartbeat_elapsed = 0
+        broadcast_heartbeat(core)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.raft import ConfChangeRefused, ConfChangeSingle, ConfChangeType, ConfState
-from dualmode.raft.confchange import Changer, check_invariants, restore
+from dualmode.raft.membership import Changer, check_invariants, restore
 from dualmode.raft.progress import Inflights, Progress
 from dualmode.raft.tracker import Configuration, Tracker
 

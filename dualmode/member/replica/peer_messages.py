@@ -10,14 +10,21 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
+from dualmode import limits
 from dualmode.errors import OtherHistoryError
-from dualmode.member.replica.held_proposals import HeldProposals
-from dualmode.member.replica.message_merging import merged
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, ProposalDropped, RaftError, RawNode
 from dualmode.runtime import log
+
+_APPEND: Final = MessageType.APPEND
+_ACKNOWLEDGEMENT: Final = MessageType.APPEND_RESPONSE
+
+
+#: Proposals of other members that are kept while there is no leader to take them (etcd's buffer for them).
+HELD_PROPOSALS: Final = 4096
+
 
 #: etcd's receive buffer: messages of peers that wait for the replica's next turn.
 ARRIVED_MESSAGES: Final = 4096
@@ -25,6 +32,46 @@ ARRIVED_MESSAGES: Final = 4096
 HELD_PROPOSAL_TICKS: Final = 70
 
 _log = log.get("raft")
+
+
+class HeldProposals:
+    """Tried again once a tick. `ticks` is how long one is kept."""
+
+    def __init__(self, ticks: int, most: int = HELD_PROPOSALS) -> None:
+        self._ticks = ticks
+        self._most = most
+        #: (the tick at which it is given up, the message), the oldest first.
+        self._held: list[tuple[int, Message]] = []
+        self._now = 0
+        self._was_tried = False
+
+    def __len__(self) -> int:
+        return len(self._held)
+
+    @property
+    def may_be_tried(self) -> bool:
+        """Whether there are any, and time has passed since the last try."""
+        return bool(self._held) and not self._was_tried
+
+    def hold(self, message: Message) -> bool:
+        """Keeps one; False when there is no room for it."""
+        self._was_tried = True
+        if len(self._held) >= self._most:
+            return False
+        self._held.append((self._now + self._ticks, message))
+        return True
+
+    def tick(self) -> None:
+        """Time has passed."""
+        if self._held:
+            self._now += 1
+            self._was_tried = False
+            self._held = [one for one in self._held if one[0] > self._now]
+
+    def take_all(self) -> list[Message]:
+        """All of them, in the order in which they came; what is refused again comes back by `hold`."""
+        held, self._held = self._held, []
+        return [message for _, message in held]
 
 
 class PeerMessages:
@@ -155,4 +202,64 @@ def _what_is_lost(node: RawNode, sender: int) -> str:
         f"member {sender:x} has what was acknowledged, and this one, which leads, has not: an older copy of somebody's "
         "data dir was put in place, and a majority went on from there. Delete no data dir. Stop all members, start "
         f"{sender:x} once with --force-new-cluster, and replace the others by new ones"
+    )
+
+
+def merged(messages: Sequence[Message]) -> Sequence[Message]:
+    """The same said with fewer messages, in the order that each node is to hear them.
+
+    Appends that follow upon each other become one, with the commit index of the last. Of acknowledgements the last one
+    is enough: it speaks for all that came before.
+    """
+    if len(messages) < 2:
+        return messages
+    found: list[Message] = []
+    last: dict[tuple[int, MessageType], int] = {}
+    for message in messages:
+        kind = message.type
+        if kind is _APPEND or kind is _ACKNOWLEDGEMENT:
+            key = message.to, kind
+            before = last.get(key)
+            if before is not None:
+                both = _both(found[before], message)
+                if both is not None:
+                    found[before] = both
+                    continue
+            last[key] = len(found)
+        found.append(message)
+    return found
+
+
+def _both(first: Message, second: Message) -> Message | None:
+    """One message in place of two of a kind to one node; None where it must be two."""
+    if first.term != second.term:
+        return None
+    if first.type is _ACKNOWLEDGEMENT:
+        return None if first.reject or second.reject or second.index < first.index else second
+    entries = first.entries
+    if second.index != first.index + len(entries):
+        return None
+    if second.log_term != (entries[-1].term if entries else first.log_term):
+        return None
+    if not entries:
+        return second if second.commit >= first.commit else None
+    if not second.entries:
+        return _append(first, entries, second)
+    size = sum([len(entry.data) for entry in entries]) + sum([len(entry.data) for entry in second.entries])
+    if size > limits.APPEND_BYTES:
+        return None
+    return _append(first, [*entries, *second.entries], second)
+
+
+def _append(first: Message, entries: Sequence[Entry], second: Message) -> Message:
+    """From where the first begins, with the later commit index."""
+    return Message(
+        _APPEND,
+        to=first.to,
+        sender=first.sender,
+        term=first.term,
+        log_term=first.log_term,
+        index=first.index,
+        entries=entries,
+        commit=max(first.commit, second.commit),
     )

@@ -6,6 +6,8 @@ replica moves them on. Whatever has no answer in time, or at the end of the serv
 
 from __future__ import annotations
 
+import math
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
@@ -15,9 +17,13 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.replica.free_space import FreeSpace
 from dualmode.member.replica.leadership import Leadership
-from dualmode.member.replica.patience import Patience
-from dualmode.member.replica.proposals import IncomingProposals, Proposal, WaitingProposals
-from dualmode.member.replica.proposed_changes import ProposedChange, ProposedChanges
+from dualmode.member.replica.proposals import (
+    IncomingProposals,
+    Proposal,
+    ProposedChange,
+    ProposedChanges,
+    WaitingProposals,
+)
 from dualmode.member.replica.reads import LinearizableReads, Read
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
@@ -32,6 +38,29 @@ WAITING_PROPOSALS: Final = 50_000
 WAITING_READS: Final = 50_000
 
 _Waiting = Proposal | Read | ProposedChange
+
+
+class RequestDeadlines:
+    """Of requests that may all wait for `timeout_seconds`."""
+
+    __slots__ = ("_over", "_ticks", "_timeout_seconds", "deadline")
+
+    def __init__(self, timeout_seconds: float, now: float) -> None:
+        self._timeout_seconds = timeout_seconds
+        #: The ticks whose requests still have time, and the last one whose requests have not.
+        self._ticks = deque([now])
+        self._over = -math.inf
+        #: The mark of whoever comes now.
+        self.deadline = now + timeout_seconds
+
+    def tick(self, now: float) -> float:
+        """Time has passed. Gives the mark up to which all have waited for long enough."""
+        ticks = self._ticks
+        ticks.append(now)
+        self.deadline = now + self._timeout_seconds
+        while len(ticks) > 1 and ticks[1] + self._timeout_seconds <= now:
+            self._over = ticks.popleft()
+        return self._over + self._timeout_seconds
 
 
 class PendingRequests:
@@ -71,7 +100,7 @@ class PendingRequests:
         self.can_read_now = False
         #: The loop's clock as of the last tick: exact enough for time-outs of seconds, and free.
         self.now = trio.current_time()
-        self._patience = Patience(request_timeout_seconds, self.now)
+        self._deadlines = RequestDeadlines(request_timeout_seconds, self.now)
         self._is_stopped = False
 
     # --- What services call ------------------------------------------------------------------------------------
@@ -120,14 +149,14 @@ class PendingRequests:
         incoming = self.incoming.proposals
         if not incoming:  # else the replica knows, or cannot propose before it hears of something else
             self.on_proposal()
-        incoming.append(Proposal(data, kind, request, reply, self._patience.deadline, caller, request_id, term))
+        incoming.append(Proposal(data, kind, request, reply, self._deadlines.deadline, caller, request_id, term))
 
     def propose_change(self, change: ConfChange, reply: Reply) -> None:
         """Sends a change of members through the log; `reply` hears an empty answer, or why it did not hold when it was
         applied. Raises `RpcError` when it is refused at once."""
         if self._is_stopped:
             raise errors.STOPPED
-        self.changes.add(change, reply, self._patience.deadline)
+        self.changes.add(change, reply, self._deadlines.deadline)
         self._wake()
 
     def when_readable(self, answer: Callable[[], None], reply: Reply) -> None:
@@ -143,7 +172,7 @@ class PendingRequests:
         elif len(self.reads) >= WAITING_READS:
             raise errors.TOO_MANY_REQUESTS
         else:
-            self.reads.add(Read(answer, reply, self._patience.deadline))
+            self.reads.add(Read(answer, reply, self._deadlines.deadline))
             self._wake()
 
     async def wait_until_readable(self) -> None:
@@ -212,7 +241,7 @@ class PendingRequests:
         self.note_reset()  # a client that is cut off says nothing, but its time may be over
         if self.changes.ask_again(now):
             self._wake()
-        over = self._patience.tick(now)
+        over = self._deadlines.tick(now)
         proposals = [*self.waiting.expired(over), *self.incoming.expired(over)]
         self._counters.proposals_failed += len(proposals)
         late: list[_Waiting] = [*proposals, *self.reads.expired(over), *self.changes.expired(over)]

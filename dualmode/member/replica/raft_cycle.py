@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from dualmode import errors
-from dualmode.member.replica.apply_passes import Passes
+from dualmode.member.replica.applying import Passes
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.replica.replica_counters import ReplicaCounters

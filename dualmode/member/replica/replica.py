@@ -19,11 +19,9 @@ import trio
 
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
-from dualmode.member.replica.apply_passes import Passes
-from dualmode.member.replica.applying import Applying
+from dualmode.member.replica.applying import Applying, Passes
 from dualmode.member.replica.free_space import FreeSpace
 from dualmode.member.replica.large_deletions import LongRequests
-from dualmode.member.replica.late_heartbeats import LateHeartbeats
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.peer_messages import PeerMessages
@@ -50,10 +48,37 @@ from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
 
+#: A slow disk delays one heartbeat after the other: between two lines they are only counted.
+LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
+
+
 #: How often the file system is asked: who fills a disk is quick.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
 _log = log.get("replica")
+
+
+class LateHeartbeats:
+    """Of one member."""
+
+    def __init__(self, interval_seconds: float, counters: ReplicaCounters) -> None:
+        self._interval_seconds = interval_seconds
+        self._counters = counters
+        self._told = 0
+        self._told_at = -math.inf
+
+    def note(self, now: float, after_seconds: float) -> None:
+        """One has left so long after the one before."""
+        self._counters.late_heartbeats += 1
+        if now - self._told_at < LATE_HEARTBEAT_LOG_SECONDS:
+            return
+        _log.warning(
+            "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
+            heartbeat_interval=f"{self._interval_seconds * 1000:g}ms",
+            took=f"{after_seconds * 1000:.0f}ms",
+            times=self._counters.late_heartbeats - self._told,
+        )
+        self._told, self._told_at = self._counters.late_heartbeats, now
 
 
 class Replica:

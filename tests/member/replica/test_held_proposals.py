@@ -1,6 +1,6 @@
 """Proposals of other members that wait for a leader."""
 
-from dualmode.member.replica.held_proposals import HeldProposals
+from dualmode.member.replica.peer_messages import HeldProposals
 from dualmode.raft import Entry, Message, MessageType
 
 

@@ -2,7 +2,7 @@
 
 from structlog.testing import capture_logs
 
-from dualmode.member.replica.late_heartbeats import LateHeartbeats
+from dualmode.member.replica.replica import LateHeartbeats
 from dualmode.member.replica.replica_counters import ReplicaCounters
 
 

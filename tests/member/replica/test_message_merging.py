@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode import limits
-from dualmode.member.replica.message_merging import merged
+from dualmode.member.replica.peer_messages import merged
 from dualmode.raft import Entry, Message, MessageType
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from dualmode.errors import RpcError
-from dualmode.member.replica.proposed_changes import ProposedChanges
+from dualmode.member.replica.proposals import ProposedChanges
 from dualmode.raft import ConfChange, ConfChangeType, ProposalDropped
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dualmode.raft import RaftError
 from dualmode.raft import printing as printed
-from dualmode.raft.confchange import Changer, Outcome
+from dualmode.raft.membership import Changer, Outcome
 from dualmode.raft.tracker import Tracker
 from tests.raft.language.cases import Case, boolean
 from tests.raft.language.changes import CommandError, parse_changes
