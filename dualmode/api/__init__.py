@@ -11,25 +11,23 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from dualmode.api.namespaces import Namespace
-
-    authpb: Namespace
-    dualmodepb: Namespace
-    etcdserverpb: Namespace
-    healthpb: Namespace
-    leasepb: Namespace
-    membershippb: Namespace
-    mvccpb: Namespace
-    raftpb: Namespace
-    reflectionpb: Namespace
-    reflectionpb_v1alpha: Namespace
-    snappb: Namespace
-    v3electionpb: Namespace
-    v3lockpb: Namespace
-    walpb: Namespace
+    from dualmode.api.stubs import authpb as authpb
+    from dualmode.api.stubs import dualmodepb as dualmodepb
+    from dualmode.api.stubs import etcdserverpb as etcdserverpb
+    from dualmode.api.stubs import healthpb as healthpb
+    from dualmode.api.stubs import leasepb as leasepb
+    from dualmode.api.stubs import membershippb as membershippb
+    from dualmode.api.stubs import mvccpb as mvccpb
+    from dualmode.api.stubs import raftpb as raftpb
+    from dualmode.api.stubs import reflectionpb as reflectionpb
+    from dualmode.api.stubs import reflectionpb_v1alpha as reflectionpb_v1alpha
+    from dualmode.api.stubs import snappb as snappb
+    from dualmode.api.stubs import v3electionpb as v3electionpb
+    from dualmode.api.stubs import v3lockpb as v3lockpb
+    from dualmode.api.stubs import walpb as walpb
 
 #: Name here -> the package, and the files that it is in.
-_PACKAGES: Final = {
+PACKAGES: Final = {
     "authpb": ("authpb", "authpb/auth.proto"),
     "dualmodepb": ("dualmodepb", "dualmodepb/limits.proto"),
     "etcdserverpb": (
@@ -50,13 +48,17 @@ _PACKAGES: Final = {
     "v3lockpb": ("v3lockpb", "v3lockpb/v3lock.proto"),
     "walpb": ("walpb", "walpb/record.proto"),
 }
-__all__ = sorted(_PACKAGES)
+__all__ = sorted(PACKAGES)
 
 
-def __getattr__(name: str) -> Namespace:
-    if name not in _PACKAGES:
+def _load_namespace(name: str) -> object:
+    if name not in PACKAGES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from dualmode.api.namespaces import Namespace
 
-    found = globals()[name] = Namespace(*_PACKAGES[name])
+    found = globals()[name] = Namespace(*PACKAGES[name])
     return found
+
+
+if not TYPE_CHECKING:  # A type checker would accept any name in a module that has `__getattr__`.
+    __getattr__ = _load_namespace

@@ -18,7 +18,7 @@ class Condition:
 
     __slots__ = ("message",)
 
-    def __init__(self, key: bytes, field: str, relation: str, operand: object) -> None:
+    def __init__(self, key: bytes, field: str, relation: str, operand: Any) -> None:
         target = {"create_revision": "CREATE", "mod_revision": "MOD"}.get(field, field.upper())
         self.message = pb.Compare(key=key, target=target, result=relation, **{field: operand})
 

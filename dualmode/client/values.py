@@ -52,7 +52,7 @@ _SORT_TARGETS: Final = {
 }
 
 
-def sorting(sort_by: SortBy, descending: bool) -> dict[str, str]:
+def sorting(sort_by: SortBy, descending: bool) -> dict[str, Any]:
     """The fields of a RangeRequest; none for the order that keys have anyway."""
     if sort_by not in _SORT_TARGETS:
         raise ValueError(f"keys are sorted by one of {', '.join(_SORT_TARGETS)}, not by {sort_by!r}")

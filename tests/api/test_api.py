@@ -8,11 +8,12 @@ import pytest
 from dualmode import api
 from dualmode.api import etcdserverpb, mvccpb, raftpb
 from dualmode.api.descriptors import POOL
-from tools.compile_protos import DESCRIPTORS, compile_protos
+from tools.compile_protos import generated_files
 
 
 def test_the_descriptor_set_is_what_the_protos_say() -> None:
-    assert DESCRIPTORS.read_bytes() == compile_protos(), "run `make protos`"
+    for path, content in generated_files().items():
+        assert path.read_bytes() == content, f"{path.name} is stale: run `make protos`"
 
 
 SECOND_SET = """

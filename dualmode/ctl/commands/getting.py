@@ -20,7 +20,7 @@ _ORDERS: Final = {"": 0, "ASCEND": 1, "DESCEND": 2}
 _TARGETS: Final = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}
 
 
-def range_fields(words: Sequence[str], **flags: Any) -> dict[str, bytes | int]:
+def range_fields(words: Sequence[str], **flags: Any) -> dict[str, Any]:
     """The fields of a RangeRequest, by the words and flags of `get`."""
     if not words:  # more than two are no fault: scripts of etcdctl's users may have them
         raise bad_arguments("get command needs one argument as key and an optional argument as range_end")
