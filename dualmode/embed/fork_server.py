@@ -22,6 +22,7 @@ import sys
 import threading
 import time
 from contextlib import suppress
+from importlib import import_module
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from dualmode.client.readiness import open_process, wait_readable
@@ -44,7 +45,8 @@ def serve(requests: socket.socket, program: int) -> None:
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody asks here how a member ended
     try:
         with quick_imports("rich"):
-            pass
+            for module in ("main", "start", "lifecycle", "runtime.log", "member.start"):
+                import_module(f"dualmode.{module}")
     except Exception as error:  # a package that is missing, or is not for this Python
         if _wait(requests, program) and (message := requests.recv(EMBED_REQUEST_BYTES)):
             _answer(requests, json.loads(message)[0], 0, f"{type(error).__name__}: {error}")
