@@ -22,6 +22,7 @@ from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
 from dualmode.config.settings import LogSettings, MemberSettings, ProxySettings
+from dualmode.errors import StartError
 from dualmode.runtime.garbage_collection import freeze_memory, quick_imports
 
 if TYPE_CHECKING:
@@ -82,7 +83,22 @@ def choose(loaded: Loaded) -> Choice:
         if found is Mode.MEMBER and wants_proxy:
             notices.append(f"{loaded.values.source('proxy')} does nothing: {directory} is the data dir of a member")
     settings = loaded.settings(mode)
+    if mode is Mode.MEMBER and not listing.has_log:
+        _check_data_dir_is_not_bypassed(loaded, directory)
     return Choice(mode, settings, loaded.notices_for(mode) + notices)
+
+
+def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:
+    """Raise StartError if an ETCD_* variable selects `empty_dir` while the configuration file's directory has data."""
+    configured = data_dir(loaded.without_etcd_variables, loaded.command)
+    if configured.resolve() == empty_dir.resolve() or not datadir.read_listing(configured).member_names:
+        return
+    overrides = {one.option: one for one in loaded.overrides(Mode.MEMBER)}
+    cause = overrides.get("data-dir") or overrides["name"]  # The default data dir is NAME.etcd.
+    raise StartError(
+        f"{cause.variable} selects the empty data dir {empty_dir}, but the configuration file selects {configured}, "
+        f"which holds a member's data. {cause.remedy}"
+    )
 
 
 def run(settings: MemberSettings | ProxySettings) -> int:

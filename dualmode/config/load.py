@@ -17,6 +17,7 @@ from dualmode.config.flags import parse_flags
 from dualmode.config.given import Given, Reading
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME
+from dualmode.config.overrides import Override, find_overrides, is_etcd_variable
 from dualmode.config.resolve import member_settings, proxy_settings
 from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.config.tcp_mode import means_nothing
@@ -38,13 +39,24 @@ class Loaded:
     notices: list[str]
     #: What was given for options of one command only (`config -w json`).
     extra: Values
+    #: The values that would apply without the ETCD_* variables; the same as `values` if there is no file.
+    without_etcd_variables: Values
 
     def settings(self, mode: Mode) -> MemberSettings | ProxySettings:
         """Everything resolved for one mode. Raises ConfigError with all the faults there are."""
         faults = self.faults + check(self.values, mode)
+        faults += [
+            f"{one.variable} turns off the TLS setting of {one.replaced}. {one.remedy}"
+            for one in self.overrides(mode)
+            if one.turns_off_tls and self.values.are_sound(one.option)
+        ]
         if faults:
             raise ConfigError(faults)
         return member_settings(self.values) if mode is Mode.MEMBER else proxy_settings(self.values)
+
+    def overrides(self, mode: Mode) -> list[Override]:
+        """Return the options that ETCD_* variables change although a configuration file is given."""
+        return find_overrides(self.values, self.without_etcd_variables, mode)
 
     def asks_for(self, switch: str) -> bool:
         """Whether `--help` or `--version` stands there; a wrong option beside it does not matter then."""
@@ -52,7 +64,7 @@ class Loaded:
 
     def notices_for(self, mode: Mode) -> list[str]:
         """What is accepted and does nothing, one line each."""
-        lines = list(self.notices)
+        lines = [*self.notices, *(one.notice for one in self.overrides(mode))]
         for option in self.values.given_options():
             source = self.values.source(option.name)
             if option.ignored:
@@ -78,13 +90,16 @@ def load(
     file = _read_file([*environment.given, *flags.given])
     of_table = [one for one in flags.given if one.option.name not in extra]
     of_call = Values(command, [one for one in flags.given if one.option.name in extra], tuple(extra.values()))
-    values = _values(command, [*file.given, *environment.given, *of_table])
+    given = [*file.given, *environment.given, *of_table]
+    values = _values(command, given)
+    others = [one for one in given if not is_etcd_variable(one.source)]
     return Loaded(
         command,
         values,
         faults=[*flags.faults, *environment.faults, *file.faults, *values.faults, *of_call.faults],
         notices=[*environment.notices, *file.notices],
         extra=of_call,
+        without_etcd_variables=_values(command, others) if values["config-file"] else values,
     )
 
 

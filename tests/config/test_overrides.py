@@ -1,0 +1,96 @@
+"""ETCD_* variables that override a configuration file are logged, and refused if they hide data or turn off TLS."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import datadir
+from dualmode.config.load import load
+from dualmode.config.option import Mode
+from dualmode.errors import ConfigError, StartError
+from dualmode.start import Choice, choose
+
+TLS = """\
+listen-client-urls: https://127.0.0.1:2379
+advertise-client-urls: https://127.0.0.1:2379
+listen-peer-urls: https://127.0.0.1:2380
+client-transport-security: {auto-tls: true, client-cert-auth: true, trusted-ca-file: ca.pem}
+peer-transport-security: {auto-tls: true}
+"""
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+
+
+def start(file: str, *flags: str, command: str = "", **environ: str) -> Choice:
+    Path("member.yml").write_text(file)
+    return choose(load(command, ["--config-file=member.yml", *flags], environ))
+
+
+def add_data(directory: str) -> None:
+    wal = datadir.claim(Path(directory), Mode.MEMBER) / "wal"
+    wal.mkdir()
+    (wal / "0.wal").touch()
+
+
+def test_each_override_is_named() -> None:
+    choice = start(
+        "name: one\nsnapshot-count: 5\nmax-wals: 3\nmax-txn-ops: 9\n",
+        "--max-txn-ops=11",
+        ETCD_SNAPSHOT_COUNT="6",
+        ETCD_QUOTA_BACKEND_BYTES="9000000",
+        ETCD_NAME="one",  # Equal to the file.
+        ETCD_MAX_TXN_OPS="10",  # Overridden by the flag.
+        DUALMODE_MAX_WALS="4",
+    )
+    named = sorted(notice.split()[0] for notice in choice.notices if " overrides " in notice)
+    assert named == ["ETCD_QUOTA_BACKEND_BYTES", "ETCD_SNAPSHOT_COUNT"]
+    assert choice.settings.core.snapshot_count == 6
+
+
+def test_variables_override_nothing_without_a_file() -> None:
+    add_data("default.etcd")
+    assert choose(load("", [], {"ETCD_DATA_DIR": "other"})).notices == []
+
+
+@pytest.mark.parametrize(
+    ("file", "directory", "variable"),
+    [("data-dir: data", "data", "ETCD_DATA_DIR"), ("name: one", "one.etcd", "ETCD_NAME")],
+)
+def test_bypassing_existing_data_is_refused(file: str, directory: str, variable: str) -> None:
+    selected = start(file, **{variable: "other"}).settings.data_dir
+    add_data(directory)
+    with pytest.raises(StartError, match=f"{variable} selects the empty data dir {selected}, .* {directory}"):
+        start(file, **{variable: "other"})
+    assert start(file, **{variable.replace("ETCD", "DUALMODE"): "other"}).settings.data_dir == selected
+    add_data(str(selected))
+    assert start(file, **{variable: "other"}).settings.data_dir == selected
+
+
+@pytest.mark.parametrize(
+    ("variable", "value"),
+    [
+        ("ETCD_LISTEN_CLIENT_URLS", "http://127.0.0.1:2379"),
+        ("ETCD_LISTEN_CLIENT_URLS", "https://127.0.0.1:2379,http://127.0.0.1:4001"),
+        ("ETCD_LISTEN_PEER_URLS", "http://127.0.0.1:2380"),
+        ("ETCD_CLIENT_CERT_AUTH", "false"),
+    ],
+)
+def test_turning_off_tls_is_refused(variable: str, value: str) -> None:
+    with pytest.raises(ConfigError, match=f"{variable} turns off the TLS setting of member.yml"):
+        start(TLS, **{variable: value})
+    start(TLS, **{variable.replace("ETCD", "DUALMODE"): value})
+
+
+def test_turning_off_a_proxys_upstream_tls_is_refused() -> None:
+    with pytest.raises(ConfigError, match="ETCD_ENDPOINTS turns off the TLS setting"):
+        start("endpoints: https://127.0.0.1:2379", command="proxy", ETCD_ENDPOINTS="http://127.0.0.1:2379")
+
+
+def test_moving_a_tls_listener_is_allowed() -> None:
+    choice = start(TLS, ETCD_LISTEN_CLIENT_URLS="https://127.0.0.1:12379")
+    assert any(notice.startswith("ETCD_LISTEN_CLIENT_URLS overrides member.yml") for notice in choice.notices)
