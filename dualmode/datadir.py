@@ -1,12 +1,15 @@
-"""Decides: what a data dir is, from a listing of it; and a thin part that lists, and marks what we make.
+"""Identify, create and mark data directories.
 
-    <data-dir>/member/dualmode.json   {"format": 1}: this member directory is ours
+    <data-dir>/member/dualmode.json   {"format": 1}: marks the directory as written by dualmode
     <data-dir>/member/wal/            write-ahead log, in etcd's format
     <data-dir>/member/store/          RocksDB
-    <data-dir>/proxy/                 what a proxy remembers
+    <data-dir>/member/snap/           snapshots being received from the leader
+    <data-dir>/member/snap/db/        a directory where etcd expects its database file, so that etcd fails
+    <data-dir>/proxy/                 the proxy's persistent state
 
-etcd's own has `member/snap/db` and a `member/wal` without our mark. Reading it as ours would see a log and no data, so
-it is refused, with the way to bring it over.
+etcd and dualmode share the WAL format but not the store. Either program could read the other's WAL, create an empty
+store and report good health, so both directions are blocked: dualmode refuses a directory without its marker, and etcd
+cannot open `snap/db`.
 """
 
 from __future__ import annotations
@@ -14,35 +17,52 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import shutil
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from dualmode.config.option import Mode
-from dualmode.errors import StartError
+from dualmode.errors import StartError, StorageError
+from dualmode.runtime.directories import make_private_directory
 
 FORMAT: Final = 1
 MARKER: Final = "dualmode.json"
-#: Beside the modes' own: certificates of --auto-tls, and what file systems put there.
+#: The two mode directories, the certificates of --auto-tls, and what file systems create.
 _EXPECTED: Final = frozenset({"member", "proxy", "fixtures", "lost+found"})
 _MARKER_BYTES: Final = 4096
+
+#: Earlier releases delete and recreate `snap` at every start, so it must stay a directory for a rollback to work.
+#: `db` is a directory rather than an invalid file so that a script which copies it fails instead of saving garbage.
+_ETCD_DATABASE: Final = Path("snap", "db")
+_ETCD_GUARD_TEXT: Final = """\
+This data directory belongs to dualmode. etcd and etcdutl cannot read it.
+
+etcd expects its database file at member/snap/db. That path is a directory on purpose: without it, etcd would start
+here with an empty store. Do not remove it.
+
+To get an etcd snapshot of this data, stop the member and run:
+
+    dualmode snapshot export DATA-DIR snapshot.db
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """What there is to see in a data dir; empty when it does not exist."""
+    """The contents of a data directory; empty if the directory does not exist."""
 
     path: str
     names: frozenset[str] = frozenset()
     member_names: frozenset[str] = frozenset()
-    has_log: bool = False  #: segments in member/wal
-    has_bbolt: bool = False  #: member/snap/db
-    marker: str | None = None  #: contents of the marker file
-    wal_dir: Path | None = None  #: where the log is, when somebody said so
+    has_log: bool = False  #: The WAL directory contains segments.
+    has_bbolt: bool = False  #: member/snap/db is a file.
+    marker: str | None = None  #: The text of the marker file.
+    wal_dir: Path | None = None  #: The value of --wal-dir, if set.
+    has_etcd_guard: bool = False  #: member/snap/db is a directory.
 
 
 def identify(listing: Listing) -> Mode | None:
-    """The mode that this data dir belongs to, or None for a new one. Raises StartError for what we cannot run on."""
+    """Return the mode that owns the data directory, or None if it is new. Raises StartError if it is unusable."""
     modes = [mode for mode in Mode if mode in listing.names]
     if len(modes) > 1:
         raise StartError(
@@ -57,13 +77,13 @@ def identify(listing: Listing) -> Mode | None:
 
 
 def check_is_member(listing: Listing) -> None:
-    """That a member of ours has run here. Raises StartError."""
+    """Raise StartError unless the data directory belongs to a dualmode member."""
     if identify(listing) is not Mode.MEMBER:
-        raise StartError(f"there is no member in {listing.path}: name the data dir that it was started with")
+        raise StartError(f"there is no member in {listing.path}: specify the data dir that the member was started with")
 
 
 def check_mode(listing: Listing, wanted: Mode) -> None:
-    """That a mode which was asked for by name may run here. Raises StartError."""
+    """Raise StartError if the data directory belongs to a mode other than `wanted`."""
     found = identify(listing)
     if found is not None and found is not wanted:
         raise StartError(
@@ -73,7 +93,7 @@ def check_mode(listing: Listing, wanted: Mode) -> None:
 
 
 def unexpected(listing: Listing) -> list[str]:
-    """Names that neither we nor etcd put there: worth a warning, as in etcd."""
+    """Return the entries that neither dualmode nor etcd creates. Like etcd, dualmode warns about them."""
     wal_dir = listing.wal_dir
     own = {wal_dir.name} if wal_dir is not None and wal_dir.parent == Path(listing.path) else set()
     return sorted(listing.names - _EXPECTED - own)
@@ -81,23 +101,25 @@ def unexpected(listing: Listing) -> list[str]:
 
 def _check_member(listing: Listing) -> None:
     if listing.marker is None:
-        if listing.has_bbolt or listing.has_log:
+        if listing.has_bbolt or (listing.has_log and not listing.has_etcd_guard):
             log = "" if listing.wal_dir is None else f" --wal-dir {listing.wal_dir}"
             raise StartError(
-                f"{listing.path} was written by etcd, which keeps its data in another form. Bring it over with "
+                f"{listing.path} was written by etcd, which uses a different storage format. Convert it with "
                 f"`dualmode snapshot import{log} {listing.path} NEW-DATA-DIR`, "
                 "or join its cluster with an empty data dir"
             )
         if listing.member_names:
             raise StartError(
-                f"{listing.path}/member is not empty and has no {MARKER}: it is not known who made it. "
-                "Put the file back from a copy, or start with an empty data dir"
+                f"{listing.path}/member is not empty and has no {MARKER}: the file was deleted, a restore was "
+                "interrupted, or another program wrote the directory. Restore the file from a copy, or start with an "
+                "empty data dir"
             )
         return
     found = _format(listing)
     if found > FORMAT:
         raise StartError(
-            f"{listing.path} was written by a newer dualmode (format {found}, this one knows {FORMAT}): use that one"
+            f"{listing.path} was written by a newer dualmode (format {found}, this one knows {FORMAT}): "
+            "run the newer release"
         )
 
 
@@ -111,53 +133,87 @@ def _format(listing: Listing) -> int:
     return found
 
 
-# --- What touches the disk -----------------------------------------------------------------------------------
+# --- File system access --------------------------------------------------------------------------------------
 
 
 def check_name(given: str, path: Path) -> None:
-    """That data are not in a directory whose name has the quotes or the line end that stood around the value.
+    """Raise StartError if the data is in a directory whose name includes the quotes or line ending of `given`.
 
-    Who takes such a value as it is, as etcd does, makes that directory. Raises StartError.
+    dualmode strips those characters from option values. etcd does not, so it may have created such a directory.
     """
     if given and given != str(path) and Path(given) != path and os.path.isdir(given) and not path.exists():
-        raise StartError(f"there is a directory {given!r}, named with what stood around {path}: rename it to {path}")
+        raise StartError(
+            f"the directory {given!r} has quotes or white space in its name, which dualmode strips from the data dir "
+            f"option: rename it to {path}"
+        )
 
 
 def read_listing(path: Path, wal_dir: Path | None = None) -> Listing:
-    """Looks into a data dir that may not exist. Raises StartError when it cannot be looked into."""
+    """List a data directory, which need not exist. Raises StartError if it cannot be read."""
     names = _names(path)
     member = path / Mode.MEMBER
+    has_etcd_guard = os.path.isdir(member / _ETCD_DATABASE)
     return Listing(
         path=str(path),
         names=names,
         member_names=frozenset(name for name in _names(member) if not _is_empty(member / name)),
         has_log=any(name.endswith(".wal") for name in _names(wal_dir or member / "wal")),
-        has_bbolt="db" in _names(member / "snap"),
+        has_bbolt=_ETCD_DATABASE.name in _names(member / _ETCD_DATABASE.parent) and not has_etcd_guard,
         marker=_read_marker(member / MARKER),
         wal_dir=wal_dir,
+        has_etcd_guard=has_etcd_guard,
     )
 
 
 def claim(path: Path, mode: Mode) -> Path:
-    """Makes the mode's directory in the data dir, and a member's mark, unless they are there. Gives the directory.
+    """Create the directory for `mode` in the data directory, mark it if it is a member's, and return it.
 
-    Raises StartError when it cannot be written to. May be called again.
+    Idempotent. Raises StartError if the data directory is not writable.
     """
     directory = path / mode
     try:
-        if not directory.is_dir():
-            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private_directory(directory)
         if not os.access(directory, os.W_OK | os.X_OK):
             raise StartError(f"cannot write to the data dir {path}: Permission denied")
-        if mode is Mode.MEMBER and not (directory / MARKER).exists():
-            write_durably(directory / MARKER, json.dumps({"format": FORMAT}) + "\n")
-        # Also when they were there: who made them may have been killed before this.
+        if mode is Mode.MEMBER:
+            if not (directory / MARKER).exists():
+                write_durably(directory / MARKER, json.dumps({"format": FORMAT}) + "\n")
+            guard_against_etcd(directory)
+        # Sync existing directories too: the process that created them may have been killed before it synced them.
         _sync(path)
-        with contextlib.suppress(PermissionError):  # a folder above may be closed to us
+        with contextlib.suppress(PermissionError):  # The parent directory may not be readable.
             _sync(path.absolute().parent)
     except OSError as error:
         raise StartError(f"cannot write to the data dir {path}: {error.strerror}") from error
     return directory
+
+
+def guard_against_etcd(member_dir: Path) -> None:
+    """Make etcd and etcdutl fail on `member_dir`, unless `snap/db` already exists. Raises OSError."""
+    guard = member_dir / _ETCD_DATABASE
+    if guard.exists():
+        return
+    make_private_directory(guard)
+    # The file explains the directory, and preserves it in copies that skip empty directories.
+    write_durably(guard / "README", _ETCD_GUARD_TEXT)
+    _sync(guard.parent)
+    _sync(member_dir)
+
+
+def prepare_snapshot_dir(member_dir: Path) -> Path:
+    """Return the directory for incoming snapshots, without the files that a crash left there. Raises StorageError."""
+    guard = member_dir / _ETCD_DATABASE
+    try:
+        make_private_directory(guard.parent)
+        for path in guard.parent.iterdir():
+            if not path.is_dir():
+                path.unlink()
+            elif path != guard:
+                shutil.rmtree(path)
+        guard_against_etcd(member_dir)
+    except OSError as error:
+        raise StorageError(f"cannot prepare the snapshot directory {guard.parent}: {error.strerror}") from error
+    return guard.parent
 
 
 def _names(path: Path) -> frozenset[str]:
@@ -170,7 +226,7 @@ def _names(path: Path) -> frozenset[str]:
 
 
 def _is_empty(path: Path) -> bool:
-    """Whether it is a directory with nothing in it: the place of a disk for the log, made before the first start."""
+    """Return whether `path` is an empty directory, such as a mount point for the WAL before the first start."""
     return path.is_dir() and not any(path.iterdir())
 
 
@@ -185,18 +241,18 @@ def _read_marker(path: Path) -> str | None:
 
 
 def write_durably(path: Path, text: str) -> None:
-    """Whole or not at all, and still there after a power cut."""
-    making = path.with_suffix(".tmp")
-    with making.open("w", encoding="utf-8") as file:
+    """Replace the file at `path` atomically and sync it to disk."""
+    temporary = path.with_suffix(".tmp")
+    with temporary.open("w", encoding="utf-8") as file:
         file.write(text)
         file.flush()
         os.fsync(file.fileno())
-    making.rename(path)
+    temporary.rename(path)
     _sync(path.parent)
 
 
 def _sync(directory: Path) -> None:
-    """Makes the names in it last."""
+    """Sync the entries of `directory` to disk."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

@@ -6,20 +6,18 @@ calls in flight can finish; then the replica; then the store.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from pathlib import Path
 
 import trio
 
 from dualmode import limits
 from dualmode.config.option import Mode
 from dualmode.config.settings import ClusterSettings, MemberSettings
-from dualmode.datadir import claim
+from dualmode.datadir import claim, prepare_snapshot_dir
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTlsOptions
-from dualmode.errors import StartError, StorageError
+from dualmode.errors import StartError
 from dualmode.member.cluster.data_dir_memory import DataDirMemory
 from dualmode.member.cluster.joining import (
     ReplaceLost,
@@ -94,7 +92,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         peer_urls = tuple(map(str, cluster.advertise_peer_urls))
         transport = PeerTransport(
             PeerIdentity(opened.member_id, opened.cluster_id, peer_urls, ETCD_VERSION, data_dirs=data_dirs),
-            snapshot_dir=_snapshot_dir(settings),
+            snapshot_dir=prepare_snapshot_dir(settings.member_dir),
             stream_tls=stream_tls,
             call_tls=call_tls,
             read_seconds=settings.core.peer_read_seconds,
@@ -169,17 +167,6 @@ def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
         key_file=tls.client_key_file or tls.key_file,
     )
     return LostMember(client, client_tls).replace
-
-
-def _snapshot_dir(settings: MemberSettings) -> Path:
-    """Where snapshots from the leader arrive; what a crash left there is of no use."""
-    path = settings.member_dir / "snap"
-    try:
-        shutil.rmtree(path, ignore_errors=True)
-        path.mkdir(mode=0o700)
-    except OSError as error:
-        raise StorageError(f"cannot make {path}: {error.strerror}") from error
-    return path
 
 
 async def _live(

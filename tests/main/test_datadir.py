@@ -1,4 +1,4 @@
-"""Data dirs: told apart by a listing; marked when made."""
+"""Identifying, creating and marking data directories."""
 
 from __future__ import annotations
 
@@ -8,7 +8,17 @@ from pathlib import Path
 import pytest
 
 from dualmode.config.option import Mode
-from dualmode.datadir import FORMAT, Listing, check_mode, check_name, claim, identify, read_listing, unexpected
+from dualmode.datadir import (
+    FORMAT,
+    Listing,
+    check_mode,
+    check_name,
+    claim,
+    identify,
+    prepare_snapshot_dir,
+    read_listing,
+    unexpected,
+)
 from dualmode.errors import StartError
 
 OURS = f'{{"format": {FORMAT}}}'
@@ -43,7 +53,7 @@ def test_identifies(listing: Listing, mode: Mode | None) -> None:
         (_listing("member", "snap wal", log=True, bbolt=True), "written by etcd.*dualmode snapshot import d NEW"),
         (_listing("member", "snap", bbolt=True), "written by etcd"),
         (_listing("member", "wal", log=True), "written by etcd"),
-        (_listing("member", "store"), "not known who made it"),
+        (_listing("member", "store"), "has no dualmode"),
         (_listing("member", "dualmode.json", '{"format": 2}'), r"newer dualmode \(format 2, this one knows 1\)"),
         (_listing("member", "dualmode.json", ""), "dualmode.json is damaged"),
         (_listing("member", "dualmode.json", "[]"), "dualmode.json is damaged"),
@@ -79,8 +89,8 @@ def test_nothing_there(tmp_path: Path) -> None:
 def test_claiming_a_member(tmp_path: Path) -> None:
     directory = claim(tmp_path / "new", Mode.MEMBER)
     assert directory == tmp_path / "new" / "member"
-    assert directory.stat().st_mode & 0o777 == 0o700
-    assert os.listdir(directory) == ["dualmode.json"]
+    assert directory.stat().st_mode & 0o777 == directory.parent.stat().st_mode & 0o777 == 0o700
+    assert sorted(os.listdir(directory)) == ["dualmode.json", "snap"]
     before = (directory / "dualmode.json").stat()
     claim(tmp_path / "new", Mode.MEMBER)
     assert (directory / "dualmode.json").stat().st_ino == before.st_ino
@@ -120,7 +130,7 @@ def test_a_place_for_the_log_that_is_empty_is_a_new_data_dir(tmp_path: Path) -> 
     (tmp_path / "member" / "wal").mkdir(parents=True)
     assert identify(read_listing(tmp_path)) is Mode.MEMBER
     (tmp_path / "member" / "store").touch()
-    with pytest.raises(StartError, match="not known who made it"):
+    with pytest.raises(StartError, match="has no dualmode"):
         identify(read_listing(tmp_path))
 
 
@@ -157,3 +167,30 @@ def test_a_place_that_may_not_be_written(tmp_path: Path, monkeypatch: pytest.Mon
     monkeypatch.setattr(os, "access", lambda path, mode: False)  # tests may run as root, who may write anywhere
     with pytest.raises(StartError, match=r"cannot write to the data dir .*Permission denied"):
         claim(tmp_path, Mode.MEMBER)
+
+
+def test_a_directory_of_an_earlier_release_gets_the_etcd_guard(tmp_path: Path) -> None:
+    snap = tmp_path / "member" / "snap"
+    snap.mkdir(parents=True)
+    (tmp_path / "member" / "dualmode.json").write_text(OURS)
+    claim(tmp_path, Mode.MEMBER)
+    assert "dualmode snapshot export" in (snap / "db" / "README").read_text()
+
+
+def test_preparing_the_snapshot_directory_leaves_only_the_guard(tmp_path: Path) -> None:
+    snap = tmp_path / "snap"
+    snap.mkdir()
+    (snap / "db").write_bytes(b"created by an etcd that was started here")
+    (snap / "partial.snap.db").touch()
+    for _ in range(2):
+        assert prepare_snapshot_dir(tmp_path) == snap
+        assert sorted(snap.rglob("*")) == [snap / "db", snap / "db" / "README"]
+
+
+def test_a_lost_marker_is_not_mistaken_for_etcd(tmp_path: Path) -> None:
+    member = claim(tmp_path, Mode.MEMBER)
+    (member / "wal").mkdir()
+    (member / "wal" / "0.wal").touch()
+    (member / "dualmode.json").unlink()
+    with pytest.raises(StartError, match=r"has no dualmode\.json"):
+        identify(read_listing(tmp_path))

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dualmode.errors import StartError
+from dualmode.runtime.directories import make_private_directory
 
 _YEAR = datetime.timedelta(days=365)
 
@@ -34,7 +35,7 @@ def self_signed_pair(
     key = ec.generate_private_key(ec.SECP256R1())
     certificate = _certificate(key, hosts, now, validity_years)
     try:
-        directory.mkdir(mode=0o700, parents=True, exist_ok=True)
+        make_private_directory(directory)
         key_bytes = key.private_bytes(
             serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
         )

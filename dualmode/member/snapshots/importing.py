@@ -62,8 +62,8 @@ def import_data_dir(
     snap_dir = source / Mode.MEMBER / "snap"
     old_wal_dir = source_wal_dir or source / Mode.MEMBER / "wal"
     wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
-    if not (snap_dir / "db").exists():
-        raise StartError(f"{source} is no data dir of etcd: there is no {snap_dir / 'db'}")
+    if not (snap_dir / "db").is_file():
+        raise StartError(f"{source} is not an etcd data dir: there is no database file {snap_dir / 'db'}")
     check_is_free(target, wal_dir)
     with open_mapped(snap_dir / "db", lock=True) as mapped:
         check_file(mapped, tell)

@@ -29,6 +29,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import encode_conf_state
 from dualmode.peer.member import Member
 from dualmode.raft import decode_change
+from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import Loaded, load
@@ -118,7 +119,8 @@ def made_or_removed(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
     made = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
     member_dir = data_dir / Mode.MEMBER
     try:
-        member_dir.mkdir(mode=0o700, parents=True)
+        make_private_directory(member_dir)
+        datadir.guard_against_etcd(member_dir)
     except OSError as error:
         raise StartError(f"cannot make {member_dir}: {error.strerror}") from error
     try:

@@ -83,7 +83,7 @@ def test_directories_may_lie_elsewhere(etcd: EtcdDir, target: Path, tmp_path: Pa
 
 
 def test_what_is_not_as_it_should_be_is_named(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
-    with pytest.raises(StartError, match="is no data dir of etcd: there is no "):
+    with pytest.raises(StartError, match="is not an etcd data dir: there is no "):
         import_data_dir(tmp_path, target)
     etcd.write(10, 10, 10)
     with pytest.raises(StartError, match="not empty or could not be read"):
