@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import InUseError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.snapshots.copying import Copied, copy_member
 from dualmode.member.snapshots.importing import import_data_dir
 from dualmode.member.snapshots.restoring import RestorePlan, Tell, restore_snapshot
@@ -43,7 +43,7 @@ def copy_data_dir(source: Path, target: Path, wal_dir: Path | None, target_wal_d
 def defragment(data_dir: Path) -> Sizes:
     """Gives the disk back what is no longer used. Raises StorageError, StartError."""
     with stopped_member(data_dir) as member_dir:
-        store_dir = store_folders.current(member_dir)
+        store_dir = store_directories.current(member_dir)
         if not store_dir.is_dir():
             raise StorageError(f"there is no store in {member_dir}: this member has never run")
         backend = Backend.open(store_dir)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint, varint
+from dualmode.storage.backend import first
 from dualmode.storage.mvcc import rows
-from dualmode.storage.row_reading import first
 
 if TYPE_CHECKING:
     from dualmode.storage.mvcc.pending_writes import PendingRows

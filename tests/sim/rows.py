@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
-from dualmode.storage import backend, row_reading, table_files
+from dualmode.storage import backend, table_files
 from dualmode.storage.column_families import RECORDS_FROM
 from tests.sim.files import File, Folder
 from tests.sim.system_calls import place
@@ -263,7 +263,7 @@ def in_place_of_rocksdb() -> Iterator[None]:
         (backend, "Database", Database),
         (table_files, "SstFileWriter", Table),
         (table_files, "options_for", lambda read_only: None),
-        (row_reading, "ReadOptions", ReadOptions),
+        (backend, "ReadOptions", ReadOptions),
     )
     before = [(module, name, getattr(module, name)) for module, name, _ in stand_ins]
     try:

@@ -15,7 +15,7 @@ import trio
 
 from dualmode.member.kv.segment import ANSWER_READ_BYTES
 from dualmode.storage.mvcc import large_records
-from dualmode.storage.mvcc.hot_records import head_rows
+from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY
 from dualmode.storage.view import View
 

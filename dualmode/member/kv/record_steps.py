@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dualmode.storage.mvcc import history, large_records, rows
-from dualmode.storage.mvcc.hot_records import head_rows
+from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import interval
 from dualmode.storage.view import View
 

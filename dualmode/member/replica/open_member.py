@@ -13,7 +13,7 @@ from pathlib import Path
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import NoSpaceError, StartError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.force_new_cluster import check_reaches, forget_others, go_on_behind_store
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.raft_node import raft_storage
@@ -124,7 +124,7 @@ def _open(
     if is_new:
         _check_has_never_run(member_dir, wal_dir)
         _make_log(wal_dir, bootstrap)
-    backend = Backend.open(store_folders.take_up(member_dir, wal_dir))
+    backend = Backend.open(store_directories.take_up(member_dir, wal_dir))
     try:
         store = Store(backend)
         log_snapshot = LogSnapshot.read(store)
@@ -158,7 +158,7 @@ def _open(
 def _check_has_never_run(member_dir: Path, wal_dir: Path) -> None:
     """A log is made before its store. Raises `StorageError` where there is a store and no log: a member that began anew
     there would take writes, and lose them, or those before, when its log is back."""
-    store = store_folders.current(member_dir)
+    store = store_directories.current(member_dir)
     if (store / "CURRENT").exists():
         raise StorageError(
             f"there is no log in {wal_dir}, and {store} is of a member that has run: is the disk of the log mounted, "

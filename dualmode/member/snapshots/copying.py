@@ -17,7 +17,7 @@ from typing import Final
 from dualmode.api import etcdserverpb
 from dualmode.config.option import Mode
 from dualmode.errors import StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.snapshots.restoring import Tell, check_is_free, made_or_removed
 from dualmode.peer.codec import encode_conf_state
@@ -52,7 +52,7 @@ def copy_member(
         old_log = new_member_dir / "wal.copied"
         try:
             tell("copying the store", None)
-            for folder in store_folders.in_use_or_waiting(member_dir):
+            for folder in store_directories.in_use_or_waiting(member_dir):
                 _copy([path for path in folder.iterdir() if path.is_file()], new_member_dir / folder.name)
             tell("copying the write-ahead log", None)
             _copy(segments, old_log)

@@ -18,7 +18,7 @@ from google_crc32c import value as crc32c
 from dualmode.api import raftpb, snappb
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.snapshots.conf_state import decode_conf_state
@@ -71,7 +71,7 @@ def import_data_dir(
             index = EtcdMeta.read(mapped.bbolt).consistent_index
             base = find_base(snap_dir, old_wal_dir, index)
             records = write_records(mapped, member_dir, "importing records", tell)
-            loaded = _make_store(mapped, store_folders.current(member_dir), records, base)
+            loaded = _make_store(mapped, store_directories.current(member_dir), records, base)
             tell("copying the write-ahead log", None)
             _copy_log(old_wal_dir, wal_dir, base.index)
             # There is a log, so nothing of a bootstrap is looked at.

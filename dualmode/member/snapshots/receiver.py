@@ -17,7 +17,7 @@ import trio
 from google.protobuf.message import DecodeError
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.log_writer import LogWriter
@@ -98,7 +98,7 @@ class SnapshotReceiver:
     async def _load(self, snapshot: Snapshot, file: Path) -> None:
         applied_index, index = self._replica.store.applied_index, snapshot.metadata.index
         # Stores that Raft had no use for: they would heap up while snapshots come that it does not take.
-        await self._run_blocking(store_folders.drop_older, self._member_dir, applied_index)
+        await self._run_blocking(store_directories.drop_older, self._member_dir, applied_index)
         if index > applied_index:
             _log.info("loading a snapshot from the leader", snapshot_index=index)
             await self._run_blocking(make_incoming, self._member_dir, snapshot, file)
@@ -106,7 +106,7 @@ class SnapshotReceiver:
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
         """Raft has taken the snapshot: the log says so, then the store is replaced. Raises `StorageError`."""
         metadata = snapshot.metadata
-        incoming = store_folders.incoming(self._member_dir, metadata.index)
+        incoming = store_directories.incoming(self._member_dir, metadata.index)
         if not incoming.exists():
             raise StorageError(f"the database of the snapshot at index {metadata.index} is not there: {incoming}")
         self.is_installing = True
@@ -133,7 +133,7 @@ class SnapshotReceiver:
         await self._log_writer.install(ready, snapshot)
         store = self._replica.store
         former = store.backend
-        directory = await self._when_there_is_room(store_folders.take, self._member_dir, metadata.index)
+        directory = await self._when_there_is_room(store_directories.take, self._member_dir, metadata.index)
         store.replace_backend(await self._when_there_is_room(Backend.open, directory))
         self._former.append(former)
         self._wake.set()
@@ -154,7 +154,7 @@ def _retire(former: Backend) -> None:
 def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
     """Runs in a thread: the complete store of `snapshot`, or nothing. Raises `StorageError`."""
     metadata = snapshot.metadata
-    loading, incoming = store_folders.loading(member_dir), store_folders.incoming(member_dir, metadata.index)
+    loading, incoming = store_directories.loading(member_dir), store_directories.incoming(member_dir, metadata.index)
     if incoming.exists():
         return
     shutil.rmtree(loading, ignore_errors=True)

@@ -21,7 +21,7 @@ from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
 from dualmode.member.cluster import own_urls
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.data_dir_record import new_record, write_record
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
@@ -135,7 +135,7 @@ def made_or_removed(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
 def write_records(mapped: MappedFile, member_dir: Path, doing: str, tell: Tell) -> list[RunTables]:
     """Most of the work, for the folder of a store that is not opened yet. Raises StorageError."""
     tell(doing, None)
-    store_dir = store_folders.current(member_dir)
+    store_dir = store_directories.current(member_dir)
     store_dir.mkdir(mode=0o700)
     return write_at_once(mapped, store_dir, lambda count: tell(doing, count))
 

@@ -31,7 +31,7 @@ from dualmode.member.state.lease import leases as lease_apply
 from dualmode.member.state.lease.leases import LeaseBook
 from dualmode.member.state.missing_checks import NESTED_SPACE, PERMITTED_KEYS, RIGHTS_UNDER_ALARM, MissingChecks
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
-from dualmode.storage.mvcc.hot_records import head_rows
+from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.long_deletion import LongDeletion
 from dualmode.storage.mvcc.store import Store
 

@@ -6,10 +6,10 @@ import sys
 from collections.abc import Iterator
 
 from dualmode.runtime.varints import varint
+from dualmode.storage.backend import Reader
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.history import record_before
 from dualmode.storage.mvcc.interval import contains, interval
-from dualmode.storage.row_reading import Reader
 
 
 class Change:

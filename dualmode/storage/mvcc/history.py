@@ -7,9 +7,8 @@ from typing import Final
 
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
-from dualmode.storage.backend import Backend
+from dualmode.storage.backend import Backend, Reader
 from dualmode.storage.mvcc import keyvalue, rows
-from dualmode.storage.row_reading import Reader
 
 _ANY_SUB: Final = (1 << 63) - 1
 #: A key with more versions than this is left by a seek instead of being walked through.

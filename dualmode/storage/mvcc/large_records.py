@@ -12,8 +12,8 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.errors import StorageError
+from dualmode.storage.backend import Reader
 from dualmode.storage.mvcc import rows
-from dualmode.storage.row_reading import Reader
 
 _MARK: Final = 0
 _REVISION_END: Final = 17

@@ -18,7 +18,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.storage.backend import Backend
 from dualmode.storage.batch import Batch
 from dualmode.storage.mvcc import keyvalue, large_records, rows
-from dualmode.storage.mvcc.hot_records import head_rows
+from dualmode.storage.mvcc.head_cache import head_rows
 
 _RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES + rows.RECORD_OVERHEAD_BYTES
 

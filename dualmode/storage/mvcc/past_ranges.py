@@ -10,7 +10,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.changed_rows import merge
 from dualmode.storage.mvcc import history, large_records
 from dualmode.storage.mvcc.changes import Commit
-from dualmode.storage.mvcc.hot_records import head_rows
+from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import interval
 from dualmode.storage.mvcc.pending_writes import values_of
 

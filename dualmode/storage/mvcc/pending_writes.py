@@ -5,9 +5,8 @@ from __future__ import annotations
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 
-from dualmode.storage.backend import Backend
+from dualmode.storage.backend import Backend, first
 from dualmode.storage.changed_rows import merge
-from dualmode.storage.row_reading import first
 
 
 class PendingRows:

@@ -12,10 +12,10 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.wal.damage import is_torn
 from dualmode.storage.wal.files import OUT_OF_SPACE, Segment, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage, is_zero
+from dualmode.storage.wal.torn_writes import is_torn
 
 #: Read at once, into the same memory: most of a segment is room, whose zeros nobody keeps.
 _PIECE_BYTES: Final = 1 << 16

@@ -13,7 +13,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import StartError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
@@ -92,7 +92,7 @@ async def test_a_member_killed_behind_a_log_snapshot_knows_the_others_at_every_l
 async def test_a_second_start_touches_nothing(tmp_path: Path) -> None:
     """It is refused before it looks around: a snapshot that the first one waits to take is no rubbish."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
-    waiting = store_folders.incoming(tmp_path, 500)
+    waiting = store_directories.incoming(tmp_path, 500)
     Backend.open(waiting).close()
     with pytest.raises(StorageError, match="in use by another process"):
         open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)

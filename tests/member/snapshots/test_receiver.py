@@ -10,7 +10,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.member.replica.environment import Environment, run_in_thread
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.server import MemberServer
@@ -128,7 +128,7 @@ async def test_two_that_come_at_once_are_loaded_one_after_the_other(
         assert len(arrived) == 2
         assert max(filling) == 1, "both are filled in the same folder"
         assert left(tmp_path / "member") == {
-            store_folders.incoming(tmp_path, 1000 + number).name for number in range(2)
+            store_directories.incoming(tmp_path, 1000 + number).name for number in range(2)
         }
 
 
@@ -140,12 +140,12 @@ async def test_stores_that_nobody_took_do_not_heap_up(
         message = await made(member, tmp_path / "db")
         index = member.store.applied_index + 1
         await member.snapshot_receiver.receive(ahead(message, index), tmp_path / "db")
-        assert left(tmp_path / "member") == {store_folders.incoming(tmp_path, index).name}
+        assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, index).name}
         for number in range(3):
             await ask(member, requests.PUT, pb.PutRequest(key=b"k%d" % number))
         message = await made(member, tmp_path / "db")
         await member.snapshot_receiver.receive(ahead(message, 1000), tmp_path / "db")
-        assert left(tmp_path / "member") == {store_folders.incoming(tmp_path, 1000).name}
+        assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
 
 
 async def test_raft_never_takes_a_snapshot_whose_database_is_not_there(
@@ -191,7 +191,7 @@ async def test_a_learner_that_etcd_has_written_down_for_a_voter(
         data = b"" if is_from_3_6 else message.snapshot.data
         snapshot = Snapshot(data, SnapshotMetadata(ConfState(voters=(7,), learners=(own_id,)), 1000, 2))
         make_incoming(tmp_path / "member", snapshot, file)
-    backend = Backend.open(store_folders.incoming(tmp_path / "member", 1000))
+    backend = Backend.open(store_directories.incoming(tmp_path / "member", 1000))
     [written] = Membership(Store(backend)).members()
     backend.close()
     assert (written.id, written.is_learner, written.is_promotable) == (own_id, True, False)

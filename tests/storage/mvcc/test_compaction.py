@@ -12,7 +12,7 @@ from dualmode.errors import NoSpaceError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.compaction import COMPACTION_RANGE_ROWS, CompactionBounds
-from dualmode.storage.mvcc.reading import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import Model
 

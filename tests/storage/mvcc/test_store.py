@@ -10,7 +10,7 @@ from dualmode.errors import RpcError, StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.keyvalue import fields
-from dualmode.storage.mvcc.reading import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
 
 
 @pytest.fixture

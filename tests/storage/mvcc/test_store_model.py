@@ -20,7 +20,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import Fields, fields
-from dualmode.storage.mvcc.reading import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeSeen, Model
 

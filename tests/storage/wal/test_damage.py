@@ -10,9 +10,9 @@ import pytest
 
 from dualmode.errors import StorageError
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
-from dualmode.storage.wal.damage import is_torn
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
+from dualmode.storage.wal.torn_writes import is_torn
 
 SEGMENT_BYTES = 4096
 METADATA = b"\x08\xf1\x9b\xa0\x9c\xa5\xe4\xbb\xdb\x77\x10\x02"

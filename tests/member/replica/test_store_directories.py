@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.member.replica import store_folders
+from dualmode.member.replica import store_directories
 from dualmode.raft import HardState
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
@@ -53,13 +53,13 @@ def record(member_dir: Path, index: int = INDEX) -> None:
 
 
 def test_a_store_that_found_no_room_is_taken_when_there_is(member_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     for name in ("rename", "fsync"):
         with monkeypatch.context() as patched:
             patched.setattr(os, name, refuse)
             with pytest.raises(NoSpaceError):
-                store_folders.take(member_dir, INDEX)
-    assert applied_index(store_folders.take(member_dir, INDEX)) == INDEX
+                store_directories.take(member_dir, INDEX)
+    assert applied_index(store_directories.take(member_dir, INDEX)) == INDEX
 
 
 def refuse(*_: object) -> None:
@@ -68,8 +68,8 @@ def refuse(*_: object) -> None:
 
 def settled(member_dir: Path) -> tuple[Path, int]:
     """What a start finds, which a second start finds again: (folder, applied index)."""
-    found = store_folders.take_up(member_dir, member_dir / "wal")
-    assert store_folders.take_up(member_dir, member_dir / "wal") == found
+    found = store_directories.take_up(member_dir, member_dir / "wal")
+    assert store_directories.take_up(member_dir, member_dir / "wal") == found
     assert {path.name for path in member_dir.iterdir()} == {"wal", found.name}
     return found, applied_index(found)
 
@@ -79,18 +79,18 @@ def test_without_a_snapshot_nothing_changes(member_dir: Path) -> None:
 
 
 def test_a_store_that_was_being_filled_is_dropped(member_dir: Path) -> None:
-    make_store(store_folders.loading(member_dir), INDEX)
+    make_store(store_directories.loading(member_dir), INDEX)
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> None:
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
 def test_a_record_that_was_cut_does_not_count(member_dir: Path) -> None:
     """The record is there, the commit of its index is not: the crash came in between."""
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     wal, _ = WriteAheadLog.open(member_dir / "wal")
     wal.save_snapshot(INDEX, 2, b"")
     wal.sync()
@@ -99,65 +99,65 @@ def test_a_record_that_was_cut_does_not_count(member_dir: Path) -> None:
 
 
 def test_a_store_that_the_log_has_recorded_is_taken(member_dir: Path) -> None:
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record(member_dir)
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_the_newest_recorded_one_is_taken(member_dir: Path) -> None:
     for index in (8, INDEX, 0x30):
-        make_store(store_folders.incoming(member_dir, index), index)
+        make_store(store_directories.incoming(member_dir, index), index)
     record(member_dir, 8)
     record(member_dir, INDEX)
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_after_it_was_taken_the_former_store_goes(member_dir: Path) -> None:
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record(member_dir)
-    assert store_folders.take(member_dir, INDEX) == member_dir / f"store-{INDEX:016x}"
+    assert store_directories.take(member_dir, INDEX) == member_dir / f"store-{INDEX:016x}"
     assert (member_dir / "store").exists()  # the crash came before it was removed
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_a_former_store_that_is_half_removed_is_removed(member_dir: Path) -> None:
-    make_store(store_folders.incoming(member_dir, INDEX), INDEX)
+    make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record(member_dir)
-    store_folders.take(member_dir, INDEX)
+    store_directories.take(member_dir, INDEX)
     (member_dir / "store" / "CURRENT").unlink()
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
 def test_a_second_snapshot_follows_the_first(member_dir: Path) -> None:
     for index in (INDEX, 0x40):
-        make_store(store_folders.incoming(member_dir, index), index)
+        make_store(store_directories.incoming(member_dir, index), index)
         record(member_dir, index)
-        store_folders.take(member_dir, index)
+        store_directories.take(member_dir, index)
     assert settled(member_dir) == (member_dir / f"store-{0x40:016x}", 0x40)
 
 
 def test_an_old_snapshot_is_not_taken_over_a_store_that_has_applied_more(member_dir: Path) -> None:
-    make_store(store_folders.incoming(member_dir, 3), 3)
+    make_store(store_directories.incoming(member_dir, 3), 3)
     record(member_dir, 3)
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
 def test_only_what_is_older_is_dropped(member_dir: Path) -> None:
     for index in (3, 5, 9):
-        store_folders.incoming(member_dir, index).mkdir()
-    store_folders.drop_older(member_dir, 5)
-    assert not store_folders.incoming(member_dir, 3).exists()
-    assert not store_folders.incoming(member_dir, 5).exists()
-    assert store_folders.incoming(member_dir, 9).exists()
+        store_directories.incoming(member_dir, index).mkdir()
+    store_directories.drop_older(member_dir, 5)
+    assert not store_directories.incoming(member_dir, 3).exists()
+    assert not store_directories.incoming(member_dir, 5).exists()
+    assert store_directories.incoming(member_dir, 9).exists()
 
 
 @pytest.mark.parametrize("name", ["store-backup", "store.incoming-old", "store-1f", "store-000000000000001f.bak"])
 def test_a_folder_of_somebody_else_is_left_alone(member_dir: Path, name: str) -> None:
     (member_dir / name).mkdir()
-    assert store_folders.take_up(member_dir, member_dir / "wal") == member_dir / "store"
+    assert store_directories.take_up(member_dir, member_dir / "wal") == member_dir / "store"
     assert (member_dir / name).exists()
 
 
 def test_a_store_that_is_not_there_cannot_be_taken(member_dir: Path) -> None:
     with pytest.raises(StorageError, match="cannot put the snapshot in place"):
-        store_folders.take(member_dir, INDEX)
+        store_directories.take(member_dir, INDEX)

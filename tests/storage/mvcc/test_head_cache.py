@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.storage.mvcc.hot_records import ENTRY_OVERHEAD_BYTES, HeadCache
+from dualmode.storage.mvcc.head_cache import ENTRY_OVERHEAD_BYTES, HeadCache
 
 ROWS = st.sampled_from([b"a", b"b", b"c", b"d"])
 STEPS = st.lists(st.tuples(st.sampled_from(["remember", "forget", "get"]), ROWS, st.integers(0, 900)), max_size=60)
