@@ -18,11 +18,11 @@ from dualmode.http.routing import Mux
 from dualmode.member.cluster.autopilot_task import AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.etcd_members import EtcdMembers
-from dualmode.member.cluster.lost_quorum import LostQuorum
-from dualmode.member.cluster.old_entries import OldEntries
+from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
 from dualmode.member.cluster.overview import Overview
-from dualmode.member.cluster.peer_answers import PeerAnswers
-from dualmode.member.cluster.versions import VersionMonitor
+from dualmode.member.cluster.peer_service import MemberPeerService
+from dualmode.member.cluster.quorum_monitor import QuorumMonitor
+from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.member.watch.listing import client_watches
 from dualmode.peer.data_dir_identity import REPLACE
@@ -66,7 +66,7 @@ class Peering:
         self.etcd_members = EtcdMembers(
             self._replica, self.client, self.transport.server_version, member.request_ids.next
         )
-        self.old_entries = OldEntries(member.membership, member.opened.raft_storage, member.log_compactor)
+        self.legacy_entries = LegacyEntryCompactor(member.membership, member.opened.raft_storage, member.log_compactor)
         self.checks = CorruptionChecks(
             self._replica,
             self.client,
@@ -76,7 +76,7 @@ class Peering:
             interval_seconds=member.settings.corrupt_check_seconds,
             compaction_interval_seconds=member.settings.compact_hash_check_seconds,
         )
-        self._answers = PeerAnswers(
+        self._answers = MemberPeerService(
             self._replica,
             member.cluster,
             member.lease,
@@ -87,7 +87,7 @@ class Peering:
         )
         self.overview = Overview(self._replica, self.client, self._answers)
         #: Its task runs only once the member takes part: before, nobody can have elected anybody.
-        self.quorum = LostQuorum(self._replica, self.transport.active_since, member.settings.election_seconds)
+        self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
 
     def mux(self) -> Mux:
         """Of the peer listener."""
@@ -105,7 +105,7 @@ class Peering:
                 nursery.start_soon(self.versions.run)
                 nursery.start_soon(self.checks.run)
                 nursery.start_soon(self.etcd_members.run)
-                nursery.start_soon(self.old_entries.run)
+                nursery.start_soon(self.legacy_entries.run)
                 if member.settings.autopilot.is_wanted:
                     since = self.transport.active_since
                     pilot = AutopilotTask(member.settings.autopilot, self._replica, member.cluster, since)

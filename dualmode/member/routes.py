@@ -13,7 +13,7 @@ from dualmode.http.routing import Mux
 from dualmode.member.apply_times import time_effects
 from dualmode.member.auth.share_names import ShareNames
 from dualmode.member.client_calls import ClientCalls
-from dualmode.member.cluster.peer_numbers import peer_bindings
+from dualmode.member.cluster.peer_metrics import peer_bindings
 from dualmode.member.feature_metrics import features
 from dualmode.member.maintenance.facts import MemberFacts
 from dualmode.member.metric_bindings import bindings

@@ -18,7 +18,7 @@ from dualmode.member.auth.passwords import Passwords
 from dualmode.member.auth.service import AuthService
 from dualmode.member.auth.verified_passwords import VerifiedPasswords
 from dualmode.member.cluster.announcing import Announcer
-from dualmode.member.cluster.careful_proposals import CarefulProposals
+from dualmode.member.cluster.prechecks import PrecheckingProposer
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.concurrency.election import ElectionService
 from dualmode.member.concurrency.local_client import LocalClient, Services
@@ -33,8 +33,7 @@ from dualmode.member.lease.lessor import Lessor, minimum_ttl_seconds
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.maintenance import alarm_log
 from dualmode.member.maintenance.auto_compaction import AutoCompactor
-from dualmode.member.maintenance.compaction import Compactor
-from dualmode.member.maintenance.compaction_pace import CompactionPace
+from dualmode.member.maintenance.compaction import CompactionPace, Compactor
 from dualmode.member.maintenance.compaction_plans import make_plan
 from dualmode.member.maintenance.service import MaintenanceService
 from dualmode.member.maintenance.space_guard import SpaceGuard
@@ -125,7 +124,7 @@ class MemberServer:
         self._snapshot_wanted = WakeUp()
         self.wanted_snapshots = WantedSnapshots(trio.current_time, self._snapshot_wanted.set)
         quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), Alarms(self.store)
-        alarm_log.tell_of(alarms)
+        alarm_log.log_alarms(alarms)
         #: The quota is asked twice: before a request is proposed, and when it is applied.
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
         #: None where no prefix has a limit.
@@ -335,7 +334,7 @@ class MemberServer:
             self.store.leases,
             trusts_certificates=settings.auth.trusts_certificates,
         )
-        self.careful = CarefulProposals(replica.pending, replica.applier)
+        self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
         #: What takes long has the loop by turns.
         self.long_work = LongWork(give_way=self.disk_sync.let_finish)
@@ -352,7 +351,7 @@ class MemberServer:
             self.compactor.physical,
             self.access,
             settings.slow_apply_seconds,
-            propose_carefully=self.careful.propose,
+            propose_prechecked=self.prechecks.propose,
             long_work=self.long_work,
             range_limit=self.range_limit,
         )
@@ -376,7 +375,7 @@ class MemberServer:
             settings.quota_bytes,
             settings.heartbeat_seconds,
             self.store_guard,
-            self.careful.propose,
+            self.prechecks.propose,
             turn=partial(self.long_work.step, Party("", "hashes")),
         )
         self.limits = LimitsService(self.prefix_quotas, self.store, self.headers)
@@ -404,7 +403,7 @@ class MemberServer:
             self.store.leases,
             leader,
             self.leader_streams,
-            propose=self.careful.propose,
+            propose=self.prechecks.propose,
             header_field=lambda: self.headers.field(self.store.revision),
             next_lease_id=self.request_ids.next_lease,
             request_timeout_seconds=settings.request_timeout_seconds,

@@ -18,7 +18,7 @@ from dualmode.datadir import claim, prepare_snapshot_dir
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import StartError
-from dualmode.member.cluster.data_dir_memory import DataDirMemory
+from dualmode.member.cluster.data_dir_tracker import DataDirTracker
 from dualmode.member.cluster.joining import (
     ReplaceLost,
     check_is_new,
@@ -75,8 +75,8 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         client = PeerClient(call_tls, local_address=address)
         bootstrap = await _bootstrap(settings, client)
         claim(settings.data_dir, Mode.MEMBER)
-        memory = DataDirMemory(settings.member_dir)
-        is_forced = memory.is_to_force(cluster.force_new_cluster)
+        tracker = DataDirTracker(settings.member_dir)
+        is_forced = tracker.is_to_force(cluster.force_new_cluster)
         urls_alone = tuple(map(str, cluster.advertise_peer_urls)) if is_forced else None
         wanted_bytes = settings.wal_segment_bytes
         size = max(wanted_bytes, limits.WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
@@ -85,9 +85,9 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         serving.abandon()
         raise
     try:
-        if memory.is_fresh:
+        if tracker.is_fresh:
             await check_is_restored_with_others(opened.member_id, Membership(opened.store).members(), client)
-        data_dirs = memory.begin(opened.is_new, bootstrap.joined is not None, cluster.force_new_cluster)
+        data_dirs = tracker.begin(opened.is_new, bootstrap.joined is not None, cluster.force_new_cluster)
         core = replace(settings.core, snapshot_bytes=segment_bytes(wal_dir))
         peer_urls = tuple(map(str, cluster.advertise_peer_urls))
         transport = PeerTransport(
@@ -107,7 +107,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         opened.close()
         raise
     try:
-        await until_cancelled(lambda stopping: _live(settings, member, peering, memory, serving, ready, stopping))
+        await until_cancelled(lambda stopping: _live(settings, member, peering, tracker, serving, ready, stopping))
     finally:
         opened.close()
 
@@ -158,7 +158,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
 
 
 def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
-    from dualmode.member.cluster.replacing import LostMember  # a whole client too
+    from dualmode.member.cluster.replacing import LostMemberReplacer  # a whole client too
 
     tls = settings.serving.tls
     client_tls = ClientTlsOptions(
@@ -166,14 +166,14 @@ def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
         cert_file=tls.client_cert_file or tls.cert_file,
         key_file=tls.client_key_file or tls.key_file,
     )
-    return LostMember(client, client_tls).replace
+    return LostMemberReplacer(client, client_tls).replace
 
 
 async def _live(
     settings: MemberSettings,
     member: MemberServer,
     peering: Peering,
-    memory: DataDirMemory,
+    tracker: DataDirTracker,
     serving: Serving,
     ready: Callable[[], None],
     stopping: trio.Event,
@@ -191,7 +191,7 @@ async def _live(
 
         nursery.start_soon(close_when, stopping, peering.hand_over)
         nursery.start_soon(close_when, peering.removed, peering.leave)
-        nursery.start_soon(memory.run)
+        nursery.start_soon(tracker.run)
         nursery.start_soon(serving.certificates.run)
         await nursery.start(peering.run)
         await nursery.start(serving.run_peers, peering.mux())

@@ -17,7 +17,7 @@ from dualmode.config.option import Mode
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError, RpcError, StartError, StorageError
-from dualmode.member.cluster.peer_answers import PeerAnswers
+from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.peering import Peering
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.open_member import Bootstrap, open_member
@@ -107,7 +107,7 @@ class Life:
         remotes = tuple(one for one in joined.members if one.id != joined.member_id) if joined else ()
         self.receiver = Peering(self.member, self.transport, remotes)
         member = self.member
-        self.answers = PeerAnswers(
+        self.answers = MemberPeerService(
             member.replica,
             member.cluster,
             member.lease,

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+from dualmode.ctl.backups.directory import drop_old, name_of, take_in, time_for_next
 from dualmode.ctl.backups.encryption import seal
-from dualmode.ctl.backups.folder import drop_old, name_of, take_in, time_for_next
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check

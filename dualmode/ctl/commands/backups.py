@@ -14,11 +14,11 @@ from dualmode.client.event_loop import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backups import encryption
-from dualmode.ctl.backups.damage import damage, missing_part, newest_revision_in, newest_whole, other_backup
-from dualmode.ctl.backups.folder import Backup, listed, newer_but_changed
+from dualmode.ctl.backups.directory import Backup, listed, newer_but_changed
 from dualmode.ctl.backups.metrics_file import FILE_NAME, metrics_text
 from dualmode.ctl.backups.retention import KeepRule, parse_rule
 from dualmode.ctl.backups.taking import Plan, Taken, command_line, take
+from dualmode.ctl.backups.verification import damage, missing_part, newest_revision_in, newest_whole, other_backup
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, duration, path, switch, text

@@ -15,14 +15,17 @@ import trio
 
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
-from dualmode.member.cluster.releases import is_any_before_3_5
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
+from dualmode.member.state.cluster.membership import Membership
+from dualmode.peer.identity_headers import is_before
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.1
+#: How long a member of a new cluster waits to learn the releases of its peers.
+PEER_VERSIONS_TIMEOUT_SECONDS: Final = 2.0
 
 
 class Announcer:
@@ -128,3 +131,15 @@ def _old_form(request_id: int, path: str, value: str) -> bytes:
         Stream=False,
     )
     return bytes(request.SerializeToString())
+
+
+async def is_any_before_3_5(membership: Membership, own_id: int, server_version: Callable[[int], str | None]) -> bool:
+    """Waits a moment for those that have not said it yet; who stays silent is taken for a newer one."""
+    versions: list[str | None] = [None]
+    with trio.move_on_after(PEER_VERSIONS_TIMEOUT_SECONDS):
+        while True:
+            versions = [server_version(one.id) for one in membership.members() if one.id != own_id]
+            if None not in versions:
+                break
+            await trio.sleep(_RETRY_SECONDS)
+    return any(version is not None and is_before(version, 3, 5, 0) for version in versions)

@@ -14,7 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster import own_urls
-from dualmode.member.cluster.resolving import Resolve, resolve_host
+from dualmode.member.cluster.resolver import Resolve, resolve_host
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient

@@ -12,7 +12,7 @@ from typing import Any, Final
 import trio
 
 from dualmode.errors import PeerError, RpcError
-from dualmode.member.cluster.peer_answers import PeerAnswers
+from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.client import PeerClient
@@ -31,7 +31,7 @@ Question = Callable[[str], Awaitable[Any]]
 class Overview:
     """Of one cluster, as one of its members sees it."""
 
-    def __init__(self, replica: Replica, client: PeerClient, own: PeerAnswers) -> None:
+    def __init__(self, replica: Replica, client: PeerClient, own: MemberPeerService) -> None:
         self._replica = replica
         self._client = client
         self._own = own

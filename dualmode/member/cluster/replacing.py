@@ -78,7 +78,7 @@ async def when_healthy(change: Callable[[], Awaitable[Any]]) -> Any:
         await trio.sleep(_RETRY_SECONDS)
 
 
-class LostMember:
+class LostMemberReplacer:
     """Replaces one. `tls` is for the client URLs of the others."""
 
     def __init__(self, peers: PeerClient, tls: ClientTlsOptions) -> None:

@@ -56,14 +56,14 @@ class KvService:
         wait_for_compaction: Any,
         access: Access,
         slow_read_seconds: float,
-        propose_carefully: ProposeFor,
+        propose_prechecked: ProposeFor,
         long_work: LongWork,
         range_limit: RangeLimit,
     ) -> None:
-        """`propose_carefully` is asked for what not every member of etcd judges as ours do."""
+        """`propose_prechecked` is asked for what not every member of etcd judges as ours do."""
         self._replica = replica
         self._missing_checks = replica.applier.missing_checks
-        self._propose_carefully = propose_carefully
+        self._propose_prechecked = propose_prechecked
         self._accounts = replica.applier.accounts
         self._access = access
         self._store = replica.store
@@ -200,7 +200,7 @@ class KvService:
     def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall) -> None:
         caller = self._access.named_caller_of(call) if self._accounts.is_enabled else NOBODY
         if kind != requests.PUT and self._missing_checks.checks:
-            self._propose_carefully(kind, message, request, call, caller)
+            self._propose_prechecked(kind, message, request, call, caller)
         else:
             self._replica.pending.propose(kind, message, request, call, caller)
 

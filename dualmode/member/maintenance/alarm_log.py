@@ -17,7 +17,7 @@ _NAMES: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 _log = log.get("member")
 
 
-def tell_of(alarms: Alarms) -> None:
+def log_alarms(alarms: Alarms) -> None:
     """Of those that are raised, and of all changes from now on."""
     alarms.on_change = _tell
     for one in alarms.raised():

@@ -1,7 +1,7 @@
 """Decides: which checks do not count for what comes out of the log, because members of etcd do not make them.
 
 Members that judge an entry differently hold different data for good. Some releases of etcd do what later ones, and
-ours, refuse. So ours refuse it before it is proposed (`member.cluster.careful_proposals`), and where such a release is
+ours, refuse. So ours refuse it before it is proposed (`member.cluster.prechecks`), and where such a release is
 in the cluster the check does not count for entries. Which checks these are is itself an entry of the log (`encode`), so
 every member judges by the same, and a replay decides what was decided.
 

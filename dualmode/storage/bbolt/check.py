@@ -12,7 +12,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaf_reading import LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import LeafPlace, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 
 #: Buckets within each other in a bbolt file; etcd's do not nest at all.

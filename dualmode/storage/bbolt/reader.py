@@ -15,7 +15,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaf_reading import Data, Element, LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import Data, Element, LeafPlace, read_leaf
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES, Meta
 
 #: Branches above a leaf of a bbolt tree: with two children each that is more leaves than there can be pages.

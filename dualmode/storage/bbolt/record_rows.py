@@ -11,7 +11,7 @@ from typing import Final
 from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import varint
-from dualmode.storage.bbolt.leaf_reading import Data, LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import Data, LeafPlace, read_leaf
 from dualmode.storage.bbolt.summary import are_puts, revision_of
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 

@@ -19,7 +19,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
-from dualmode.storage.bbolt.leaf_reading import Data, LeafPlace
+from dualmode.storage.bbolt.leaf_reader import Data, LeafPlace
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_rows import RecordRows
 from dualmode.storage.table_files import TableFiles

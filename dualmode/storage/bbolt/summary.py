@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
-from dualmode.storage.bbolt.leaf_reading import read_leaf
+from dualmode.storage.bbolt.leaf_reader import read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc import keyvalue, rows
 

@@ -12,7 +12,7 @@ from operator import lt
 from typing import Final, Protocol
 
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaves import Item, Run, most_leaf_pages
+from dualmode.storage.bbolt.leaf_builder import Item, Run, most_leaf_pages
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES
 
 #: bbolt's bound.

@@ -11,7 +11,7 @@ import time
 import pytest
 
 import dualmode
-from dualmode.ctl.backups.folder import drop_old, listed, name_of
+from dualmode.ctl.backups.directory import drop_old, listed, name_of
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.ctl.backups.taking import Plan, take
 from dualmode.ctl.snapshot_save import save
@@ -296,7 +296,7 @@ def test_nothing_decrypted_or_half_made_is_left_by_who_is_told_to_end(member, tm
     scratch.mkdir()
     program = f"""
 import os, signal, sys
-from dualmode.ctl.backups import damage
+from dualmode.ctl.backups import verification as damage
 from dualmode.member.snapshots import restoring
 from dualmode.main import console
 

@@ -16,10 +16,10 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError, RpcError, StartError
-from dualmode.member.cluster import peer_answers, releases
+from dualmode.member.cluster import announcing, peer_service
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.cluster.corruption import CorruptionChecks
-from dualmode.member.cluster.old_entries import OldEntries, set_version
+from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor, set_version
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
@@ -91,7 +91,7 @@ async def test_members_of_a_new_cluster_are_heard_before_they_are_spoken_to(
 async def test_members_are_heard_while_the_version_is_not_decided(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_version: str | None, others: str | None, expected: bool
 ) -> None:
-    monkeypatch.setattr(releases, "VERSIONS_HEARD_SECONDS", 0.3)
+    monkeypatch.setattr(announcing, "PEER_VERSIONS_TIMEOUT_SECONDS", 0.3)
     async with running(tmp_path) as group:
         leader = await group.leader()
         leader.replica.applier.membership.cluster_version = cluster_version
@@ -123,7 +123,7 @@ async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tm
         away = group.name_of(await group.follower())
         await group.stop(away)
         storage = leader.opened.raft_storage
-        old = OldEntries(leader.membership, storage, leader.log_compactor)
+        old = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
 
         def has_old() -> bool:
             return any(is_legacy(one.data) for one in storage.entries(storage.first_index(), storage.last_index() + 1))
@@ -148,7 +148,7 @@ async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_fro
         away = group.name_of(await group.follower())
         await group.stop(away)
         storage = leader.opened.raft_storage
-        old = OldEntries(leader.membership, storage, leader.log_compactor)
+        old = LegacyEntryCompactor(leader.membership, storage, leader.log_compactor)
 
         def versions() -> list[str]:
             entries = storage.entries(storage.first_index(), storage.last_index() + 1)
@@ -171,7 +171,7 @@ async def test_a_lease_that_is_known_is_renewed_for_others_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As etcd 3.7: however much is committed and not applied yet."""
-    monkeypatch.setattr(peer_answers, "WAIT_APPLIED_SECONDS", 0.1)
+    monkeypatch.setattr(peer_service, "WAIT_APPLIED_SECONDS", 0.1)
 
     async def never(index: int) -> None:
         await trio.sleep_forever()
@@ -183,7 +183,9 @@ async def test_a_lease_that_is_known_is_renewed_for_others_at_once(
             is_leader=True, node=leader.replica.node, applying=SimpleNamespace(wait_until=never)
         )
         hashes = leader.maintenance.hash_by_revision
-        answers = peer_answers.PeerAnswers(behind, leader.cluster, leader.lease, hashes, highest_cluster_version="3.7")
+        answers = peer_service.MemberPeerService(
+            behind, leader.cluster, leader.lease, hashes, highest_cluster_version="3.7"
+        )
         assert await answers.keep_alive(5) == 60
         for is_leader, refusal in ((True, errors.TIMEOUT_WAIT_APPLIED), (False, errors.NOT_LEADER)):
             behind.is_leader = is_leader

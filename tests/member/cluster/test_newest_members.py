@@ -8,7 +8,7 @@ from typing import Any
 import trio
 
 from dualmode.errors import PeerError
-from dualmode.member.cluster.versions import VersionMonitor
+from dualmode.member.cluster.version_monitor import VersionMonitor
 from dualmode.member.server import MemberServer
 from dualmode.member.state.downgrade import Downgrade
 from tests.member.cluster.group import running

@@ -26,10 +26,10 @@ def test_an_alarm_is_told_when_it_is_raised_at_a_start_and_when_it_ends(store: S
     raise_it = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=0xA, alarm=kind)
     store.begin_pass()
     with capture_logs() as lines:
-        alarm_log.tell_of(alarms)
+        alarm_log.log_alarms(alarms)
         alarms.apply(raise_it)
         alarms.apply(raise_it)
-        alarm_log.tell_of(Alarms(store))  # at the next start
+        alarm_log.log_alarms(Alarms(store))  # at the next start
         alarms.apply(pb.AlarmRequest(action=pb.AlarmRequest.DEACTIVATE, memberID=0xA, alarm=kind))
     assert [(line["event"].partition(":")[0], line["log_level"]) for line in lines] == [
         ("alarm raised", "warning"),

@@ -1,7 +1,7 @@
 """Steps follow the time they take; pauses follow the steps."""
 
 from dualmode import limits
-from dualmode.member.maintenance.compaction_pace import (
+from dualmode.member.maintenance.compaction import (
     COMPACTION_LONGEST_PAUSE_SECONDS,
     COMPACTION_STEP_SECONDS,
     CompactionPace,

@@ -24,7 +24,7 @@ from dualmode.version import ETCD_VERSION, __version__
 WAIT_APPLIED_SECONDS: Final = 1.0
 
 
-class PeerAnswers:
+class MemberPeerService:
     """Of one member."""
 
     def __init__(

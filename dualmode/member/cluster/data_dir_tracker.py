@@ -19,7 +19,7 @@ _log = log.get("member")
 _RUN_BYTES: Final = 4
 
 
-class DataDirMemory:
+class DataDirTracker:
     """Of one member, from before its data dir is opened. `run` is its task."""
 
     def __init__(self, member_dir: Path, run_blocking: RunBlocking = run_in_thread) -> None:

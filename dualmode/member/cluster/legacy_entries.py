@@ -50,7 +50,7 @@ def last_unreadable(entries: Sequence[Entry], version: str) -> int:
     return last
 
 
-class OldEntries:
+class LegacyEntryCompactor:
     """Of one member. `run` is its task."""
 
     def __init__(self, membership: Membership, storage: MemoryStorage, compactor: LogCompactor) -> None:

@@ -37,7 +37,7 @@ def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
     )
 
 
-class LostQuorum:
+class QuorumMonitor:
     """Of one member; `run` is its task."""
 
     def __init__(self, replica: Replica, connected_since: ConnectedSince, election_seconds: float) -> None:

@@ -9,7 +9,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from dualmode.member.cluster.lost_quorum import LostQuorum, described
+from dualmode.member.cluster.quorum_monitor import QuorumMonitor, described
 from dualmode.peer.member import Member
 
 VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), Member(0xC, ("http://c:1",))]
@@ -33,7 +33,7 @@ async def test_it_is_said_when_it_lasts_and_when_it_is_over(autojump_clock: Any)
     )
     with capture_logs() as lines:
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(LostQuorum(replica, lambda member_id: None, 1.0).run)
+            nursery.start_soon(QuorumMonitor(replica, lambda member_id: None, 1.0).run)
             for has_leader, seconds in ((True, 9.5), (False, 3), (True, 2), (False, 100), (True, 9)):
                 replica.has_leader = has_leader
                 await trio.sleep(seconds)

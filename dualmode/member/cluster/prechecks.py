@@ -25,7 +25,7 @@ _UNKNOWN_ALARM: Final = RpcError(
 )
 
 
-class CarefulProposals:
+class PrecheckingProposer:
     """Of one member."""
 
     def __init__(self, pending: PendingRequests, applier: Applier) -> None:

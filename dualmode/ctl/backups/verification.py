@@ -8,12 +8,12 @@ from collections import deque
 from collections.abc import Iterable
 from pathlib import Path
 
+from dualmode.ctl.backups.directory import Backup
 from dualmode.ctl.backups.encryption import size_inside, unseal
-from dualmode.ctl.backups.folder import Backup
 from dualmode.ctl.backups.taking import verified
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.files import has_hash, open_mapped
-from dualmode.storage.bbolt.leaf_reading import read_leaf
+from dualmode.storage.bbolt.leaf_reader import read_leaf
 from dualmode.storage.bbolt.summary import newest_revision
 
 

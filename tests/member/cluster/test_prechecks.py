@@ -118,7 +118,7 @@ async def test_a_member_that_lags_behind_looks_again(member: MemberServer) -> No
     pending.when_readable = lambda answer, reply: waiting.append(answer)  # type: ignore[method-assign]
     reply = AwaitableReply()
     arguments = requests.TXN, NESTED_PUT.SerializeToString(), requests.take_apart(NESTED_PUT), reply
-    member.careful.propose(*arguments)
+    member.prechecks.propose(*arguments)
     [look_again] = waiting
     with pytest.raises(RpcError, match="space"):
         look_again()
