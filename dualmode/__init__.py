@@ -11,21 +11,21 @@ from dualmode.version import ETCD_VERSION as ETCD_VERSION
 from dualmode.version import __version__ as __version__
 
 if TYPE_CHECKING:
-    from dualmode.client.asynchronous.client import AsyncClient as AsyncClient
-    from dualmode.client.asynchronous.reading import AsyncObserver as AsyncObserver
-    from dualmode.client.asynchronous.reading import AsyncWatch as AsyncWatch
-    from dualmode.client.leases import AsyncLease as AsyncLease
-    from dualmode.client.locks_and_elections import AsyncLeadership as AsyncLeadership
-    from dualmode.client.locks_and_elections import AsyncLock as AsyncLock
+    from dualmode.client.core.tracing import Call as Call
+    from dualmode.client.public.asynchronous import AsyncClient as AsyncClient
+    from dualmode.client.public.readers import AsyncObserver as AsyncObserver
+    from dualmode.client.public.readers import AsyncWatch as AsyncWatch
+    from dualmode.client.public.synchronous import Client as Client
+    from dualmode.client.recipes.leases import AsyncLease as AsyncLease
+    from dualmode.client.recipes.locks import AsyncLeadership as AsyncLeadership
+    from dualmode.client.recipes.locks import AsyncLock as AsyncLock
     from dualmode.client.status import CallError
     from dualmode.client.status import CompactedError as CompactedError
-    from dualmode.client.synchronous.client import Client as Client
     from dualmode.client.synchronous.coordination import Leadership as Leadership
     from dualmode.client.synchronous.coordination import Lease as Lease
     from dualmode.client.synchronous.coordination import Lock as Lock
     from dualmode.client.synchronous.reading import Observer as Observer
     from dualmode.client.synchronous.reading import Watch as Watch
-    from dualmode.client.tracing import Call as Call
     from dualmode.client.transactions import Condition as Condition
     from dualmode.client.transactions import Delete as Delete
     from dualmode.client.transactions import Get as Get
@@ -52,14 +52,14 @@ if TYPE_CHECKING:
 #: Public name -> (module, name there).
 _PUBLIC = {
     "Alarm": ("client.values", "Alarm"),
-    "AsyncClient": ("client.asynchronous.client", "AsyncClient"),
-    "AsyncLeadership": ("client.locks_and_elections", "AsyncLeadership"),
-    "AsyncLease": ("client.leases", "AsyncLease"),
-    "AsyncLock": ("client.locks_and_elections", "AsyncLock"),
-    "AsyncObserver": ("client.asynchronous.reading", "AsyncObserver"),
-    "AsyncWatch": ("client.asynchronous.reading", "AsyncWatch"),
-    "Call": ("client.tracing", "Call"),
-    "Client": ("client.synchronous.client", "Client"),
+    "AsyncClient": ("client.public.asynchronous", "AsyncClient"),
+    "AsyncLeadership": ("client.recipes.locks", "AsyncLeadership"),
+    "AsyncLease": ("client.recipes.leases", "AsyncLease"),
+    "AsyncLock": ("client.recipes.locks", "AsyncLock"),
+    "AsyncObserver": ("client.public.readers", "AsyncObserver"),
+    "AsyncWatch": ("client.public.readers", "AsyncWatch"),
+    "Call": ("client.core.tracing", "Call"),
+    "Client": ("client.public.synchronous", "Client"),
     "Cluster": ("embed.cluster", "Cluster"),
     "Code": ("errors", "Code"),
     "CompactedError": ("client.status", "CompactedError"),

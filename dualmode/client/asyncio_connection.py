@@ -8,8 +8,8 @@ import asyncio
 from collections import deque
 from typing import Any, Final, cast
 
-from dualmode.client.event_loop import Server
-from dualmode.client.session import Exchange, Session
+from dualmode.client.core.link import Server
+from dualmode.client.core.session import Exchange, Session
 from dualmode.client.status import CLOSED, FOREIGN, reason_lost
 
 _TICK_SECONDS: Final = 1.0

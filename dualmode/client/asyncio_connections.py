@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from dualmode import limits
 from dualmode.client.asyncio_connection import Connection
-from dualmode.client.event_loop import ROOM_SECONDS, Server
+from dualmode.client.core.link import ROOM_SECONDS, Server
 from dualmode.client.status import CallError, closed, foreign, lost, reason_lost
 from dualmode.errors import PeerError
 

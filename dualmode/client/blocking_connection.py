@@ -12,11 +12,11 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dualmode import limits
-from dualmode.client.event_loop import Server
-from dualmode.client.interruptions import let_through
+from dualmode.client.core.interruptions import let_through
+from dualmode.client.core.link import Server
+from dualmode.client.core.session import Session
+from dualmode.client.drivers.sockets import connected
 from dualmode.client.readiness import wait_readable
-from dualmode.client.session import Session
-from dualmode.client.sockets import connected
 from dualmode.client.status import lost, reason_lost
 from dualmode.errors import PeerError
 

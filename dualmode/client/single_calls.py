@@ -11,8 +11,8 @@ import time
 from typing import TYPE_CHECKING, Final
 
 from dualmode.client import status
+from dualmode.client.drivers.sockets import connected
 from dualmode.client.request_heads import request_pairs
-from dualmode.client.sockets import connected
 from dualmode.client.status import CallError
 from dualmode.errors import Code, PeerError
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Iterator
 
-    from dualmode.client.event_loop import Server, Stream
+    from dualmode.client.core.link import Server, Stream
     from dualmode.client.request_heads import Metadata
 
 _DATA, _HEADERS, _RST_STREAM, _SETTINGS, _PING, _GOAWAY, _WINDOW_UPDATE, _CONTINUATION = 0, 1, 3, 4, 6, 7, 8, 9
@@ -76,7 +76,7 @@ class SingleCalls:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no loop
 
     async def stream(self, server: Server, path: str, metadata: Metadata, timeout: float) -> Stream:
-        from dualmode.client.blocking import BlockingLink
+        from dualmode.client.drivers.blocking import BlockingLink
 
         return await BlockingLink().stream(server, path, metadata, timeout)
 

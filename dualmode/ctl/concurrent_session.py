@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import trio
 
-from dualmode.client.cluster import Cluster
-from dualmode.client.on_trio import TrioLink
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.drivers.on_trio import TrioLink
 from dualmode.ctl.faults import innermost
 from dualmode.ctl.session import Session
 from dualmode.edge.tls import ClientTlsOptions

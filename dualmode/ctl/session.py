@@ -12,10 +12,10 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from dualmode.client.cluster import Cluster
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.endpoints import servers_of
+from dualmode.client.core.link import finish
 from dualmode.client.endpoint_url import endpoint_url
-from dualmode.client.endpoints import servers_of
-from dualmode.client.event_loop import finish
 from dualmode.client.single_calls import SingleCalls
 from dualmode.client.status import CallError
 from dualmode.ctl.faults import CommandError, bad_arguments
@@ -23,8 +23,8 @@ from dualmode.ctl.piped_files import rereadable
 from dualmode.errors import Code
 
 if TYPE_CHECKING:
+    from dualmode.client.core.link import Link
     from dualmode.client.etcd import EtcdClient
-    from dualmode.client.event_loop import Link
     from dualmode.client.request_heads import Metadata
     from dualmode.ctl.call import Call
     from dualmode.ctl.global_flags import GlobalOptions
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 _WITHOUT_END_SECONDS: Final = 99_999_999
 _TLS_FILES: Final = ("cacert", "cert", "key")
 #: Of a Link it has what calls one after the other ask for.
-SINGLE_CALLS: Final = cast("Link", SingleCalls())
+BLOCKING_LINK: Final = cast("Link", SingleCalls())
 
 
 class Session:
@@ -70,7 +70,7 @@ class Session:
     @asynccontextmanager
     async def client(self, *endpoints: str) -> AsyncIterator[EtcdClient]:
         """Calls to `endpoints`, or to those that were named; signed in where a user is given."""
-        yield self.client_of(self.cluster(SINGLE_CALLS, *endpoints))
+        yield self.client_of(self.cluster(BLOCKING_LINK, *endpoints))
 
     @asynccontextmanager
     async def patient_client(self, *endpoints: str) -> AsyncIterator[EtcdClient]:

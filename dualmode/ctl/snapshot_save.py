@@ -7,7 +7,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.snapshots import save_snapshot
+from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.faults import innermost

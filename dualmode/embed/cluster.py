@@ -16,9 +16,9 @@ from pathlib import Path
 from typing import Any, Final, NoReturn, Unpack
 
 from dualmode import limits
-from dualmode.client.asynchronous.client import AsyncClient
+from dualmode.client.public.asynchronous import AsyncClient
+from dualmode.client.public.synchronous import Client
 from dualmode.client.status import CallError as EtcdError
-from dualmode.client.synchronous.client import Client
 from dualmode.embed import monitoring
 from dualmode.embed.member import Member, wait_until
 from dualmode.embed.options import MemberOptions

@@ -18,13 +18,13 @@ from collections.abc import Callable
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, Unpack
 
 from dualmode import limits
-from dualmode.client.interruptions import is_of_signal_handler
+from dualmode.client.core.interruptions import is_of_signal_handler
 from dualmode.embed.launcher import TEMPLATE, Process
 from dualmode.errors import StartError
 
 if TYPE_CHECKING:  # what a program needs of these it loads while the template does its own imports
-    from dualmode.client.asynchronous.client import AsyncClient
-    from dualmode.client.synchronous.client import Client
+    from dualmode.client.public.asynchronous import AsyncClient
+    from dualmode.client.public.synchronous import Client
     from dualmode.embed.options import MemberOptions
     from dualmode.embed.plan import Plan
 
@@ -114,7 +114,7 @@ class Member:
     def start(self, timeout: float = limits.EMBED_START_SECONDS) -> Member:
         """Starts it, also after `stop` or `kill`, thaws it if it is frozen, and returns when it serves. Raises
         StartError with what it said."""
-        import dualmode.client.synchronous.client  # noqa: F401 - nearly everybody wants it next, and the template is busy yet
+        import dualmode.client.public.synchronous  # noqa: F401 - nearly everybody wants it next, and the template is busy yet
 
         self.launch()
         self.thaw()
@@ -162,7 +162,7 @@ class Member:
     def stop(self) -> None:
         """An orderly end; the data stays, and `start` goes on from there."""
         self._check_owner()
-        from dualmode.client import blocking
+        from dualmode.client.drivers import blocking
 
         blocking.leave(self.url)
         self._end_by(signal.SIGTERM)
@@ -251,13 +251,13 @@ class Member:
     def client(self, **options: Any) -> Client:
         """A client of this member; the arguments are those of `Client`. Over TLS it uses the member's own files where
         no others are named."""
-        from dualmode.client.synchronous.client import Client
+        from dualmode.client.public.synchronous import Client
 
         return Client(self.url, **{**self._plan.client_files, **options})
 
     def async_client(self, **options: Any) -> AsyncClient:
         """The same for asyncio and trio."""
-        from dualmode.client.asynchronous.client import AsyncClient
+        from dualmode.client.public.asynchronous import AsyncClient
 
         return AsyncClient(self.url, **{**self._plan.client_files, **options})
 

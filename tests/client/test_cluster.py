@@ -13,8 +13,8 @@ import pytest
 import dualmode
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import Server as Endpoint
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import Server as Endpoint
 from dualmode.client.status import CallError, lost
 from dualmode.urls import parse_address
 from tests.client.test_what_programs_reach_for import Open, everywhere
@@ -202,7 +202,7 @@ class MachinesThatAreOff:
 @pytest.mark.parametrize("endpoints", [1, 2, 5])
 def test_all_tries_together_have_the_time_of_one_call(monkeypatch: pytest.MonkeyPatch, endpoints: int) -> None:
     link = MachinesThatAreOff()
-    monkeypatch.setattr("dualmode.client.cluster.time", link)
+    monkeypatch.setattr("dualmode.client.core.cluster.time", link)
     servers = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in range(1, endpoints + 1)]
     with pytest.raises(CallError, match="no answer in time"):
         asyncio.run(Cluster(link, servers, "", "", 8).call_raw("/any", b""))

@@ -2,8 +2,8 @@
 
 import pytest
 
+from dualmode.client.core.endpoints import servers_of
 from dualmode.client.endpoint_url import endpoint_url
-from dualmode.client.endpoints import servers_of
 
 NOTHING = ("", "", "")
 AUTHORITY = ("ca.pem", "", "")

@@ -35,7 +35,7 @@ def etcd(member: dualmode.Member) -> Iterator[dualmode.Client]:
 
 async def give_up(work: Callable[[], Awaitable[object]], when: Callable[[], bool]) -> None:
     """Cancels work, on whichever loop runs, as soon as the condition holds."""
-    if dualmode.client.asynchronous.client._runs_on_trio():
+    if dualmode.client.public.asynchronous._runs_on_trio():
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(work)

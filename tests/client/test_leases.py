@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import dualmode
-from dualmode.client import leases
+from dualmode.client.recipes import leases
 from tests.client.test_what_programs_reach_for import Open, everywhere
 from tests.interop.servers import Server
 

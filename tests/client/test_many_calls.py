@@ -11,7 +11,7 @@ import pytest
 import trio
 
 import dualmode
-from dualmode.client.on_asyncio import AsyncioLink
+from dualmode.client.drivers.on_asyncio import AsyncioLink
 from tests.client.test_faces import LOOPS, Program
 
 CALLS = 10
@@ -21,7 +21,7 @@ class Tasks:
     """A nursery or a task group: gives what starts a task in it."""
 
     async def __aenter__(self) -> Callable[..., object]:
-        if dualmode.client.asynchronous.client._runs_on_trio():
+        if dualmode.client.public.asynchronous._runs_on_trio():
             self._group = trio.open_nursery()
             return (await self._group.__aenter__()).start_soon
         self._group = asyncio.TaskGroup()

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import dualmode
-from dualmode.client import observing
+from dualmode.client.recipes import observing
 from tests.client.test_what_programs_reach_for import Open, everywhere
 from tests.interop.servers import Server
 

@@ -12,7 +12,7 @@ from typing import Any
 import grpc
 import pytest
 
-from dualmode.client.event_loop import Server, finish
+from dualmode.client.core.link import Server, finish
 from dualmode.client.single_calls import SingleCalls
 from dualmode.client.status import CallError
 from dualmode.errors import Code

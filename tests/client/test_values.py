@@ -7,7 +7,7 @@ import pytest
 
 import dualmode
 from dualmode import Delete, Get, Key, Put
-from dualmode.client.endpoints import call_seconds
+from dualmode.client.core.endpoints import call_seconds
 
 WRONG = pytest.mark.parametrize("wrong", [5, 0, None, 1.5, True, ["a"], object()])
 

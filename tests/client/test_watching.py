@@ -16,7 +16,7 @@ import pytest
 import trio
 
 import dualmode
-from dualmode.client import watching
+from dualmode.client.core import watching
 from tests.client.test_faces import LOOPS, Program
 from tests.interop.servers import Server
 

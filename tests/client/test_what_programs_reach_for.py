@@ -17,8 +17,8 @@ import pytest
 import trio
 
 import dualmode
-from dualmode.client.blocking import BlockingLink
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
 from tests.interop.servers import Server
 
 Open = Callable[..., Any]

@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any, SupportsIndex
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.asynchronous.reading import AsyncObserver
-from dualmode.client.cluster import Cluster
-from dualmode.client.leases import AsyncLease, OnLost
-from dualmode.client.locks_and_elections import AsyncLeadership, AsyncLock, first_in_line
-from dualmode.client.observing import Leaders
-from dualmode.client.renewals import renew
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.renewals import renew
+from dualmode.client.public.readers import AsyncObserver
+from dualmode.client.recipes.leases import AsyncLease, OnLost
+from dualmode.client.recipes.locks import AsyncLeadership, AsyncLock, first_in_line
+from dualmode.client.recipes.observing import Leaders
 from dualmode.client.values import KeyValue, LeaseInfo, Text, as_bytes
 
 

@@ -7,8 +7,9 @@ from typing import Any, Final, SupportsIndex
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.asynchronous.reading import AsyncPages, AsyncWatch
-from dualmode.client.cluster import Cluster
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.watching import Feed
+from dualmode.client.public.readers import AsyncPages, AsyncWatch
 from dualmode.client.status import CallError
 from dualmode.client.transactions import (
     Condition,
@@ -33,7 +34,6 @@ from dualmode.client.values import (
     prefix_interval,
     sorting,
 )
-from dualmode.client.watching import Feed
 
 _KV: Final = "/etcdserverpb.KV/"
 _EVENTS_WITHOUT: Final = {"": [], "puts": ["NOPUT"], "deletes": ["NODELETE"]}

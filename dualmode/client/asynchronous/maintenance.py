@@ -7,8 +7,8 @@ from os import PathLike
 from typing import Any, Final, SupportsIndex
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.snapshots import save_snapshot
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.values import Alarm, MemberInfo, Status
 
 _CLUSTER: Final = "/etcdserverpb.Cluster/Member"

@@ -6,15 +6,15 @@ import functools
 from collections.abc import Callable
 from typing import TYPE_CHECKING, ParamSpec, Self, SupportsIndex, TypeVar
 
-from dualmode.client.event_loop import finish
-from dualmode.client.leases import AsyncLease
-from dualmode.client.locks_and_elections import AsyncTurn
+from dualmode.client.core.link import finish
+from dualmode.client.recipes.leases import AsyncLease
+from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.client.synchronous.reading import Observer
 from dualmode.client.transactions import Condition
 from dualmode.client.values import KeyValue, LeaseInfo, Text
 
 if TYPE_CHECKING:
-    from dualmode.client.asynchronous.client import AsyncClient
+    from dualmode.client.public.asynchronous import AsyncClient
 
 Arguments = ParamSpec("Arguments")
 Result = TypeVar("Result")
@@ -93,7 +93,7 @@ class Turn:
     decorator it is ours through each call of the function.
     """
 
-    def __init__(self, turn: AsyncTurn) -> None:
+    def __init__(self, turn: AsyncClaim) -> None:
         self._inner = turn
 
     def __repr__(self) -> str:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, SupportsIndex
 
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
 from dualmode.client.synchronous.reading import Watch
 from dualmode.client.transactions import Condition, Operation, Transaction
 from dualmode.client.values import DeleteResult, KeyValue, KeyValues, PutResult, SortBy, Text
 
 if TYPE_CHECKING:
-    from dualmode.client.asynchronous.client import AsyncClient
+    from dualmode.client.public.asynchronous import AsyncClient
 
 
 class Keys:

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from os import PathLike
 from typing import TYPE_CHECKING, SupportsIndex
 
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
 from dualmode.client.values import Alarm, MemberInfo, Status
 
 if TYPE_CHECKING:
-    from dualmode.client.asynchronous.client import AsyncClient
+    from dualmode.client.public.asynchronous import AsyncClient
 
 
 class Maintenance:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Generic, Self, TypeVar
 
-from dualmode.client.asynchronous.reading import AsyncReader
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
+from dualmode.client.public.readers import AsyncReader
 from dualmode.client.values import Event, KeyValue
 
 Item = TypeVar("Item")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from dualmode.client.event_loop import finish
-from dualmode.client.users import AsyncUsers
+from dualmode.client.core.link import finish
+from dualmode.client.public.users import AsyncUsers
 from dualmode.client.values import Text
 
 

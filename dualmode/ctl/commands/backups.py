@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backups import encryption
@@ -28,7 +28,7 @@ from dualmode.ctl.faults import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import in_words
 from dualmode.ctl.output.table import table
 from dualmode.ctl.progress import tell
-from dualmode.ctl.session import SINGLE_CALLS, Session
+from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import cleared_away
 from dualmode.errors import DualmodeError, StorageError
@@ -96,7 +96,7 @@ def _save(session: Session, path: Path) -> None:
 def _has_leader(session: Session, endpoint: str) -> bool:
     """Whether the member there answers, and follows or leads. One that refuses to say may give a snapshot all the
     same."""
-    call = session.cluster(SINGLE_CALLS, endpoint).call(_STATUS, pb.StatusRequest(), pb.StatusResponse)
+    call = session.cluster(BLOCKING_LINK, endpoint).call(_STATUS, pb.StatusRequest(), pb.StatusResponse)
     try:
         return bool(finish(call).leader)
     except CallError:

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
-from dualmode.client.cluster import Cluster
-from dualmode.client.watching import Responses
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.watching import Responses
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import switch
 from dualmode.ctl.commands.holding import PATIENCE_SECONDS, held, until_signal

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from dualmode.api import dualmodepb
+from dualmode.client.core.link import finish
 from dualmode.client.etcd import EtcdClient
-from dualmode.client.event_loop import finish
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, number, switch

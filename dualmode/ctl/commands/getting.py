@@ -13,7 +13,7 @@ from dualmode.ctl.command_line.flags import number, switch, text
 from dualmode.ctl.commands import light_ranges
 from dualmode.ctl.commands.intervals import interval
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments
-from dualmode.ctl.session import SINGLE_CALLS, Session, command
+from dualmode.ctl.session import BLOCKING_LINK, Session, command
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _ORDERS: Final = {"": 0, "ASCEND": 1, "DESCEND": 2}
@@ -60,7 +60,7 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
         raise bad_arguments("--count-only is only for `--write-out=fields`")
     if print_value_only and form != "simple":
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
-    cluster = session.cluster(SINGLE_CALLS)
+    cluster = session.cluster(BLOCKING_LINK)
     if form == "simple" and not in_hex:
         answer = await cluster.call_raw(_RANGE, light_ranges.request(fields), repeatable=True)
         session.write(light_ranges.printed(answer, print_value_only))

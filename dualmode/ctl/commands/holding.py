@@ -9,8 +9,8 @@ from typing import Final
 
 import trio
 
-from dualmode.client.cluster import Cluster
-from dualmode.client.locks_and_elections import AsyncTurn
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.faults import CommandError
@@ -26,12 +26,12 @@ Signals = AsyncIterator[int]
 @asynccontextmanager
 async def held(
     session: ConcurrentSession, name: bytes, value: bytes, ttl_seconds: int
-) -> AsyncIterator[tuple[Cluster, AsyncTurn, Signals]]:
+) -> AsyncIterator[tuple[Cluster, AsyncClaim, Signals]]:
     """The block begins when it is our turn. Signals that come are its to take."""
     with trio.open_signal_receiver(*_SIGNALS) as signals:
         async with session.connected() as cluster:
             cluster.timeout = PATIENCE_SECONDS
-            turn = AsyncTurn(cluster, name, value, ttl_seconds)
+            turn = AsyncClaim(cluster, name, value, ttl_seconds)
             await _take(session, turn, signals)
             try:
                 yield cluster, turn, signals
@@ -39,7 +39,7 @@ async def held(
                 await _leave(session, turn)
 
 
-async def _take(session: ConcurrentSession, turn: AsyncTurn, signals: Signals) -> None:
+async def _take(session: ConcurrentSession, turn: AsyncClaim, signals: Signals) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_give_up_at, signals)
         nursery.start_soon(_tell_of_silence, session, turn)
@@ -52,13 +52,13 @@ async def _give_up_at(signals: Signals) -> None:
     raise CommandError("context canceled")
 
 
-async def _tell_of_silence(session: ConcurrentSession, turn: AsyncTurn) -> None:
+async def _tell_of_silence(session: ConcurrentSession, turn: AsyncClaim) -> None:
     await trio.sleep(session.options.command_timeout)
     if not turn.key:
         session.warn(f"waiting for a member: none answers at {', '.join(session.endpoints)}")
 
 
-async def _leave(session: ConcurrentSession, turn: AsyncTurn) -> None:
+async def _leave(session: ConcurrentSession, turn: AsyncClaim) -> None:
     """The next one has its turn at once, or, where no member takes that, when the lease ends."""
     with trio.move_on_after(session.options.command_timeout, shield=True) as limit:
         try:
@@ -69,7 +69,7 @@ async def _leave(session: ConcurrentSession, turn: AsyncTurn) -> None:
         session.warn(f"the next one has its turn within {turn.lease.ttl_seconds} s: no member answers")
 
 
-async def until_signal(turn: AsyncTurn, signals: Signals) -> None:
+async def until_signal(turn: AsyncClaim, signals: Signals) -> None:
     """Raises CommandError when the turn is lost before."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_fail_when_lost, turn)
@@ -77,6 +77,6 @@ async def until_signal(turn: AsyncTurn, signals: Signals) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def _fail_when_lost(turn: AsyncTurn) -> None:
+async def _fail_when_lost(turn: AsyncClaim) -> None:
     await turn.wait_lost()
     raise CommandError("session expired")

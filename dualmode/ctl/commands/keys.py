@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
+from dualmode.client.core.cluster import Cluster
 from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import switch, text

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.renewals import renewal
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.renewals import renewal
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import switch
@@ -17,7 +17,7 @@ from dualmode.ctl.commands.keys import lease_id
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.output import leases as output
 from dualmode.ctl.output.reply import line
-from dualmode.ctl.session import SINGLE_CALLS, Session, command
+from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.errors import Code
 
 #: Renewals in the life of a lease, and how soon one that has failed is tried again.
@@ -75,7 +75,7 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     """Renews a lease, once or until it is gone."""
     check_count(words, 1, "lease keep-alive command needs lease ID as argument")
     wanted = lease_id(words[0], "lease ID arg")
-    cluster = session.cluster(SINGLE_CALLS)
+    cluster = session.cluster(BLOCKING_LINK)
     good_until = time.monotonic() + session.options.command_timeout
     while (response := await _renewal(cluster, wanted, good_until)) is not None:
         session.show(output.kept_alive(response))

@@ -11,7 +11,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.locks_and_elections import AsyncTurn
+from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import number
 from dualmode.ctl.commands.holding import Signals, held, until_signal
@@ -51,7 +51,7 @@ async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> 
 
 
 async def _run(
-    session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], turn: AsyncTurn, signals: Signals
+    session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], turn: AsyncClaim, signals: Signals
 ) -> int:
     """The command's exit code. Signals to us do not end it, and so the lock stays where it is; when the lock is lost,
     or we are killed, the command gets SIGTERM."""

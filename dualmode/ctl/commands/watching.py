@@ -10,9 +10,9 @@ from typing import Any, Final
 import trio
 
 from dualmode import limits
-from dualmode.client.cluster import Cluster
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.watching import Responses
 from dualmode.client.status import CallError, CompactedError
-from dualmode.client.watching import Responses
 from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import UsageError, number, switch

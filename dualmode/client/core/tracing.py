@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from typing import Any
 
-from dualmode.client.event_loop import Flag, Job, Link, Pause, Server, Stream
+from dualmode.client.core.link import Flag, Job, Link, Pause, Server, Stream
 from dualmode.client.request_heads import Metadata
 
 

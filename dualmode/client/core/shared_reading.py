@@ -7,8 +7,8 @@ import time
 from collections import deque
 from typing import Final, Generic, TypeVar
 
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import Flag
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import Flag
 from dualmode.client.status import CallError
 
 Item = TypeVar("Item")

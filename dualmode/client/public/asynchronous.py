@@ -18,13 +18,13 @@ from dualmode import limits
 from dualmode.client.asynchronous.coordination import AsyncCoordination
 from dualmode.client.asynchronous.keys import AsyncKeys
 from dualmode.client.asynchronous.maintenance import AsyncMaintenance
-from dualmode.client.cluster import Cluster
-from dualmode.client.endpoints import call_seconds, check_arguments, servers_of
-from dualmode.client.environment import options_of
-from dualmode.client.event_loop import Link
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.endpoints import call_seconds, check_arguments, servers_of
+from dualmode.client.core.link import Link
+from dualmode.client.core.tracing import Trace, TracedLink
+from dualmode.client.public.environment import options_of
+from dualmode.client.public.users import AsyncUsers
 from dualmode.client.status import closed
-from dualmode.client.tracing import Trace, TracedLink
-from dualmode.client.users import AsyncUsers
 
 
 class AsyncClient(AsyncKeys, AsyncCoordination, AsyncMaintenance):
@@ -119,10 +119,10 @@ class AsyncClient(AsyncKeys, AsyncCoordination, AsyncMaintenance):
 
     def _link_of_loop(self) -> Link:
         if _runs_on_trio():
-            from dualmode.client.on_trio import TrioLink
+            from dualmode.client.drivers.on_trio import TrioLink
 
             return TrioLink(on_end=self._forget)
-        from dualmode.client.on_asyncio import AsyncioLink
+        from dualmode.client.drivers.on_asyncio import AsyncioLink
 
         try:
             return AsyncioLink(self._forget)

@@ -16,7 +16,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 
 if TYPE_CHECKING:
-    from dualmode.client.event_loop import Link, Server, Stream
+    from dualmode.client.core.link import Link, Server, Stream
 
 #: Answers to a token that was good once: nothing has been done. The last two are how etcd 3.5 says it of snapshots.
 _STALE_TOKEN: Final = (
@@ -83,7 +83,7 @@ class Cluster:
         """Further tries, at all endpoints, until one answers or the time is over."""
         import random  # only calls that fail need these: a program that makes one call would pay for them
 
-        from dualmode.client.events import LOGGER
+        from dualmode.client.core.logger import LOGGER
 
         pauses = _pauses()
         tries = 1
@@ -222,8 +222,8 @@ def _pauses() -> Iterator[float]:
 
 def _told(error: CallError, path: str, server: Server) -> CallError:
     """What a program gets: without the frames that say nothing to it, and with what it can do."""
-    from dualmode.client.advice import advice
-    from dualmode.client.events import LOGGER
+    from dualmode.client.core.advice import advice
+    from dualmode.client.core.logger import LOGGER
 
     if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
         LOGGER.info("%s failed at %s: %s", path, server.url, error.message)

@@ -15,10 +15,10 @@ from typing import Any, Final, Self
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import GIVING_BACK_SECONDS, Flag, Job, Pause
-from dualmode.client.events import LOGGER
-from dualmode.client.renewals import Renewals, now, renew
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import GIVING_BACK_SECONDS, Flag, Job, Pause
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.renewals import Renewals, now, renew
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 

@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from dualmode.client.asyncio_connection import Connection, settle
 from dualmode.client.asyncio_connections import Connections
-from dualmode.client.event_loop import GIVING_BACK_SECONDS, Job, Pause, Server
+from dualmode.client.core.link import GIVING_BACK_SECONDS, Job, Pause, Server
+from dualmode.client.core.session import Exchange
 from dualmode.client.request_heads import Metadata, RequestHeads
-from dualmode.client.session import Exchange
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from dualmode.client.interruptions import Interruption
+from dualmode.client.core.interruptions import Interruption
 from dualmode.client.status import CallError
 
 if TYPE_CHECKING:

@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 
 from dualmode.api.key_range import prefix_end
-from dualmode.client.cluster import Cluster
-from dualmode.client.locks_and_elections import first_in_line
-from dualmode.client.shared_reading import SharedReading, came_while_waiting
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.shared_reading import SharedReading, came_while_waiting
+from dualmode.client.core.watching import Feed
+from dualmode.client.recipes.locks import first_in_line
 from dualmode.client.status import CallError, CompactedError
 from dualmode.client.values import Event, KeyValue, Text, as_bytes
-from dualmode.client.watching import Feed
 
 
 class Leaders(SharedReading[KeyValue]):

@@ -15,12 +15,12 @@ from typing import Any, Final, Self
 
 from dualmode.api import concurrency
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.leases import AsyncLease, OnLost, call_back
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.watching import Feed
+from dualmode.client.recipes.leases import AsyncLease, OnLost, call_back
 from dualmode.client.status import CallError, CompactedError
 from dualmode.client.transactions import Condition, Key, Put, request_of
 from dualmode.client.values import KeyValue, Text, as_bytes
-from dualmode.client.watching import Feed
 from dualmode.errors import Code
 
 _TXN: Final = "/etcdserverpb.KV/Txn"
@@ -29,7 +29,7 @@ _RANGE: Final = "/etcdserverpb.KV/Range"
 _NEVER: Final = -1
 
 
-class AsyncTurn:
+class AsyncClaim:
     """Our turn at a name: what a lock and the leadership of an election have in common.
 
     As a context manager it is ours through the block; else that begins with `acquire` and ends with `release`. Threads
@@ -232,7 +232,7 @@ def _no_longer_in_line() -> CallError:
 
 
 #: All there are.
-_turns: Final[weakref.WeakSet[AsyncTurn]] = weakref.WeakSet()
+_turns: Final[weakref.WeakSet[AsyncClaim]] = weakref.WeakSet()
 
 
 def _leave_all_to_parent() -> None:
@@ -243,11 +243,11 @@ def _leave_all_to_parent() -> None:
 os.register_at_fork(after_in_child=_leave_all_to_parent)
 
 
-class AsyncLock(AsyncTurn):
+class AsyncLock(AsyncClaim):
     """A lock that one program holds at a time."""
 
 
-class AsyncLeadership(AsyncTurn):
+class AsyncLeadership(AsyncClaim):
     """The leadership of an election; `change` says something else to those who look who leads."""
 
 

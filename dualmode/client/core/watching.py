@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import Server, Stream
-from dualmode.client.events import LOGGER
-from dualmode.client.shared_reading import SharedReading, came_while_waiting
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import Server, Stream
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.shared_reading import SharedReading, came_while_waiting
 from dualmode.client.status import CallError, CompactedError
 from dualmode.client.transactions import previous_of
 from dualmode.client.values import Event, KeyValue

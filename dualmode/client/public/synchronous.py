@@ -15,15 +15,15 @@ from os import PathLike
 from typing import Any, Self
 
 from dualmode import limits
-from dualmode.client.asynchronous.client import AsyncClient
-from dualmode.client.blocking import BlockingLink
-from dualmode.client.environment import options_of
-from dualmode.client.event_loop import finish
+from dualmode.client.core.link import finish
+from dualmode.client.core.tracing import Trace
+from dualmode.client.drivers.blocking import BlockingLink
+from dualmode.client.public.asynchronous import AsyncClient
+from dualmode.client.public.environment import options_of
 from dualmode.client.synchronous.coordination import Coordination
 from dualmode.client.synchronous.keys import Keys
 from dualmode.client.synchronous.maintenance import Maintenance
 from dualmode.client.synchronous.users import Users
-from dualmode.client.tracing import Trace
 
 
 class Client(Keys, Coordination, Maintenance):

@@ -7,7 +7,7 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from dualmode.client.event_loop import Server
+    from dualmode.client.core.link import Server
 
 
 def connected(server: Server, timeout_seconds: float) -> socket.socket:

@@ -12,10 +12,10 @@ import trio
 
 from dualmode.client.calls import ClientStream
 from dualmode.client.channel import Channel
-from dualmode.client.event_loop import GIVING_BACK_SECONDS, ROOM_SECONDS, Job, Pause, Server
-from dualmode.client.events import LOGGER
+from dualmode.client.core.link import GIVING_BACK_SECONDS, ROOM_SECONDS, Job, Pause, Server
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.session import OPTIONS
 from dualmode.client.request_heads import Metadata
-from dualmode.client.session import OPTIONS
 from dualmode.client.status import CallError, closed, foreign, lost
 from dualmode.edge.flusher import Flusher
 from dualmode.http.native import ClientConnection

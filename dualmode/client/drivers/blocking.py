@@ -16,10 +16,10 @@ from typing import Any, Final
 
 from dualmode import limits
 from dualmode.client.blocking_connection import Connection
-from dualmode.client.event_loop import Job, Pause, Server, finish
-from dualmode.client.interruptions import let_through
+from dualmode.client.core.interruptions import let_through
+from dualmode.client.core.link import Job, Pause, Server, finish
+from dualmode.client.core.session import Exchange
 from dualmode.client.request_heads import Metadata, RequestHeads
-from dualmode.client.session import Exchange
 from dualmode.client.status import CallError, closed
 from dualmode.errors import Code
 

@@ -7,9 +7,9 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import Server, Stream
-from dualmode.client.events import LOGGER
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import Server, Stream
+from dualmode.client.core.logger import LOGGER
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 

@@ -10,8 +10,8 @@ from os import PathLike
 from typing import IO, Any, Final
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.cluster import Cluster
-from dualmode.client.event_loop import Stream
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.link import Stream
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 

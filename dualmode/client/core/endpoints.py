@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from dualmode.client.core.link import Server
 from dualmode.client.endpoint_url import endpoint_url
-from dualmode.client.event_loop import Server
 from dualmode.urls import parse_address
 
 if TYPE_CHECKING:

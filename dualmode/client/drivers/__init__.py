@@ -1,0 +1,1 @@
+"""The I/O drivers of the client core: blocking sockets, asyncio and trio."""

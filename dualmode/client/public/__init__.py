@@ -1,0 +1,1 @@
+"""The public `Client` and `AsyncClient` classes."""
