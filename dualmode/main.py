@@ -27,8 +27,8 @@ EXIT_ERROR = 1
 EXIT_CONFIGURATION = 2
 
 _MODES = ("member", "proxy")
-#: etcd's commands for what `dualmode proxy` does, with the flags that make it so.
-_ETCD_PROXIES = {("grpc-proxy", "start"): (), ("gateway", "start"): ("--mode=tcp",)}
+#: etcd's commands for what `dualmode proxy` does.
+_ETCD_PROXIES = (("grpc-proxy", "start"), ("gateway", "start"))
 
 
 def console() -> None:
@@ -97,7 +97,7 @@ def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
 
     etcd starts its proxies as `grpc-proxy start` and `gateway start`."""
     if tuple(argv[:2]) in _ETCD_PROXIES:
-        return "proxy", [*_ETCD_PROXIES[argv[0], argv[1]], *argv[2:]]
+        return argv[0], list(argv[2:])
     if argv and (argv[0] in TOOLS or argv[0] in _MODES):
         return argv[0], list(argv[1:])
     return "", list(argv)

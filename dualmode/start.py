@@ -45,7 +45,7 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     """Runs a member or a proxy, as asked for or as the data dir says."""
     loaded = load(command, arguments, environ)
     if loaded.asks_for("help"):
-        print(help_text(command))
+        print(help_text(loaded.command))
         return 0
     if loaded.asks_for("version"):
         print(version_text())

@@ -79,7 +79,7 @@ def _split_authority(text: str, authority: str) -> tuple[str, int]:
         raise ValueError(f'URL address does not have the form "host:port": {text}')
     if authority.startswith("["):
         host, bracket, port_text = authority[1:].partition("]:")
-        well_formed = bool(bracket) and _is_ipv6(host)
+        well_formed = bool(bracket) and _is_ip_address(host)
     else:
         host, separator, port_text = authority.rpartition(":")
         well_formed = bool(separator) and ":" not in host and "[" not in host and "]" not in host
@@ -90,11 +90,12 @@ def _split_authority(text: str, authority: str) -> tuple[str, int]:
     return host, int(port_text)
 
 
-def _is_ipv6(host: str) -> bool:
+def _is_ip_address(host: str) -> bool:
+    """Return whether `host` may appear in brackets. Go also accepts an IPv4 address there."""
     import ipaddress  # few hosts are written so
 
     try:
-        ipaddress.IPv6Address(host.partition("%")[0])
+        ipaddress.ip_address(host.partition("%")[0])
     except ValueError:
         return False
     return True

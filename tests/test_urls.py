@@ -16,6 +16,7 @@ from dualmode.urls import Url, parse_address, parse_endpoint, parse_url
         ("http://127.0.0.1:2379", Url("http", "127.0.0.1", 2379)),
         ("https://localhost:0", Url("https", "localhost", 0)),
         ("http://[::1]:2379", Url("http", "::1", 2379)),
+        ("http://[127.0.0.1]:2379", Url("http", "127.0.0.1", 2379)),
         ("http://[fe80::1%eth0]:1", Url("http", "fe80::1%eth0", 1)),
         ("HTTP://host.example:65535/", Url("http", "host.example", 65535)),
         (" http://a:1 ", Url("http", "a", 1)),

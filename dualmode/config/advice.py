@@ -11,6 +11,7 @@ from dualmode.config.given import Given
 from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
 from dualmode.config.resolve import bcrypt_cost
+from dualmode.config.urls import is_origin
 from dualmode.config.values import Values
 from dualmode.limits import HTTP2_CONCURRENT_STREAMS
 
@@ -67,6 +68,9 @@ def has_placeholder(one: Given) -> bool:
 
 def _of_listeners(values: Values) -> Iterator[str]:
     yield from _without_tls(values, ("listen-client-urls", "listen-client-http-urls"), _CLIENT_TLS)
+    for origin in values["cors"]:
+        if not is_origin(origin):
+            yield f"{values.source('cors')}: {origin} matches no origin; write one such as https://example.org:8080"
     for name in values["host-whitelist"]:
         if name != "*" and _NO_HOST.search(name):
             yield f"{values.source('host-whitelist')}: {name} lets nobody in: write a name without scheme, port and *"
@@ -96,5 +100,9 @@ def _of_member(values: Values) -> Iterator[str]:
 
 
 def _of_proxy(values: Values) -> Iterator[str]:
+    plain = [str(url) for url in values["endpoints"] if not url.is_tls]
+    is_named = values.is_given("endpoints") and values["mode"] != "tcp"
+    if plain and is_named and (values["cacert"] or values["cert"]):
+        yield f"--cacert and --cert have no effect for {', '.join(plain)}; write https:// to connect with TLS"
     if values.is_given("unknown-users") and not values["user-credentials"]:
         yield f"{values.source('unknown-users')} does nothing without --user-credentials, which says who is known"

@@ -18,11 +18,11 @@ from dualmode.config.given import Given, Reading
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME
 from dualmode.config.overrides import Override, find_overrides, is_etcd_variable
-from dualmode.config.resolve import member_settings, proxy_settings
+from dualmode.config.proxy_commands import ETCD_COMMANDS, completed_addresses, join_repeated, without_member_variables
+from dualmode.config.resolve import PEER_TLS_OF_PROXIES, member_settings, proxy_settings, uses_peer_tls
 from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.config.tcp_mode import means_nothing
 from dualmode.config.values import Values
-from dualmode.config.wrapping import unwrap
 from dualmode.errors import ConfigError
 
 #: A configuration file: far above any that people write, far below what would hurt.
@@ -69,6 +69,8 @@ class Loaded:
             source = self.values.source(option.name)
             if option.ignored:
                 lines.append(f"{source} is accepted and does nothing: {option.ignored}")
+            elif option.name in PEER_TLS_OF_PROXIES and uses_peer_tls(self.values):
+                continue
             elif mode not in option.modes and source.kind != "environment":
                 # An environment may be shared by a member and a proxy; a flag was meant for this process.
                 lines.append(f"{source} means nothing to a {mode}")
@@ -80,39 +82,41 @@ class Loaded:
 def load(
     command: str, arguments: Sequence[str], environ: Mapping[str, str], extra: Mapping[str, Option] | None = None
 ) -> Loaded:
-    """`command` is `member`, `proxy` or empty; `extra` are flags that only this call has.
+    """`command` is `member`, `proxy`, `grpc-proxy`, `gateway` or empty; `extra` are flags that only this call has.
 
     Raises nothing for faults: see `Loaded.settings`.
     """
     extra = extra or {}
-    flags = parse_flags(arguments, {**BY_NAME, **extra})
+    flags = parse_flags([*ETCD_COMMANDS.get(command, ()), *arguments], {**BY_NAME, **extra})
     environment = read_environment(environ)
+    is_etcd_command = command in ETCD_COMMANDS
+    if is_etcd_command:
+        command = Mode.PROXY
+        flags.given = join_repeated(flags.given)
+        environment = without_member_variables(environment)
+    elif sum(one.option.name == "endpoints" for one in flags.given) > 1:
+        flags.notices.append("--endpoints is repeated and only the last value is used; separate endpoints with commas")
     file = _read_file([*environment.given, *flags.given])
     of_table = [one for one in flags.given if one.option.name not in extra]
     of_call = Values(command, [one for one in flags.given if one.option.name in extra], tuple(extra.values()))
     given = [*file.given, *environment.given, *of_table]
-    values = _values(command, given)
+    values = _values(command, given, is_etcd_command)
     others = [one for one in given if not is_etcd_variable(one.source)]
     return Loaded(
         command,
         values,
         faults=[*flags.faults, *environment.faults, *file.faults, *values.faults, *of_call.faults],
-        notices=[*environment.notices, *file.notices],
+        notices=[*flags.notices, *environment.notices, *file.notices],
         extra=of_call,
-        without_etcd_variables=_values(command, others) if values["config-file"] else values,
+        without_etcd_variables=_values(command, others, is_etcd_command) if values["config-file"] else values,
     )
 
 
-def _values(command: str, given: Sequence[Given]) -> Values:
-    """`--listen-addr HOST:PORT` of etcd's proxies has no scheme: with a certificate it is https, there and here."""
-    values = Values(command, given)
-    text = values.as_given("listen-client-urls")
-    is_bare = bool(text) and "://" not in text and values.are_sound("listen-client-urls")
-    if not is_bare or not (values["cert-file"] or values["auto-tls"]):
-        return values
-    with_scheme = ",".join(f"https://{part.strip()}" for part in unwrap(text).split(",") if part.strip())
-    source = values.source("listen-client-urls")
-    return Values(command, [*given, Given(BY_NAME["listen-client-urls"], with_scheme, source)])
+def _values(command: str, given: Sequence[Given], is_etcd_command: bool) -> Values:
+    """Parse `given`, after adding a scheme to the addresses that have none."""
+    values = Values(command, given, is_etcd_command=is_etcd_command)
+    completed = completed_addresses(values)
+    return Values(command, [*given, *completed], is_etcd_command=is_etcd_command) if completed else values
 
 
 def _read_file(given: Sequence[Given]) -> Reading:

@@ -35,6 +35,8 @@ from dualmode.urls import Url
 
 #: bcrypt's own bounds of its cost.
 BCRYPT_COSTS: Final = range(4, 32)
+#: The member options that `--proxy on` uses to connect to peer URLs.
+PEER_TLS_OF_PROXIES: Final = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-auto-tls")
 
 
 def data_dir(values: Values, command: str) -> Path:
@@ -154,13 +156,10 @@ def proxy_settings(values: Values) -> ProxySettings:
         srv_domain=srv_domain,
         srv_name=values["discovery-srv-name"],
         allows_insecure_srv=values["insecure-discovery"],
-        upstream_tls=UpstreamTls(
-            values["cert"],
-            values["key"],
-            values["cacert"],
-            values["tls-server-name"],
-            skip_verify=values["insecure-skip-tls-verify"],
-        ),
+        upstream_tls=_upstream_tls(values),
+        peer_tls=_borrowed_tls(values, "peer-") if uses_peer_tls(values) else None,
+        keeps_cluster_file=not values.is_etcd_command or values.is_given("data-dir"),
+        follows_new_cluster=values.is_etcd_command,
         own_user=_own_user(values["proxy-user"]),
         credentials_file=Path(values["user-credentials"]) if values["user-credentials"] else None,
         lets_unknown_users_pass=values["unknown-users"] == "anonymous",
@@ -182,6 +181,39 @@ def proxy_settings(values: Values) -> ProxySettings:
         failure_wait_seconds=values["proxy-failure-wait"] / 1000,
         keepalive_time_seconds=_seconds(values, "dial-keepalive-time"),
         keepalive_timeout_seconds=_seconds_or_default(values, "dial-keepalive-timeout"),
+    )
+
+
+def uses_peer_tls(values: Values) -> bool:
+    """Return whether this is etcd's `--proxy on`, which finds members at their peer URLs with the peer TLS options."""
+    return values["proxy"] != "off" and any(values[name] for name in PEER_TLS_OF_PROXIES)
+
+
+def _upstream_tls(values: Values) -> UpstreamTls:
+    """Return the TLS settings toward client URLs. etcd's `--proxy on` uses its listener's, or else the peer options."""
+    has_own = any(map(values.is_given, ("endpoints", "cacert", "cert", "insecure-skip-tls-verify")))
+    if not has_own and not values.command and values["proxy"] != "off":
+        if values["cert-file"]:
+            return _borrowed_tls(values, "")
+        if uses_peer_tls(values):
+            return _borrowed_tls(values, "peer-")
+    return UpstreamTls(
+        values["cert"],
+        values["key"],
+        values["cacert"],
+        values["tls-server-name"],
+        skip_verify=values["insecure-skip-tls-verify"],
+    )
+
+
+def _borrowed_tls(values: Values, prefix: str) -> UpstreamTls:
+    return UpstreamTls(
+        values[f"{prefix}cert-file"],
+        values[f"{prefix}key-file"],
+        values[f"{prefix}trusted-ca-file"],
+        values["tls-server-name"],
+        skip_verify=values["peer-auto-tls"] if prefix else False,
+        is_borrowed=True,
     )
 
 

@@ -247,6 +247,7 @@ class UpstreamTls:
     trusted_ca_file: str  #: empty: the system's
     server_name: str  #: that members' certificates must have; empty: the host that is dialled
     skip_verify: bool
+    is_borrowed: bool = False  #: taken from the listener or peer options, as `--proxy on` does
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,6 +267,9 @@ class ProxySettings:
     srv_name: str
     allows_insecure_srv: bool
     upstream_tls: UpstreamTls
+    peer_tls: UpstreamTls | None  #: toward peer URLs; None: the same as `upstream_tls`
+    keeps_cluster_file: bool  #: whether the known members are stored in the data directory
+    follows_new_cluster: bool  #: whether a running proxy switches to a cluster that replaced the one it served
     own_user: tuple[str, str] | None  #: and the password: who the proxy itself is at the members
     #: Users and passwords for the names in clients' certificates; None: certificates say nothing to members.
     credentials_file: Path | None

@@ -44,17 +44,21 @@ def is_bindable(url: Url) -> bool:
 
 
 def parse_origins(text: str) -> tuple[str, ...]:
-    """A comma-separated list of origins, or `*` for all, each in the one spelling that browsers have for it: they are
-    compared as text. Raises ValueError for what no browser sends, since that would let nobody in."""
+    """Parse a comma-separated list of origins into the spelling that browsers send, since they are compared as text.
+
+    An entry that is not an origin is kept unchanged, as etcd does. It matches no request.
+    """
     return tuple(dict.fromkeys(_origin(part.strip()) for part in text.split(",") if part.strip()))
 
 
+def is_origin(text: str) -> bool:
+    """Return whether `text` is `*` or an origin that a browser can send."""
+    return text.lower() in ("*", "null") or _ORIGIN.fullmatch(text.lower()) is not None
+
+
 def _origin(text: str) -> str:
-    lower = text.lower()
-    if lower in ("*", "null"):
-        return lower
-    found = _ORIGIN.fullmatch(lower)
+    found = _ORIGIN.fullmatch(text.lower())
     if found is None:
-        raise ValueError(f'"{text}" is no origin of pages, such as https://example.org or http://10.0.0.1:8080')
+        return text.lower() if is_origin(text) else text
     scheme, host, port = found.groups(default="")
     return f"{scheme}://{host}{'' if port == _USUAL_PORTS.get(scheme) else port}"

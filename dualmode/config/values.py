@@ -17,8 +17,17 @@ class Values:
     combinations leave it alone.
     """
 
-    def __init__(self, command: str, given: Iterable[Given], options: Sequence[Option] = OPTIONS) -> None:
+    def __init__(
+        self,
+        command: str,
+        given: Iterable[Given],
+        options: Sequence[Option] = OPTIONS,
+        *,
+        is_etcd_command: bool = False,
+    ) -> None:
         self.command = command
+        #: Whether the command is one of etcd's: `grpc-proxy start` or `gateway start`.
+        self.is_etcd_command = is_etcd_command
         self.faults: list[str] = []
         self.faulty: set[str] = set()
         self._values: dict[str, Any] = {}

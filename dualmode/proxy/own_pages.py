@@ -13,9 +13,10 @@ from collections.abc import Callable
 from dualmode.http.routing import Route
 from dualmode.proxy.cache.ranges import RangeCache
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.status.answers import JSON, TEXT, Answer
+from dualmode.status.answers import JSON, Answer
 from dualmode.status.process_metrics import process_page
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.routes import AwaitedPageRoute, PageRoute
@@ -83,10 +84,3 @@ def endpoints(upstreams: Upstreams) -> Answer:
         for target, is_up in upstreams.states().items()
     ]
     return Answer(200, json.dumps({"endpoints": rows}).encode(), JSON)
-
-
-def health(upstreams: Upstreams) -> Answer:
-    """As etcd answers on /health."""
-    if upstreams.ready is not None:
-        return Answer(200, b'{"health":"true","reason":""}', TEXT)
-    return Answer(503, b'{"health":"false","reason":"no endpoint is connected"}', TEXT)

@@ -71,7 +71,7 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     """
     own = settings.serving
     flusher, mark = Flusher(), secrets.token_hex(8).encode()
-    rule = EndpointRule()
+    rule = EndpointRule(follows_new_cluster=settings.follows_new_cluster)
     door = EndpointDoor(
         rule,
         settings.upstream_tls,
@@ -81,10 +81,12 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
         settings.write_timeout_seconds,
         mark,
     )
-    peers = PeerClient(door.tls)
-    finder = MemberFinder(settings, ClusterFile(settings.proxy_dir), peers, rule=rule, mark=mark)
-    if any(url.is_tls for url in (*settings.endpoints, *settings.member_peer_urls)):
-        door.tls.load()
+    peer_tls = EndpointTls(settings.peer_tls or settings.upstream_tls, ("http/1.1",), is_nameless=False)
+    peers = PeerClient(peer_tls)
+    cluster_file = ClusterFile(settings.proxy_dir, is_enabled=settings.keeps_cluster_file)
+    finder = MemberFinder(settings, cluster_file, peers, rule=rule, mark=mark)
+    if any(url.is_tls for url in settings.member_peer_urls):
+        peer_tls.load()
     targets = await finder.start()
     await refuse_loops(rule.named, own.client_urls + own.client_http_urls + own.metrics_urls)
     if any(url.is_tls for url in targets):
@@ -93,7 +95,8 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
         settings.serving, settings.data_dir, flusher, other_certificates=(settings.upstream_tls.cert_file,)
     )
     try:
-        claim(settings.data_dir, Mode.PROXY)
+        if settings.keeps_cluster_file:
+            claim(settings.data_dir, Mode.PROXY)
     except BaseException:
         serving.abandon()
         raise
@@ -103,6 +106,7 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
         spread = Spread(POLICIES[settings.endpoint_policy], wait_seconds)
     upstreams = Upstreams(targets, door.open, flusher, spread, failure_wait_seconds=wait_seconds)
     upstreams.on_change = finder.look_now
+    upstreams.on_all_failed = door.adopt_new_cluster
     door.on_cluster = finder.remember
     try:
         await until_cancelled(lambda stopping: _live(settings, serving, upstreams, finder, door, ready, stopping))

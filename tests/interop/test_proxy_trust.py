@@ -52,7 +52,7 @@ def test_a_member_that_advertises_the_address_of_another_cluster(tmp_path: Path)
             client.close()
 
 
-def test_a_cluster_that_takes_the_place_of_another_is_not_served(tmp_path: Path) -> None:
+def test_a_cluster_that_replaces_another_is_served_only_after_a_restart(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as named, start_proxy(tmp_path, named.url) as proxy:
         client = Client(proxy.target)
         assert puts(client, "mine")
@@ -76,6 +76,9 @@ def test_a_cluster_that_takes_the_place_of_another_is_not_served(tmp_path: Path)
             assert not puts(client, "astray")
             assert httpx.post(f"{proxy.url}/v3/kv/put", json=PUT).status_code == 503
             assert keys(Client(named.target)) == set()
+            proxy.stop()
+            proxy.start()
+            assert httpx.post(f"{proxy.url}/v3/kv/put", json=PUT).status_code == 200
         finally:
             impostor.stop()
             client.close()

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from dualmode import log
 from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.errors import StartError
 from dualmode.main import console, main, split_command
+from dualmode.runtime import log
 
 
 class Dispatcher:
@@ -54,8 +54,8 @@ def dualmode(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.Cap
         (["proxy"], "proxy", []),
         (["version"], "version", []),
         (["gateway"], "", ["gateway"]),
-        (["gateway", "start", "--endpoints=a:1"], "proxy", ["--mode=tcp", "--endpoints=a:1"]),
-        (["grpc-proxy", "start", "--endpoints=a:1"], "proxy", ["--endpoints=a:1"]),
+        (["gateway", "start", "--endpoints=a:1"], "gateway", ["--endpoints=a:1"]),
+        (["grpc-proxy", "start", "--endpoints=a:1"], "grpc-proxy", ["--endpoints=a:1"]),
         (["--name", "member"], "", ["--name", "member"]),
     ],
 )

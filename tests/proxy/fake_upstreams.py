@@ -59,6 +59,8 @@ class FakeUpstreams:
     """Both at once. `asked` are the calls that came, oldest first."""
 
     scheme = b"http"
+    cluster_generation = 0
+    degradation = ""
     fault = "nobody is there"
     reason = "connection reset"
     target = Url("http", "127.0.0.1", 2379)

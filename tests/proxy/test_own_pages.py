@@ -5,6 +5,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from tests.interop.clusters.cluster import eventually
 from tests.interop.servers import Server, start_proxy
 
 
@@ -36,3 +37,15 @@ def test_a_browser_is_told_of_the_endpoints(tmp_path: Path, etcd: Server) -> Non
         endpoints = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
         assert {it["endpoint"]: it["up"] for it in endpoints} == {etcd.url: True, "http://127.0.0.1:1": False}
         assert endpoints[1]["reason"]
+
+
+@pytest.mark.interop
+@pytest.mark.slow
+def test_a_proxy_is_unhealthy_while_its_only_endpoint_has_no_leader(tmp_path: Path, cluster: list[Server]) -> None:
+    with start_proxy(tmp_path, cluster[0].url, probe="/proxy/health") as proxy:
+        for member in cluster[1:]:
+            member.kill()
+        eventually(lambda: "no leader" in httpx.get(f"{proxy.url}/proxy/health").text, "the lost leader is reported")
+        assert httpx.get(f"{proxy.url}/proxy/health").status_code == 503
+        cluster[1].start()
+        eventually(lambda: httpx.get(f"{proxy.url}/proxy/health").status_code == 200, "the proxy is healthy again")

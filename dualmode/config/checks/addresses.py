@@ -15,8 +15,10 @@ _checks = CHECKS.of
 def _bindable(name: str, modes: tuple[Mode, ...]) -> None:
     @_checks(name, modes=modes)
     def _(values: Values) -> Faults:
+        # etcd's proxies accept host names in their own flags.
+        takes_names = values.source(name).text in ("--listen-addr", "--metrics-addr")
         for url in values[name]:
-            if not is_bindable(url):
+            if not is_bindable(url) and not (takes_names and url.host):
                 everywhere = f"{url.scheme}://0.0.0.0:{url.port}"
                 yield f"expected IP in URL for binding ({url}); {everywhere} is all addresses of this machine"
 

@@ -14,6 +14,7 @@ serves as well as any when there is no other.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final
@@ -43,7 +44,12 @@ class Introduction:
 class EndpointRule:
     """Of one proxy."""
 
-    def __init__(self, named: Iterable[Url] = (), cluster_id: int = 0) -> None:
+    def __init__(self, named: Iterable[Url] = (), cluster_id: int = 0, *, follows_new_cluster: bool = False) -> None:
+        self._follows_new_cluster = follows_new_cluster
+        #: Whether this process has reached the cluster, rather than only read its ID from the cluster file.
+        self._is_confirmed = False
+        #: The other clusters that configured endpoints have reported since the last `adopt_new_cluster`.
+        self._other_clusters: dict[Url, int] = {}
         self.named = tuple(named)
         #: Of the cluster that is served; 0 until somebody has said.
         self.cluster_id = cluster_id
@@ -77,15 +83,38 @@ class EndpointRule:
         if not introduction.cluster_id:
             return "" if target in self.named or not self.cluster_id else "it does not say which cluster it belongs to"
         if self.cluster_id and introduction.cluster_id != self.cluster_id:
-            ours = f"{self.cluster_id:x} (<data-dir>/proxy/cluster remembers it)"
-            return f"it belongs to cluster {introduction.cluster_id:x}, and this proxy serves {ours}"
+            if target in self.named:
+                self._other_clusters[target] = introduction.cluster_id
+            return (
+                f"it belongs to cluster {introduction.cluster_id:x}, and this proxy serves {self.cluster_id:x}; "
+                "if the cluster was restored or replaced, restart the proxy with the new cluster's endpoints"
+            )
         return ""
 
     def accept(self, introduction: Introduction) -> bool:
         """The first one that says so decides which cluster it is. Whether that is news."""
-        if self.cluster_id or not introduction.cluster_id:
+        if not introduction.cluster_id:
+            return False
+        self._is_confirmed = True
+        self._other_clusters.clear()
+        if self.cluster_id:
             return False
         self.cluster_id = introduction.cluster_id
+        return True
+
+    def adopt_new_cluster(self) -> bool:
+        """Switch to the cluster that most configured endpoints report, and return whether that happened.
+
+        Call this when no endpoint of the current cluster is reachable. Requiring a majority keeps one stray endpoint
+        from redirecting clients during an outage.
+        """
+        reported, self._other_clusters = Counter(self._other_clusters.values()), {}
+        if not reported or (self._is_confirmed and not self._follows_new_cluster):
+            return False
+        ((cluster_id, count),) = reported.most_common(1)
+        if 2 * count <= len(self.named):
+            return False
+        self.cluster_id, self.learned = cluster_id, ()
         return True
 
 

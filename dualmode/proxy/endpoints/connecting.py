@@ -103,6 +103,19 @@ class EndpointDoor:
             self.on_cluster()
         return introduction
 
+    def adopt_new_cluster(self) -> bool:
+        """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did."""
+        previous = self.rule.cluster_id
+        if not self.rule.adopt_new_cluster():
+            return False
+        _log.warning(
+            "the configured endpoints now belong to another cluster; serving that cluster",
+            previous_cluster_id=f"{previous:x}",
+            cluster_id=f"{self.rule.cluster_id:x}",
+        )
+        self.on_cluster()
+        return True
+
 
 class OpenTcp(Protocol):
     """As `trio.open_tcp_stream`."""

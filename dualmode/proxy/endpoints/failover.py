@@ -65,6 +65,12 @@ class Upstreams:
         self._wanted = WakeUp()
         #: Called when an endpoint was lost or found, or none could be.
         self.on_change: Callable[[], None] = lambda: None
+        #: Called when no endpoint was usable. Returns True if the proxy has switched to another cluster as a result.
+        self.on_all_failed: Callable[[], bool] = lambda: False
+        #: Incremented at each such switch. Revisions and leases from an earlier generation are meaningless.
+        self.cluster_generation = 0
+        #: Why the current endpoint cannot serve requests although it is connected; empty if it can.
+        self.degradation = ""
         #: Plain counts for the metrics.
         self.lost = self.rounds_failed = self.calls = self.repeated = 0
         #: Why the last round found nobody.
@@ -147,7 +153,11 @@ class Upstreams:
             while True:
                 self._wanted.clear()
                 following, self._next = self._next, None
+                self.degradation = ""
                 self._current = following if following is not None and following.is_open else await self._round()
+                if self._current is None and self.on_all_failed():
+                    self.cluster_generation += 1
+                    self._current = await self._round()
                 self._spread_out()
                 self._tell()
                 self.on_change()
@@ -268,7 +278,7 @@ class Upstreams:
             _log.warning("connected to an endpoint, for want of a better one", endpoint=target, fault=fault)
         else:
             _log.info("connected to an endpoint", endpoint=target)
-        self.fault = ""
+        self.fault, self.degradation = "", fault
         return opened.connection
 
     def _tell(self) -> None:

@@ -10,6 +10,7 @@ all that waits there: nobody is left without an answer.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Awaitable, Callable
 from typing import Final
 
@@ -19,6 +20,7 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.allowed_addresses import Introduction
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.status.answers import TEXT, Answer
 
 #: Between two questions to the endpoint in use whether it still serves.
 PROXY_HEALTH_SECONDS: Final = 2.0
@@ -29,14 +31,22 @@ SILENCE_SECONDS: Final = 10.0
 Ask = Callable[[UpstreamConnection], Awaitable[Introduction]]
 
 
+def health(upstreams: Upstreams) -> Answer:
+    """Report, in the format of etcd's /health, whether the current endpoint passed its last health check."""
+    if upstreams.ready is None:
+        reason = "no endpoint is connected"
+    else:
+        reason = upstreams.degradation and f"endpoint {upstreams.ready.target} cannot serve: {upstreams.degradation}"
+    body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
+    return Answer(503 if reason else 200, body.encode(), TEXT)
+
+
 class HealthWatch:
     """Of one proxy; `run` is its task."""
 
     def __init__(self, upstreams: Upstreams, ask: Ask) -> None:
         self._upstreams = upstreams
         self._ask = ask
-        #: Of the last look.
-        self.is_healthy = False
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -61,7 +71,7 @@ class HealthWatch:
             if introduction.is_silent and connection is not upstreams.ready:
                 connection.cut()
         if connection is upstreams.ready:
-            self.is_healthy = not fault
+            upstreams.degradation = fault
             if fault:
                 await upstreams.find_another(connection, fault, is_silent=introduction.is_silent)
         if introduction.is_silent and asked is not None and connection is upstreams.ready:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+from dataclasses import replace
 
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.tls import ALPN, ClientTls, ClientTlsOptions
@@ -16,14 +17,17 @@ class EndpointTls(ClientTls):
     """A ClientTls whose files are looked at when they are needed: proxies in front of plain members may be given
     certificates that are of no use."""
 
-    def __init__(self, settings: UpstreamTls, protocols: tuple[str, ...] = tuple(ALPN)) -> None:
+    def __init__(
+        self, settings: UpstreamTls, protocols: tuple[str, ...] = tuple(ALPN), *, is_nameless: bool = True
+    ) -> None:
+        self._is_borrowed = settings.is_borrowed
         self.settings = ClientTlsOptions(
             trusted_ca_file=settings.trusted_ca_file,
             cert_file=settings.cert_file,
             key_file=settings.key_file,
             server_name=settings.server_name,
             insecure_skip_verify=settings.skip_verify,
-            is_nameless=True,
+            is_nameless=is_nameless,
             protocols=protocols,
         )
         self._loaded: ClientTls | None = None
@@ -31,7 +35,16 @@ class EndpointTls(ClientTls):
     def load(self) -> ClientTls:
         """Raises StartError naming the file that cannot be used."""
         if self._loaded is None:
-            self._loaded = ClientTls(self.settings, lambda text: _log.warning(text))
+            try:
+                self._loaded = ClientTls(self.settings, _log.warning)
+            except StartError as error:
+                if not self._is_borrowed:
+                    raise
+                # Usually the certificate has a common name, which members would treat as every client's user.
+                self._loaded = ClientTls(replace(self.settings, cert_file="", key_file=""), _log.warning)
+                _log.warning(
+                    "connecting to members without a client certificate; set --cert and --key", error=str(error)
+                )
         return self._loaded
 
     def context(self, now: float) -> ssl.SSLContext:

@@ -22,6 +22,7 @@ from dualmode.rpc.gateway.answers import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal
+from dualmode.status.answers import Answer
 from dualmode.urls import Url
 
 _log = log.get("proxy")
@@ -79,6 +80,11 @@ class Exchange:
     def reads(self) -> bool:
         """Whether it changes nothing."""
         return request_reads(self.head.method, self.head.path)
+
+    @property
+    def is_health_check(self) -> bool:
+        """Whether this is a request for /health."""
+        return plain(self.head.path.partition(b"?")[0]) == b"/health"
 
     @property
     def is_whole(self) -> bool:
@@ -148,13 +154,17 @@ class Exchange:
         async for data in self.body():
             await stream.write(data, write_timeout_seconds)
 
+    def respond(self, answer: Answer) -> None:
+        """Send a response that the proxy produced itself."""
+        self.link.respond(self.stream_id, answer.head, answer.body)
+
     def refuse(self, status: int, message: str, code: Code = Code.UNAVAILABLE) -> None:
         """An answer of our own, in the shape of the gateway's errors."""
         if self._is_started:
             self.link.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
             return
         body = error_body(RpcError(code, message))
-        if plain(self.head.path.partition(b"?")[0]) == b"/health":  # whose readers look for the health alone
+        if self.is_health_check:  # whose readers look for the health alone
             body = b'{"health":"false","reason":%b,%b' % (json.dumps(message).encode(), body[1:])
         head = Fields(
             (b":status", b"%d" % status),

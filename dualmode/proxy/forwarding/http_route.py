@@ -9,6 +9,7 @@ it is left by the same signs, and what only reads goes on to the endpoint that c
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import Final
 
 import httpx
@@ -21,6 +22,8 @@ from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.endpoints.health_checks import health
+from dualmode.proxy.endpoints.member_identity import introduce
 from dualmode.proxy.endpoints.own_calls import ready_connection
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_turn
@@ -32,6 +35,9 @@ from dualmode.urls import Url
 
 #: How far apart the connections to one endpoint may break: until then a request on one counts as answered or lost.
 PROXY_LOSS_SECONDS: Final = 1.0
+
+#: Sent in place of this proxy's ID by probes that are not looking for loops.
+_PROBE_MARK: Final = b"probe"
 
 _log = log.get("proxy")
 _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout, PeerError)
@@ -91,11 +97,18 @@ class HttpForwardRoute:
                 return
             if not exchange.is_whole:
                 break
+            if exchange.is_health_check and await self._speaks_only_grpc(connection):
+                exchange.respond(health(self._upstreams))
+                return
             # The connection for calls to the same place is about to break too, if the endpoint is gone.
             with trio.move_on_after(PROXY_LOSS_SECONDS):
                 await connection.leaving.wait()
         status = 502 if may_have_left and not exchange.reads else 503
         exchange.refuse(status, "unable to get response from endpoint: " + "; ".join(faults))
+
+    async def _speaks_only_grpc(self, connection: UpstreamConnection) -> bool:
+        """Return whether an endpoint that failed an HTTP request serves gRPC, as etcd does with separate HTTP URLs."""
+        return connection.can_open_stream and not (await introduce(connection, _PROBE_MARK)).is_silent
 
     async def _attempt(self, exchange: Exchange, connection: UpstreamConnection) -> None:
         """Raises what the transport does when there is no answer, or the endpoint is lost before there is one."""
@@ -113,7 +126,10 @@ class HttpForwardRoute:
             try:
                 async with self._transports.to(connection.target) as transport:
                     response = await self._send(exchange, connection.target, transport)
-                    if response.status_code == SWITCHED:
+                    if response.status_code == HTTPStatus.NOT_FOUND and exchange.is_health_check:
+                        await response.aclose()
+                        exchange.respond(health(self._upstreams))
+                    elif response.status_code == SWITCHED:
                         await exchange.tunnel(response, self._transports.write_timeout_seconds)
                     else:
                         await exchange.answer(response)

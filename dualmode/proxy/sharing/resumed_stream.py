@@ -63,6 +63,7 @@ class LastingCall:
         """Begun on a connection on which a stream may be opened now."""
         self._has_one_request = has_one_request
         self._upstreams = upstreams
+        self._cluster_generation = upstreams.cluster_generation
         self._path = path
         self.metadata = metadata
         self._owner = owner
@@ -166,6 +167,8 @@ class LastingCall:
                     connection = await ready_connection(self._upstreams)
                 except CallError:
                     continue
+                if self._upstreams.cluster_generation != self._cluster_generation:
+                    return False
                 self._unsent.clear()
                 self._room.set()
                 self.connection = connection

@@ -64,3 +64,20 @@ def test_a_list_counts_where_its_member_is_served_at_the_address_it_was_asked_at
     assert counts(["10.0.0.1 1"], [["10.0.0.2 1"], ["10.0.0.1 1", "::1 1"]])
     assert not counts(["10.0.0.1 1"], [["10.0.0.1 2"]])
     assert not counts(["10.0.0.1 1"], [])
+
+
+def test_a_remembered_cluster_gives_way_to_the_one_at_most_configured_endpoints() -> None:
+    rule = EndpointRule([PLAIN, SECURE, OTHER], cluster_id=5)
+    assert rule.refuses(PLAIN, Introduction(6))
+    assert not rule.adopt_new_cluster()
+    assert rule.refuses(PLAIN, Introduction(6))
+    assert rule.refuses(OTHER, Introduction(6))
+    assert rule.adopt_new_cluster()
+    assert rule.refuses(PLAIN, Introduction(6)) == ""
+
+
+def test_a_discovered_endpoint_never_changes_the_cluster() -> None:
+    rule = EndpointRule([PLAIN], cluster_id=5)
+    rule.learn([SECURE])
+    assert rule.refuses(SECURE, Introduction(6))
+    assert not rule.adopt_new_cluster()

@@ -188,7 +188,7 @@ async def test_an_endpoint_without_room_for_a_question_is_asked_all_the_same() -
 
         watch = HealthWatch(world.upstreams, ask)
         await watch._look(full)
-        assert (watch.is_healthy, world.used) == (True, full)
+        assert (world.upstreams.degradation, world.used) == ("", full)
         world.faults["a"] = REFUSED
         await watch._look(full)
         await wait_all_tasks_blocked()

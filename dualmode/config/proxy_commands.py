@@ -1,0 +1,82 @@
+"""The rules that make etcd's proxy command lines mean the same here.
+
+`etcd grpc-proxy start` and `etcd gateway start` parse their options differently from an etcd member: addresses need no
+scheme, list flags may be repeated, and environment variables are not read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from dualmode.config.given import Given, Reading
+from dualmode.config.option import MEMBER, Mode
+from dualmode.config.options import BY_NAME
+from dualmode.config.values import Values
+from dualmode.config.wrapping import unwrap
+
+#: etcd's proxy commands, with the flags that each implies for `dualmode proxy`.
+ETCD_COMMANDS: Final[dict[str, tuple[str, ...]]] = {"grpc-proxy": (), "gateway": ("--mode=tcp",)}
+
+_REPEATABLE: Final = ("endpoints", "cipher-suites")
+#: Options that a proxy also accepts, but whose presence shows that an environment was written for a member.
+_MEMBER_IDENTITY: Final = ("name", "data-dir", "advertise-client-urls")
+_UPSTREAM_TLS: Final = ("cacert", "cert", "key", "insecure-skip-tls-verify")
+
+
+def join_repeated(flags: Sequence[Given]) -> list[Given]:
+    """Return `flags` with the values of each repeated list flag joined, as etcd's proxy commands do."""
+    joined = list(flags)
+    for name in _REPEATABLE:
+        repeats = [one for one in flags if one.option.name == name]
+        if len(repeats) > 1:
+            joined.append(Given(repeats[-1].option, ",".join(unwrap(one.text) for one in repeats), repeats[-1].source))
+    return joined
+
+
+def without_member_variables(environment: Reading) -> Reading:
+    """Drop the member options from an environment that was written for a member.
+
+    etcd's proxy commands read no variables, so they are often run with the environment of the member next to them.
+    DUALMODE_* variables and proxy-only options still apply.
+    """
+    shared = [
+        one for one in environment.given if one.source.text.startswith("ETCD_") and Mode.MEMBER in one.option.modes
+    ]
+    if not any(one.option.modes == MEMBER or one.option.name in _MEMBER_IDENTITY for one in shared):
+        return environment
+    names = ", ".join(one.source.text for one in shared)
+    notice = f"ignoring {names}: these variables configure a member; use flags or DUALMODE_* variables for this proxy"
+    kept = [one for one in environment.given if one not in shared]
+    return Reading(kept, environment.faults, [*environment.notices, notice])
+
+
+def completed_addresses(values: Values) -> list[Given]:
+    """Return overrides that turn bare `host:port` addresses into URLs, using https where certificates are given."""
+    has_listener_tls = bool(values["cert-file"] or values["auto-tls"])
+    completed = _completed(values, "listen-client-urls", lambda text: _listen_url(text, has_listener_tls))
+    if values["mode"] != "tcp" and any(values[name] for name in _UPSTREAM_TLS):
+        completed += _completed(values, "endpoints", lambda text: f"https://{text}")
+    return completed
+
+
+def _completed(values: Values, name: str, complete: Callable[[str], str]) -> list[Given]:
+    text = unwrap(values.as_given(name))
+    if not values.is_given(name) and values.is_etcd_command:
+        text = ",".join(url.address for url in values[name])  # etcd's defaults have no scheme either
+    parts = [part.strip() for part in text.split(",") if part.strip()]
+    bare = [part for part in parts if "://" not in part]
+    # In a list of listeners that names any scheme, a bare address has always meant http.
+    if not bare or not values.are_sound(name) or (name == "listen-client-urls" and bare != parts):
+        return []
+    return [
+        Given(BY_NAME[name], ",".join(complete(part) if part in bare else part for part in parts), values.source(name))
+    ]
+
+
+def _listen_url(address: str, is_tls: bool) -> str:
+    if address.startswith(":"):
+        import socket  # rarely needed, and `--help` must start quickly
+
+        address = ("[::]" if socket.has_dualstack_ipv6() else "0.0.0.0") + address  # noqa: S104 - as in Go
+    return f"{'https' if is_tls else 'http'}://{address}"
