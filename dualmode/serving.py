@@ -25,7 +25,7 @@ from dualmode.edge.mux import PartialMux
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
-from dualmode.edge.tls.expiry import ExpiryMonitor
+from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.http.engines import ENGINES
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.options import Http2Options
@@ -60,7 +60,7 @@ class Serving:
         self._flusher = flusher
         groups = [settings.tls] if peer_tls is None else [settings.tls, peer_tls]
         #: Says when certificates end; whoever serves runs it.
-        self.certificates = ExpiryMonitor(
+        self.certificates = CertificateMonitor(
             (*(file for one in groups for file in (one.cert_file, one.client_cert_file)), *other_certificates),
             (one.trusted_ca_file for one in groups),
         )

@@ -32,6 +32,7 @@ from dualmode.ctl.certificates import (
 from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, number, switch, text
 from dualmode.ctl.command_line.help import help_of
+from dualmode.edge.tls.compatibility import find_problems
 
 _MOST_DAYS: Final = 3650
 _HOSTS: Final = "localhost,127.0.0.1,::1"
@@ -93,20 +94,26 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
         maker.take(name, partial(issue, authority, user, (), CLIENT, now, days), is_ours)
 
 
-def _show(words: Sequence[str]) -> None:
-    """Prints what is in a PEM file of certificates. Raises ValueError, UsageError."""
+def _show(words: Sequence[str], ca: str) -> None:
+    """Print the certificates in a PEM file and any reason why OpenSSL rejects them. Raises ValueError, UsageError."""
     if len(words) != 1 or not Path(words[0]).is_file():
-        raise UsageError("certs show takes one file that there is")
-    try:
-        certificates = x509.load_pem_x509_certificates(Path(words[0]).read_bytes())
-    except (ValueError, OSError) as error:
-        raise ValueError(f"{words[0]}: holds no PEM certificate") from error
+        raise UsageError("certs show requires the path of one existing file")
+    certificates = _read_certificates(words[0])
+    known = [*certificates, *(_read_certificates(ca) if ca else ())]
     now = datetime.datetime.now(datetime.UTC)
     for certificate in certificates:
-        for label, said in describe(certificate, now):
-            print(f"{label + ':':10} {said}")
+        problems = [("problem", problem) for problem in find_problems(certificate, known)]
+        for label, value in describe(certificate, now) + problems:
+            print(f"{label + ':':10} {value}")
         if certificate is not certificates[-1]:
             print()
+
+
+def _read_certificates(file: str) -> list[x509.Certificate]:
+    try:
+        return x509.load_pem_x509_certificates(Path(file).read_bytes())
+    except ValueError as error:
+        raise ValueError(f"{file}: contains no PEM certificate") from error
 
 
 class _Maker:
@@ -182,6 +189,12 @@ CERTS: Final = Command(
                 switch("force", "Make everything anew, the authority too."),
             ],
         ),
-        Command("show", _show, "FILE", help="Prints what is in a PEM file of certificates."),
+        Command(
+            "show",
+            _show,
+            "FILE",
+            help="Print the certificates in a PEM file, and explain any that etcd accepts but OpenSSL rejects.",
+            flags=[text("ca", "CA bundle to check the certificates against.", "")],
+        ),
     ],
 )

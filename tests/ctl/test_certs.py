@@ -128,7 +128,7 @@ def test_show(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
 def test_show_what_is_no_certificate(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "file").write_text("nonsense")
     assert main(["show", str(tmp_path / "file")]) == 1
-    assert "holds no PEM certificate" in capsys.readouterr().err
+    assert "contains no PEM certificate" in capsys.readouterr().err
     assert main(["show", str(tmp_path / "missing")]) == 2
 
 

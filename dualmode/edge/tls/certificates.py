@@ -11,7 +11,6 @@ import ipaddress
 import re
 from collections.abc import Iterable
 from contextlib import suppress
-from datetime import datetime
 
 from cryptography import x509
 from cryptography.x509.oid import NameOID
@@ -27,16 +26,6 @@ def read_certificates(pem: bytes) -> list[x509.Certificate]:
         with suppress(ValueError, x509.InvalidVersion):
             found.append(x509.load_der_x509_certificate(base64.b64decode(block)))
     return found
-
-
-def expiry_times(pem: bytes) -> list[datetime]:
-    """Return the expiry time of each certificate in a PEM file."""
-    return [certificate.not_valid_after_utc for certificate in read_certificates(pem)]
-
-
-def serial_number(der: bytes) -> int:
-    """Of a certificate, as revocation lists name it."""
-    return x509.load_der_x509_certificate(der).serial_number
 
 
 def is_for_any(der: bytes, hosts: Iterable[str]) -> bool:

@@ -39,6 +39,16 @@ OPENSSL_NAMES: Final = {
     "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305": "ECDHE-RSA-CHACHA20-POLY1305",
 }
 TLS13_NAMES: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
+#: Suites that etcd still accepts in a list but that OpenSSL no longer provides.
+OBSOLETE_NAMES: Final = frozenset(
+    {
+        "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
+        "TLS_ECDHE_RSA_WITH_3DES_EDE_CBC_SHA",
+        "TLS_RSA_WITH_RC4_128_SHA",
+        "TLS_ECDHE_RSA_WITH_RC4_128_SHA",
+        "TLS_ECDHE_ECDSA_WITH_RC4_128_SHA",
+    }
+)
 
 #: Our names -> those of `ssl.TLSVersion`.
 VERSIONS: Final = {"TLS1.2": "TLSv1_2", "TLS1.3": "TLSv1_3"}
@@ -50,7 +60,7 @@ def openssl_ciphers(names: Iterable[str]) -> str:
     for name in names:
         if name in OPENSSL_NAMES:
             chosen.append(OPENSSL_NAMES[name])
-        elif name not in TLS13_NAMES:
+        elif name not in TLS13_NAMES | OBSOLETE_NAMES:
             raise StartError(f'unexpected TLS cipher suite "{name}"')
     return ":".join(chosen)
 

@@ -8,14 +8,15 @@ not load (half written, key of another certificate), the old context stays and t
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from dualmode.edge.log_limiter import LogLimiter
-from dualmode.edge.tls.ciphers import openssl_ciphers, tls_version
-from dualmode.edge.tls.session import TlsSession
+from dualmode.edge.tls.ciphers import OBSOLETE_NAMES, openssl_ciphers, tls_version
+from dualmode.edge.tls.session import PeerChain, TlsSession
 from dualmode.errors import PeerError, StartError
 from dualmode.runtime.lazy_imports import lazily
 
@@ -131,11 +132,20 @@ class ServerTls:
     """Makes a TlsSession for each accepted connection, and judges the client's certificate."""
 
     def __init__(
-        self, settings: TlsOptions, report: Callable[[str], None], callers: PeerNameVerifier | None = None
+        self,
+        settings: TlsOptions,
+        report: Callable[[str], None],
+        callers: PeerNameVerifier | None = None,
+        wall_clock: Callable[[], float] = time.time,
     ) -> None:
-        """Raises StartError naming the file that cannot be used. `callers` asks DNS, by the system's resolver unless
-        given."""
+        """Load the files, or raise StartError naming the file that cannot be used.
+
+        `report` receives warnings. `callers` performs DNS checks and defaults to the system resolver.
+        """
         self.settings = settings
+        self._wall_clock = wall_clock
+        if obsolete := [name for name in settings.cipher_suites if name in OBSOLETE_NAMES]:
+            report(f"ignoring obsolete cipher suites; remove them from --cipher-suites: {', '.join(obsolete)}")
         files = (settings.cert_file, settings.key_file, settings.trusted_ca_file, settings.crl_file)
         self._reloading = _Reloading(files, lambda: _load_server(settings), report)
         #: Of clients that the handshake has turned away.
@@ -146,25 +156,29 @@ class ServerTls:
         """For one accepted connection."""
         return TlsSession(self._reloading.current(now).context, server_side=True)
 
-    def check_client(self, session: TlsSession, now: float) -> None:
-        """After the handshake: revocation list and allowed names. Raises PeerError."""
-        settings = self.settings
+    def check_validity(self, chain: PeerChain, now: float) -> None:
+        """Raise PeerError if a certificate in a client's chain has expired or is on the revocation list."""
+        if chain.expires_at < self._wall_clock():
+            raise PeerError("TLS: the client's certificate or a CA certificate in its chain has expired")
         revoked = self._reloading.current(now).revoked
-        has_rules = bool(settings.allowed_common_names or settings.allowed_hostnames)
-        if not (revoked or has_rules):
+        for position, number in enumerate(chain.serial_numbers):
+            if number in revoked:
+                which = "a CA certificate in the client's chain" if position else "the client's certificate"
+                raise PeerError(f"TLS: {which} is revoked (serial number {number:x})")
+
+    def check_client(self, session: TlsSession, now: float) -> None:
+        """Apply the checks that follow the handshake: expiry, revocation and allowed names. Raises PeerError."""
+        settings = self.settings
+        # OpenSSL does not verify a resumed session again. TLS 1.2 can resume by session ID even without tickets.
+        if session.is_resumed or self._reloading.current(now).revoked:
+            self.check_validity(session.peer_chain(), now)
+        if not (settings.allowed_common_names or settings.allowed_hostnames):
             return
         der = session.peer_certificate()
         if der is None:
-            if has_rules:
-                raise PeerError("TLS: the client gave no certificate")
-            return  # nobody asked for one, so there is nothing that could be revoked
+            raise PeerError("TLS: the client sent no certificate")
         from dualmode.edge.tls import certificates
 
-        if revoked:
-            for place, one in enumerate(session.peer_chain()):
-                if (number := certificates.serial_number(one)) in revoked:
-                    whose = "an authority above the client's certificate" if place else "the client's certificate"
-                    raise PeerError(f"TLS: {whose} is revoked (serial number {number:x})")
         if settings.allowed_common_names and session.common_name not in settings.allowed_common_names:
             raise PeerError(f"TLS: the client's common name {session.common_name!r} is not allowed")
         if settings.allowed_hostnames and not certificates.is_for_any(der, settings.allowed_hostnames):
@@ -221,8 +235,9 @@ def _load_server(settings: TlsOptions) -> _Loaded:
         context.verify_mode = ssl.CERT_REQUIRED
     # HTTP/2 forbids it (RFC 9113 section 9.2.1), and it was a way to burn a server's time.
     context.options |= ssl.OP_NO_RENEGOTIATION
-    if settings.crl_file:
-        # A session that is taken up again shows the client's certificate, and no longer the authorities above it.
+    if settings.wants_client_certificate:
+        # A ticket does not carry the client's CA certificates, so they could not be checked for expiry or revocation on
+        # resumption. Tickets are also expensive: OpenSSL parses the client's certificate again for each one.
         context.num_tickets = 0
         context.options |= ssl.OP_NO_TICKET
     return _Loaded(context, _load_revoked(settings.crl_file))

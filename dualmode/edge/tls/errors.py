@@ -1,38 +1,49 @@
-"""Decides: what OpenSSL's errors mean to somebody who reads the log, or runs a client."""
+"""Plain-language descriptions of OpenSSL's errors."""
 
 from __future__ import annotations
 
 import ssl
 from typing import Final
 
-_NOT_SIGNED: Final = "none of the trusted authorities has signed it"
-#: What OpenSSL's verdicts on a certificate mean to the person who has made it.
-_VERDICTS: Final = {
-    "unsuitable certificate purpose": "its extended key usage is not for this side of a connection",
-    "unable to get local issuer certificate": _NOT_SIGNED,
-    "unable to get issuer certificate": _NOT_SIGNED,
-    "self-signed certificate": _NOT_SIGNED,
-    "self-signed certificate in certificate chain": _NOT_SIGNED,
-    "certificate is not yet valid": "is the clock of this machine right?",
+_UNTRUSTED: Final = "no trusted CA signed it"
+_WEAK_KEY: Final = "OpenSSL requires RSA keys of at least 2048 bits; reissue the certificate with a stronger key"
+_INSPECT: Final = "`dualmode certs show --ca CA_FILE FILE` names the cause and the fix"
+#: Explanations by OpenSSL's verification code (X509_V_ERR_*). The peer's certificate is not available after a failed
+#: handshake, so a code with several causes lists them all.
+_VERIFY_CODES: Final = {
+    2: _UNTRUSTED,
+    7: f"{_UNTRUSTED}, or several trusted CAs have the same subject and it has no authority key identifier; {_INSPECT}",
+    9: "check the clock of this machine",
+    18: f"{_UNTRUSTED}, or it has the same subject as its CA and no authority key identifier; {_INSPECT}",
+    19: _UNTRUSTED,
+    20: f"{_UNTRUSTED}, an intermediate is missing, or its authority key identifier does not match the CA; {_INSPECT}",
+    26: (
+        "its extended key usage lacks clientAuth or serverAuth, which anyExtendedKeyUsage does not replace, its key "
+        f"usage lacks digitalSignature, or its nsCertType excludes this use; {_INSPECT}"
+    ),
+    66: _WEAK_KEY,
+    67: _WEAK_KEY,
+    68: "OpenSSL rejects SHA-1 and MD5 signatures; reissue the certificate with SHA-256",
 }
-#: What OpenSSL's reasons mean, by name. Those of alerts, by the end of it, are what the other side says of ours.
+#: Explanations by OpenSSL's reason. An alert from the peer is listed under the part of its name after `ALERT_`.
 _REASONS: Final = {
-    "UNEXPECTED_EOF_WHILE_READING": "the other side has hung up: it had waited for too long, or refuses us",
-    "WRONG_VERSION_NUMBER": "the other side does not speak TLS",
-    "UNKNOWN_CA": "the other side does not trust who has signed our certificate",
-    "BAD_CERTIFICATE": "the other side refuses our certificate, and knows why",
-    "CERTIFICATE_UNKNOWN": "the other side refuses our certificate, and knows why",
-    "CERTIFICATE_EXPIRED": "the other side finds our certificate expired",
-    "CERTIFICATE_REQUIRED": "the other side wants a certificate of ours",
-    "HANDSHAKE_FAILURE": "the other side wants no TLS at this port, or has no cipher suite in common with us",
-    "PROTOCOL_VERSION": "the other side has no version of TLS in common with us",
+    "UNEXPECTED_EOF_WHILE_READING": "the peer closed the connection; it timed out or rejected the handshake",
+    "WRONG_VERSION_NUMBER": "the peer does not use TLS",
+    "UNKNOWN_CA": "the peer does not trust the CA of the certificate sent to it",
+    "BAD_CERTIFICATE": "the peer rejected the certificate sent to it; its log has the reason",
+    "CERTIFICATE_UNKNOWN": "the peer rejected the certificate sent to it; its log has the reason",
+    "UNSUPPORTED_CERTIFICATE": f"the peer rejected the key usage of the certificate sent to it; {_INSPECT}",
+    "CERTIFICATE_EXPIRED": "the peer reports that the certificate sent to it has expired",
+    "CERTIFICATE_REQUIRED": "the peer requires a client certificate",
+    "HANDSHAKE_FAILURE": "the peer does not serve TLS on this port, or supports none of the offered cipher suites",
+    "PROTOCOL_VERSION": "the peer supports none of the offered TLS versions",
 }
 
 
 def describe_error(error: ssl.SSLError) -> str:
-    """OpenSSL's reason in words, without file and line of its source, and what it means."""
+    """Return OpenSSL's reason without its source location, followed by an explanation if one is known."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        meaning = _VERDICTS.get(error.verify_message, "")
+        meaning = _VERIFY_CODES.get(error.verify_code, "")
         return f"certificate verify failed: {error.verify_message}{f' ({meaning})' if meaning else ''}"
     name = error.reason or str(error)
     meaning = _REASONS.get(name.partition("ALERT_")[2] or name, "")

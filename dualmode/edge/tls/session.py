@@ -7,27 +7,39 @@ be encrypted and written without awaiting. The handshake runs inside `receive`; 
 from __future__ import annotations
 
 import contextlib
+import math
 import ssl
-from collections.abc import Iterator
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, Final
 
 from dualmode.edge.tls.errors import describe_error
 from dualmode.errors import PeerError
 
 #: The most plaintext one TLS record carries (RFC 8446 section 5.1): more per read call buys nothing.
-_RECORD_BYTES = 16 * 1024
+_RECORD_BYTES: Final = 16 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class PeerChain:
+    """The properties of a peer's certificate chain that can make it invalid after the handshake."""
+
+    #: The peer's own certificate comes first.
+    serial_numbers: tuple[int, ...]
+    #: The earliest expiry time in the chain, in Unix seconds.
+    expires_at: float
 
 
 class TlsSession:
     """One end of a TLS connection over memory buffers, either side. A client begins with `start`, a server waits."""
 
-    __slots__ = ("_incoming", "_outgoing", "_pending", "_tls", "is_closed_by_peer", "is_established")
+    __slots__ = ("_incoming", "_outgoing", "_peer_chain", "_pending", "_tls", "is_closed_by_peer", "is_established")
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_hostname: str | None = None) -> None:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side, server_hostname)
         self._pending: list[bytes] = []
+        self._peer_chain: PeerChain | None = None
         self.is_established = False
         #: The peer has sent close_notify (or its half of the connection has ended).
         self.is_closed_by_peer = False
@@ -48,7 +60,15 @@ class TlsSession:
             self._incoming.write_eof()
         if not self.is_established and not self._handshake():
             return b""
-        return b"".join(self._plaintext())
+        plaintext = self._read_record()
+        # OpenSSL takes one record at a time from the buffer. Checking for more is cheaper than a read that raises.
+        if not plaintext or not self._has_input():
+            return plaintext
+        records = [plaintext]
+        while plaintext and self._has_input():
+            plaintext = self._read_record()
+            records.append(plaintext)
+        return b"".join(records)
 
     def send(self, plaintext: bytes) -> None:
         """Queues plaintext; before the handshake is done it waits for it."""
@@ -95,18 +115,25 @@ class TlsSession:
         """The peer's certificate in DER form, None when it gave none."""
         return self._tls.getpeercert(binary_form=True)
 
-    def peer_chain(self) -> list[bytes]:
-        """The peer's certificate and those above it, in DER form: what it sent, and what verified it; empty when it
-        gave none."""
-        connection: Any = self._tls
-        if not hasattr(connection, "get_verified_chain"):  # Python has it from 3.13 on, and within before
-            connection = connection._sslobj
-        found = [*(connection.get_unverified_chain() or ()), *(connection.get_verified_chain() or ())]
-        return list(
-            dict.fromkeys(
-                one if isinstance(one, bytes) else ssl.PEM_cert_to_DER_cert(one.public_bytes()) for one in found
+    @property
+    def is_resumed(self) -> bool:
+        """Whether the handshake resumed an earlier session instead of verifying certificates."""
+        return bool(self._tls.session_reused)
+
+    def peer_chain(self) -> PeerChain:
+        """Return the serial numbers and the expiry time of the peer's chain, which is empty if the peer sent none."""
+        if self._peer_chain is None:
+            # The public methods exist only since Python 3.13, and return DER that would have to be parsed again.
+            connection: Any = getattr(self._tls, "_sslobj")  # noqa: B009
+            sent = [one.get_info() for one in connection.get_unverified_chain() or ()]
+            verified = [one.get_info() for one in connection.get_verified_chain() or ()]
+            if not verified and self.certificate:  # a resumed session
+                verified = [self.certificate, *sent]
+            self._peer_chain = PeerChain(
+                tuple(dict.fromkeys(int(one["serialNumber"], 16) for one in verified + sent)),
+                min((float(ssl.cert_time_to_seconds(one["notAfter"])) for one in verified), default=math.inf),
             )
-        )
+        return self._peer_chain
 
     def _handshake(self) -> bool:
         try:
@@ -121,18 +148,21 @@ class TlsSession:
             self.send(plaintext)
         return True
 
-    def _plaintext(self) -> Iterator[bytes]:
-        while not self.is_closed_by_peer:
-            try:
-                data = self._tls.read(_RECORD_BYTES)
-            except ssl.SSLWantReadError:
-                return
-            except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
-                # Truncation (no close_notify) is no danger here: both HTTP versions mark their own ends.
-                data = b""
-            except ssl.SSLError as error:
-                raise PeerError(f"TLS: {describe_error(error)}") from error
-            if not data:
-                self.is_closed_by_peer = True
-                return
-            yield data
+    def _has_input(self) -> bool:
+        return self._incoming.pending > 0 or self._incoming.eof
+
+    def _read_record(self) -> bytes:
+        """Return the plaintext of the next record, or b"" if none is complete or the peer has closed."""
+        if self.is_closed_by_peer:
+            return b""
+        try:
+            data = self._tls.read(_RECORD_BYTES)
+        except ssl.SSLWantReadError:
+            return b""
+        except (ssl.SSLZeroReturnError, ssl.SSLEOFError):
+            # A missing close_notify is harmless, because both HTTP versions mark the end of a message.
+            data = b""
+        except ssl.SSLError as error:
+            raise PeerError(f"TLS: {describe_error(error)}") from error
+        self.is_closed_by_peer = not data
+        return data

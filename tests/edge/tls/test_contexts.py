@@ -134,9 +134,9 @@ def test_a_refused_certificate_is_explained_at_both_ends(certs: Certificates, tm
     client, server = ends(certs, client=client_settings(certificates.make(tmp_path)))
     client.start()
     server.receive(client.take_output())
-    with pytest.raises(PeerError, match="none of the trusted authorities has signed it"):
+    with pytest.raises(PeerError, match="no trusted CA signed it"):
         client.receive(server.take_output())
-    with pytest.raises(PeerError, match="the other side does not trust who has signed our certificate"):
+    with pytest.raises(PeerError, match="the peer does not trust the CA"):
         server.receive(client.take_output())
 
 
@@ -207,7 +207,7 @@ def test_a_list_of_revoked_certificates_counts_for_the_authorities_between_too(
     server = server_tls.session(0.0)
     client.start()
     exchange(client, server)
-    with pytest.raises(PeerError, match="an authority above the client's certificate is revoked"):
+    with pytest.raises(PeerError, match="a CA certificate in the client's chain is revoked"):
         server_tls.check_client(server, 0.0)
 
 

@@ -16,9 +16,9 @@ def error(reason: str) -> ssl.SSLError:
 @pytest.mark.parametrize(
     ("reason", "words"),
     [
-        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "tlsv13 alert certificate required (the other side wants a certificate"),
-        ("SSLV3_ALERT_HANDSHAKE_FAILURE", "sslv3 alert handshake failure (the other side wants no TLS at this port"),
-        ("WRONG_VERSION_NUMBER", "wrong version number (the other side does not speak TLS)"),
+        ("TLSV13_ALERT_CERTIFICATE_REQUIRED", "tlsv13 alert certificate required (the peer requires a client"),
+        ("SSLV3_ALERT_HANDSHAKE_FAILURE", "sslv3 alert handshake failure (the peer does not serve TLS"),
+        ("WRONG_VERSION_NUMBER", "wrong version number (the peer does not use TLS)"),
         ("NO_SHARED_CIPHER", "no shared cipher"),
     ],
 )

@@ -14,8 +14,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 from structlog.testing import capture_logs
 
-from dualmode.edge.tls.certificates import expiry_times
-from dualmode.edge.tls.expiry import ExpiryMonitor
+from dualmode.edge.tls.certificates import read_certificates
+from dualmode.edge.tls.monitor import CertificateMonitor
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 
@@ -25,6 +25,10 @@ def certificate(end: datetime) -> bytes:
     builder = x509.CertificateBuilder().subject_name(name).issuer_name(name).public_key(key.public_key())
     builder = builder.serial_number(1 << 100).not_valid_before(datetime(1960, 1, 1, tzinfo=UTC)).not_valid_after(end)
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
+def expiry_times(pem: bytes) -> list[datetime]:
+    return [one.not_valid_after_utc for one in read_certificates(pem)]
 
 
 @pytest.mark.parametrize("year", [1999, 2030, 2049, 2050, 9999])
@@ -48,7 +52,7 @@ async def test_it_is_told_weeks_before_and_each_day(tmp_path: Path, autojump_clo
     chain.write_bytes(b"".join(ends))
     bundle.write_bytes(b"".join(ends))
     began = trio.current_time()
-    watch = ExpiryMonitor(
+    watch = CertificateMonitor(
         [str(chain), "", missing], [str(bundle)], lambda: NOW + timedelta(seconds=trio.current_time() - began)
     )
     assert watch.metric() == {
@@ -57,7 +61,7 @@ async def test_it_is_told_weeks_before_and_each_day(tmp_path: Path, autojump_clo
     }
     with capture_logs() as lines, trio.move_on_after(33.5 * 24 * 3600):
         await watch.run()
-    told = [line["event"] for line in lines]
-    assert told[0].startswith(f"the certificate in {chain} expires in 29 days: replace the file before")
+    told = [line["event"] for line in lines if "not_after" in line]
+    assert told[0].startswith(f"the certificate in {chain} expires in 29 days; replace the file")
     assert told[-1].startswith(f"the certificate in {chain} has expired")
     assert len(told) == 32

@@ -1,0 +1,97 @@
+"""A daily check of a server's certificate files, reported in the log and as a metric."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+import trio
+
+from dualmode.runtime import log
+from dualmode.runtime.lazy_imports import import_aside, lazily
+
+if TYPE_CHECKING:
+    from cryptography import x509
+
+    from dualmode.edge.tls import certificates, compatibility
+else:  # slow to import, and not needed by a server without TLS
+    certificates, compatibility = lazily("dualmode.edge.tls.certificates"), lazily("dualmode.edge.tls.compatibility")
+
+#: Warnings start this long before a certificate expires.
+EXPIRY_NOTICE: Final = timedelta(days=30)
+CHECK_INTERVAL_SECONDS: Final = 24 * 3600.0
+
+_log = log.get("edge")
+
+
+class CertificateMonitor:
+    """A monitor that warns of certificates that expire soon or that OpenSSL rejects.
+
+    Every check reads the files again, because they can be replaced while the server runs.
+    """
+
+    def __init__(
+        self,
+        chain_files: Iterable[str],
+        ca_files: Iterable[str],
+        now: Callable[[], datetime] = lambda: datetime.now(UTC),
+    ) -> None:
+        """Monitor the server's own certificate chains and its CA bundles. Empty file names are ignored."""
+        self._ca_files = [file for file in dict.fromkeys(ca_files) if file]
+        self._files = [file for file in dict.fromkeys((*chain_files, *self._ca_files)) if file]
+        self._now = now
+
+    def expiry_times(self) -> dict[str, datetime]:
+        """Return when each readable file expires: a chain with its first certificate, a CA bundle with its last."""
+        return {
+            file: (max if file in self._ca_files else min)(one.not_valid_after_utc for one in found)
+            for file in self._files
+            if (found := _read(file))
+        }
+
+    def metric(self) -> dict[tuple[str, ...], float]:
+        """Return the expiry time of each file in Unix seconds."""
+        return {(file,): expiry.timestamp() for file, expiry in self.expiry_times().items()}
+
+    async def run(self) -> None:
+        """Check the files now and then daily, until cancelled."""
+        while self._files:
+            await import_aside("dualmode.edge.tls.compatibility")
+            self._report_expiry()
+            await self._report_problems()
+            await trio.sleep(CHECK_INTERVAL_SECONDS)
+
+    def _report_expiry(self) -> None:
+        now = self._now()
+        for file, expiry in self.expiry_times().items():
+            if expiry <= now:
+                _log.error(
+                    f"the certificate in {file} has expired; replace the file (no restart is needed)",
+                    not_after=expiry.isoformat(),
+                )
+            elif expiry - now < EXPIRY_NOTICE:
+                _log.warning(
+                    f"the certificate in {file} expires in {(expiry - now).days} days; "
+                    "replace the file (no restart is needed)",
+                    not_after=expiry.isoformat(),
+                )
+
+    async def _report_problems(self) -> None:
+        trusted = [ca for file in self._ca_files for ca in _read(file)]
+        for file in self._files:
+            found = _read(file)
+            # Bundles are checked separately: the client CA and the peer CA may have the same subject.
+            others = found if file in self._ca_files else [*found, *trusted]
+            for certificate in found:
+                for problem in compatibility.find_problems(certificate, others):
+                    _log.warning(f"the certificate in {file}: {problem}", subject=certificate.subject.rfc4514_string())
+                await trio.lowlevel.checkpoint()  # a system bundle has over a hundred CAs
+
+
+def _read(file: str) -> list[x509.Certificate]:
+    try:
+        return certificates.read_certificates(Path(file).read_bytes())
+    except OSError:
+        return []

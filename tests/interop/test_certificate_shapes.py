@@ -1,0 +1,28 @@
+"""The table of client certificate shapes, run against etcd and dualmode."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.edge.tls.shapes import shapes
+from tests.interop.processes import answers_http
+from tests.interop.servers import make_certificates, start_dualmode, start_etcd
+
+pytestmark = [pytest.mark.interop, pytest.mark.slow]
+
+
+@pytest.mark.parametrize("program", ["etcd", "dualmode"])
+def test_the_programs_differ_only_in_the_listed_shapes(program: str, tmp_path: Path) -> None:
+    tls = make_certificates(tmp_path / "certs")
+    with tls.authority.open("ab") as bundle:
+        bundle.writelines(ca.pem for shape in shapes().values() for ca in shape.trusted)
+    with (start_etcd if program == "etcd" else start_dualmode)(tmp_path, tls) as server:
+        port = int(server.target.rpartition(":")[2])
+        accepted = {
+            name
+            for name, shape in shapes().items()
+            if answers_http("127.0.0.1", port, "/version", shape.client_context(tmp_path / "client"))
+        }
+    assert accepted == {
+        name for name, shape in shapes().items() if shape.is_valid and (program == "etcd" or not shape.difference)
+    }
