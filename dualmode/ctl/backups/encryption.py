@@ -1,32 +1,38 @@
-"""Does: encrypts backups, and opens them: files of the `age` format, which the program `age` reads too."""
+"""Encrypt and decrypt backups in the `age` format, which the `age` program also reads."""
 
 from __future__ import annotations
 
 import os
 import re
+from collections.abc import Iterator, Sequence
+from json import detect_encoding
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.errors import DualmodeError, StartError, StorageError
 
-_BEGINS: Final = b"age-encryption.org/v1\n"
-#: The last line before what is encrypted; those before it are one or two for each who may read it.
-_HEADER_ENDS: Final = re.compile(rb"\n--- [^\n]*\n")
-_MOST_HEADER_BYTES: Final = 1 << 16
-#: What is encrypted begins with a nonce; then come pieces of so many bytes, each with a tag behind it.
+_MAGIC: Final = b"age-encryption.org/v1\n"
+#: The last line of the header. It follows one or two lines per recipient.
+_HEADER_END: Final = re.compile(rb"\n--- [^\n]*\n")
+_MAX_HEADER_BYTES: Final = 1 << 16
+#: The payload is a nonce followed by chunks, each of which ends with an authentication tag.
 _NONCE_BYTES: Final = 16
-_PIECE_BYTES: Final = 1 << 16
+_CHUNK_BYTES: Final = 1 << 16
 _TAG_BYTES: Final = 16
 
-#: What the library says of a file that is for somebody else.
-_OTHER_KEY: Final = "No matching keys found"
+#: pyrage's message for a file that was encrypted for other recipients.
+_NO_MATCHING_KEY: Final = "No matching keys found"
+_SECRET_KEY_PREFIX: Final = "AGE-SECRET-KEY-"  # noqa: S105
+#: Keys contain none of these: separators, quotes, and invisible characters that editors and copying add.
+_SEPARATORS: Final = re.compile("[\\s,;\"'\u2018\u2019\u201c\u201d\u200b\ufeff\x00\x1a]+")
+_MAX_KEY_FILE_BYTES: Final = 1 << 20
 
 
 class WrongKeyError(DualmodeError):
-    """Nothing is wrong with the file."""
+    """The backup was encrypted for a different key. The file itself may be intact."""
 
 
-def _library() -> Any:
+def _pyrage() -> Any:
     try:
         import pyrage
     except ImportError:
@@ -34,48 +40,92 @@ def _library() -> Any:
     return pyrage
 
 
-def recipient(text: str) -> Any:
-    """Whom a backup is for: a public key (`age1...`), or a file that holds one. Raises StartError."""
-    library = _library()
-    lines = Path(text).read_text().splitlines() if Path(text).is_file() else [text]
-    found = [line.strip() for line in lines if line.strip() and not line.startswith("#")]
+def read_recipients(value: str) -> list[Any]:
+    """Return every recipient in `value`, a comma-separated list of public keys and recipients files.
+
+    Raises StartError if any entry is invalid, so that no recipient is dropped unnoticed.
+    """
+    items = [value] if os.path.isfile(value) else [item.strip() for item in value.split(",")]
+    recipients = []
+    for item in items:
+        if not os.path.exists(item):
+            recipients.append(_parse_recipient(item, "--encrypt-for", f"{item!r} is neither a file nor an"))
+            continue
+        words = list(_words_in(Path(item)))
+        if not words:
+            raise StartError(f"the recipients file {item} contains no age public key (age1...)")
+        recipients += [_parse_recipient(word, f"{item}, line {line}", "not an") for line, word in words]
+    return recipients
+
+
+def _parse_recipient(text: str, location: str, problem: str) -> Any:
+    if text.upper().startswith(_SECRET_KEY_PREFIX):
+        raise StartError(f"{location}: this is a secret key; use its public key, which `age-keygen -y` prints")
+    pyrage = _pyrage()
     try:
-        return library.x25519.Recipient.from_str(found[0])
-    except (IndexError, library.RecipientError):
-        raise StartError(f"{text} is no public key of age: one begins with age1 (age-keygen makes a pair)") from None
+        return pyrage.x25519.Recipient.from_str(text)
+    except pyrage.RecipientError:
+        raise StartError(f"{location}: {problem} age public key (age1...); `age-keygen` creates a key pair") from None
 
 
-def seal(source: Path, target: Path, whom: Any) -> None:
-    """Only who has the secret key can read `target`."""
-    _library().encrypt_file(str(source), str(target), [whom])
+def _read_identities(path: Path) -> list[Any]:
+    pyrage = _pyrage()
+    identities = []
+    for line, word in _words_in(path):
+        if word.upper().startswith(_SECRET_KEY_PREFIX):
+            try:
+                identities.append(pyrage.x25519.Identity.from_str(word))
+            except pyrage.IdentityError as error:
+                raise StartError(f"{path}, line {line}: invalid age secret key: {error}") from None
+    if not identities:
+        raise StartError(f"{path} contains no age secret key: expected a line that starts with {_SECRET_KEY_PREFIX}")
+    return identities
 
 
-def size_inside(path: Path) -> int | None:
-    """How many bytes `unseal` would write, which needs no key; None where it is no file of age."""
+def _words_in(path: Path) -> Iterator[tuple[int, str]]:
+    """Yield (line number, word) for the text of a key file, without comments. Raises StartError."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(_MAX_KEY_FILE_BYTES + 1)
+    except OSError as error:
+        raise StartError(f"cannot read the key file {path}: {error.strerror}") from None
+    if len(data) > _MAX_KEY_FILE_BYTES:
+        raise StartError(f"{path} is too large to be an age key file")
+    # Keys are ASCII, so comments in a legacy encoding do no harm.
+    text = data.decode(detect_encoding(data), errors="replace")
+    for number, line in enumerate(text.splitlines(), 1):
+        yield from ((number, word) for word in _SEPARATORS.split(line.partition("#")[0]) if word)
+
+
+def encrypt(source: Path, target: Path, recipients: Sequence[Any]) -> None:
+    """Encrypt `source` into `target`, so that the secret key of any one recipient decrypts it."""
+    _pyrage().encrypt_file(str(source), str(target), list(recipients))
+
+
+def plaintext_size(path: Path) -> int | None:
+    """Return the decrypted size in bytes, which needs no key, or None if `path` is not an age file."""
     with open(path, "rb") as file:
-        head = file.read(_MOST_HEADER_BYTES)
+        head = file.read(_MAX_HEADER_BYTES)
         size_bytes = file.seek(0, os.SEEK_END)
-    end = _HEADER_ENDS.search(head)
-    if not head.startswith(_BEGINS) or end is None:
+    end = _HEADER_END.search(head)
+    if not head.startswith(_MAGIC) or end is None:
         return None
-    sealed_bytes = max(0, size_bytes - end.end() - _NONCE_BYTES)
-    pieces = -(-sealed_bytes // (_PIECE_BYTES + _TAG_BYTES))
-    return sealed_bytes - pieces * _TAG_BYTES
+    payload_bytes = max(0, size_bytes - end.end() - _NONCE_BYTES)
+    chunks = -(-payload_bytes // (_CHUNK_BYTES + _TAG_BYTES))
+    return payload_bytes - chunks * _TAG_BYTES
 
 
-def unseal(source: Path, target: Path, identity_file: Path) -> None:
-    """Raises StartError for a file without a key, WrongKeyError for one with somebody else's, StorageError where
-    `source` is damaged."""
-    library = _library()
-    secrets = [line for line in identity_file.read_text().splitlines() if line.startswith("AGE-SECRET-KEY-")]
-    if not secrets:
-        raise StartError(f"{identity_file} holds no secret key of age: a line that begins with AGE-SECRET-KEY-")
+def decrypt(source: Path, target: Path, identity_file: Path) -> None:
+    """Decrypt `source` into `target`.
+
+    Raises StartError if `identity_file` has no valid key, WrongKeyError if none of its keys matches, and StorageError
+    if `source` is damaged.
+    """
+    pyrage = _pyrage()
+    identities = _read_identities(identity_file)
     try:
-        identities = [library.x25519.Identity.from_str(secret.strip()) for secret in secrets]
-        library.decrypt_file(str(source), str(target), identities)
-    except library.IdentityError as error:
-        raise StartError(f"{identity_file} holds no secret key of age: {error}") from None
-    except (OSError, library.DecryptError) as error:
-        if str(error) == _OTHER_KEY:
-            raise WrongKeyError(f"{source} was encrypted for another key than that in {identity_file}") from None
+        pyrage.decrypt_file(str(source), str(target), identities)
+    except (OSError, pyrage.DecryptError) as error:
+        if str(error) == _NO_MATCHING_KEY:
+            raise WrongKeyError(f"{source} was encrypted for another key than those in {identity_file}") from None
         raise StorageError(f"{source} cannot be decrypted: {error}") from None

@@ -12,14 +12,14 @@ import shutil
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
 from dualmode.ctl.backups.directory import drop_old, name_of, take_in, time_for_next
-from dualmode.ctl.backups.encryption import seal
+from dualmode.ctl.backups.encryption import encrypt
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
@@ -42,8 +42,8 @@ class Plan:
     #: Gets each backup on its standard input.
     command: str
     keep: KeepRule
-    #: Whom they are for (`sealing.recipient`); None: they are not encrypted.
-    whom: Any = None
+    #: From `encryption.read_recipients`. Backups are not encrypted if this is empty.
+    recipients: Sequence[Any] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,15 +70,15 @@ def take(plan: Plan, save: Save) -> Taken:
             return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=_SCRATCH, dir=folder)))
 
         # Who encrypts trusts the folder with nothing that others could read, not for a moment.
-        snapshot = scratch(plan.folder if plan.whom is None else None) / "snapshot"
+        snapshot = scratch(None if plan.recipients else plan.folder) / "snapshot"
         save(snapshot)
         revision = verified(snapshot)
-        name = name_of(taken_at, revision, plan.whom is not None)
-        if plan.whom is not None:
-            sealed = scratch(plan.folder) / "sealed"
-            seal(snapshot, sealed, plan.whom)
+        name = name_of(taken_at, revision, bool(plan.recipients))
+        if plan.recipients:
+            encrypted = scratch(plan.folder) / "encrypted"
+            encrypt(snapshot, encrypted, plan.recipients)
             snapshot.unlink()
-            snapshot = sealed
+            snapshot = encrypted
         size_bytes = snapshot.stat().st_size
         if plan.command:
             _hand_over(snapshot, plan.command)

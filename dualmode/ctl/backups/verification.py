@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from dualmode.ctl.backups.directory import Backup
-from dualmode.ctl.backups.encryption import size_inside, unseal
+from dualmode.ctl.backups.encryption import decrypt, plaintext_size
 from dualmode.ctl.backups.taking import verified
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.files import has_hash, open_mapped
@@ -20,7 +20,7 @@ from dualmode.storage.bbolt.summary import newest_revision
 def missing_part(backup: Backup) -> str:
     """Why it cannot be whole, from its size and its first pages alone; empty where nothing speaks against it."""
     if backup.is_encrypted:
-        size_bytes = size_inside(backup.path)
+        size_bytes = plaintext_size(backup.path)
         if size_bytes is None:
             return f"{backup.path}: no file of age"
         return "" if has_hash(size_bytes) else f"{backup.path}: the file ends early"
@@ -39,7 +39,7 @@ def damage(backup: Backup, identity: Path | None) -> str:
         if identity is not None:
             with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
                 opened = Path(scratch) / backup.path.stem
-                unseal(backup.path, opened, identity)
+                decrypt(backup.path, opened, identity)
                 return other_backup(backup, verified(opened))
     except StorageError as error:
         return str(error)

@@ -54,7 +54,7 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
     session = Session(call.options)
     if folder is not None:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    plan = Plan(folder, to_command, keep, encryption.recipient(encrypt_for) if encrypt_for else None)
+    plan = Plan(folder, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
     while True:
         started = time.monotonic()
         pause_seconds = every
@@ -209,7 +209,7 @@ def _restore_file(
         raise bad_arguments(f"{source.name} is encrypted: --identity names the file with the secret key")
     with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
         opened = Path(scratch) / source.stem
-        encryption.unseal(source, opened, identity)
+        encryption.decrypt(source, opened, identity)
         _restore_opened(call, opened, expected, **flags)
 
 
@@ -231,7 +231,11 @@ BACKUP: Final = Command(
             flags=[
                 duration("every", "Go on, and take one each 1h, say."),
                 Flag("keep", parse_rule, parse_rule(""), "The newest of so many hours, days, weeks: 24h,7d,4w."),
-                text("encrypt-for", "Public key of age, or a file with one."),
+                text(
+                    "encrypt-for",
+                    "Encrypt for this age public key, or for every key in this file. Repeatable.",
+                    is_list=True,
+                ),
                 Flag("to-command", command_line, "", "Give each to this command's standard input."),
             ],
         ),

@@ -120,7 +120,7 @@ def test_the_folder_sees_nothing_that_is_not_encrypted(member, tmp_path, monkeyp
         raise StorageError("it ends here")
 
     with pytest.raises(StorageError):
-        take(Plan(tmp_path, "", KeepRule(), whom), save)
+        take(Plan(tmp_path, "", KeepRule(), [whom]), save)
     assert not seen[0].is_relative_to(tmp_path)
     assert not seen[0].parent.exists()
 
@@ -315,3 +315,30 @@ console()
         assert ended.returncode == -number
         assert list(scratch.iterdir()) == []
         assert not (tmp_path / "restored").exists()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "cp1252"])
+def test_every_recipient_can_decrypt(member, tmp_path, encoding):
+    pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+    secrets = [pyrage.x25519.Identity.generate() for _ in range(3)]
+    first, spare, third = (secret.to_public() for secret in secrets)
+    recipients, key = tmp_path / "recipients", tmp_path / "key"
+    recipients.write_bytes(f"# José\r\n{first}\r\n\r\n  {spare}  # in the safe\r\n".encode(encoding))
+    flags = ("--encrypt-for", recipients, "--encrypt-for", third)
+    assert backup("take", tmp_path / "b", *flags, "--endpoints", member.url) == 0
+    for secret in secrets:
+        key.write_bytes(f"# José\r\n{secret}\r\n".encode(encoding))
+        assert backup("check", tmp_path / "b", "--read-all", "--identity", key) == 0
+
+
+@pytest.mark.parametrize("second", ["age1truncated", "ssh-ed25519 AAAA", "{secret}"])
+def test_an_invalid_recipient_is_refused_with_its_line(member, tmp_path, capsys, second):
+    pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
+    secret = pyrage.x25519.Identity.generate()
+    recipients = tmp_path / "recipients"
+    recipients.write_text(f"{secret.to_public()}\n{second.format(secret=secret)}\n")
+    assert backup("take", tmp_path / "b", "--encrypt-for", recipients, "--endpoints", member.url) != 0
+    error = capsys.readouterr().err
+    assert f"{recipients}, line 2: " in error
+    assert str(secret) not in error
+    assert listed(tmp_path / "b") == []
