@@ -55,7 +55,7 @@ can-compile: $(READY_DEV)
 	@echo $(CAN_COMPILE)
 
 test-compiled: $(READY_COMPILED) ## the tests, against the compiled modules
-	rm -rf $(addprefix build/compiled/,tests benchmarks tools) && cp -r tests benchmarks tools docs conf certs examples packages README.md CHANGELOG.md LICENSE Makefile pyproject.toml build/compiled
+	rm -rf $(addprefix build/compiled/,tests benchmarks tools) && cp -r tests benchmarks tools docs conf certs examples packages README.md CHANGELOG.md CONTRIBUTING.md LICENSE Makefile pyproject.toml build/compiled
 	cd build/compiled && PYTHONPATH=$$PWD ../../$(BIN)/python -m pytest -n $(JOBS) --dist worksteal $(ARGS)
 
 lint: $(READY_DEV) ## ruff, mypy strict, import-linter

@@ -1,7 +1,4 @@
-"""Decides: docs/configuration.md, from the table of options. `python -m dualmode.config.document` writes it.
-
-A test holds the file against this.
-"""
+"""Generator of docs/configuration.md. Run `python -m dualmode.config.document` after changing an option."""
 
 from __future__ import annotations
 
@@ -15,86 +12,53 @@ from dualmode.config.options import GROUPS, OPTIONS
 _HEAD: Final = """\
 # Configuration
 
-This page is made from `dualmode/config/options.py` by `python -m dualmode.config.document`; change it there.
+This page is generated from `dualmode/config/options.py` by `python -m dualmode.config.document`.
 
-Every option is a flag, two environment variables and a key of the YAML file. Names, meanings and defaults are
-etcd's, so what starts etcd starts a member. What differs is said below.
+Option names, meanings and defaults are etcd's unless noted. "dualmode only" marks an option that etcd does not have
+under that name, and "Since etcd 3.x" one that etcd 3.4 lacks.
 
-## Where values come from
+## Sources and precedence
 
-**A flag beats an environment variable, which beats the file, which beats the default.** Each source says only what
-it says: a file with `name` in it leaves all other flags and variables in force. This is unlike etcd on purpose:
-there a file silences every flag and variable, and a variable beside its flag is fatal.
+Flags override environment variables, which override the configuration file. (etcd ignores both when given a file.)
+`dualmode config [member|proxy] [flags]` prints every value with its source and starts nothing; add `-w json` for JSON.
 
-- **Flags**: one dash or two, `--flag=value` or `--flag value`. Switches are true when they stand alone, and take a
-  value behind `=` only: `--pre-vote=false`. When a flag stands twice, the last one counts.
-- **Environment**: `--initial-cluster` is `DUALMODE_INITIAL_CLUSTER`, and `ETCD_INITIAL_CLUSTER` as in etcd; the
-  first beats the second. Empty variables count as none. Unknown ones are warned about, not refused, because
-  Kubernetes puts variables of neighbouring services (`ETCD_SERVICE_HOST`) into every container.
-- **Around a value**, quotes, spaces and line ends are left out: `docker run --env-file` and lists in compose files keep
-  them. Only passwords and prefixes of keys keep their spaces.
-- **File**: `--config-file`, or `DUALMODE_CONFIG_FILE`: YAML in UTF-8 or UTF-16. Keys are the names of flags, in any
-  letter case; lists may be YAML lists or comma-separated text. The groups `client-transport-security`,
-  `peer-transport-security`, `socket-options` and `discovery-config` nest as in etcd; their place stands in the tables
-  below, and the flat name works too. A key without a value says nothing. Names and tokens are taken as they are
-  written: `01` stays `01`.
+- **Flags** take one or two dashes, as `--flag=value` or `--flag value`. A boolean flag alone means true; to disable it,
+  write `--pre-vote=false`. If a flag is repeated, the last value wins.
+- **Environment**: `--initial-cluster` is `DUALMODE_INITIAL_CLUSTER` or, with lower precedence, `ETCD_INITIAL_CLUSTER`.
+  Empty variables are ignored. Unknown ones cause only a warning, because Kubernetes sets names such as
+  `ETCD_SERVICE_HOST`.
+- **File**: `--config-file` names a YAML file in UTF-8 or UTF-16. Keys are the flag names, in any letter case; etcd's
+  nested keys, listed below, work too. A list is a YAML sequence or a comma-separated string. Keys without a value are
+  ignored, and strings are taken literally: `01` stays `01`.
 
-`dualmode config [member|proxy] [flags]` prints every option with its value and where that came from, and starts
-nothing; `-w json` for machines.
+Quotes and whitespace around a value are removed, because `docker run --env-file` preserves them. Passwords and key
+prefixes keep their spaces.
 
-## Values
+## Value types
 
-- **DURATION**: `100ms`, `10s`, `1h30m`, as in Go. A bare number has no unit and is a fault, apart from 0. In the
-  file both are good: text such as `10s`, and, as in etcd, a whole number of nanoseconds.
-- **URL**: `http://host:port`, `https://host:port`, `unix:///path`, `unixs:///path`, and nothing behind it. A
-  listener takes an IP address or `localhost`. Endpoints may be a bare `host:port`, which is http.
-- **N**: a whole number: `5000`, `1_000`, `0x10`, and `8.589934592e+09`, as Helm writes it.
-- **switch**: `true` or `false` (also yes, no, on, off, 1, 0, t, f). Words are known in any letter case.
+- **DURATION**: `100ms`, `10s` or `1h30m`, as in Go. Only 0 may omit the unit, except in the file, where an integer
+  means nanoseconds, as in etcd.
+- **URL**: `http://host:port`, `https://host:port`, `unix:///path` or `unixs:///path`. A listener needs an IP address or
+  `localhost`. An endpoint may be a bare `host:port`.
+- **N**, **MS**, **S**: an integer, such as `5000`, `1_000`, `0x10` or Helm's `8.589934592e+09`.
+- **Boolean**: `true` or `false`; also yes, no, on, off, 1, 0, t and f, in any letter case.
 
-## Faults
+## Errors and exit status
 
-All faults are told at once, each with its source (`--election-timeout`, `ETCD_NAME`, `member.yml line 3, name`),
-with exit code 2, and nothing is started: no port is opened and no directory made. An error at the start (a port in
-use, a data dir of another kind) or later is one line and exit code 1. SIGTERM and SIGINT close in order and exit
-with 0; a second one leaves at once.
+If the configuration is invalid, dualmode lists every error with its source and exits with status 2, before it opens a
+port or creates a directory. It is [stricter than etcd](differences.md#configuration). Other errors exit with status 1,
+and a graceful shutdown with status 0.
 
-## What etcd accepts and dualmode does not
+## Choosing the mode
 
-| In etcd | Here | Why |
-| --- | --- | --- |
-| Unknown keys in the file are ignored | a fault | a slip leaves the default in force |
-| Of two equal keys the last counts, of two documents the first | faults | the other value was meant as well |
-| `010` is 8 | a fault | most who write it mean 10 |
-| `--max-txn-ops=0`, `--max-request-bytes=0` | faults | every write would be refused |
-| `--data-dir=~/etcd` makes a directory called `~` | a fault | no shell expands it behind an equals sign |
-| Negative durations | faults | what is off is 0 |
-| `--auth-token=` (empty) | a fault | nobody could log in |
-| Any word for `--metrics` | a fault | all but `extensive` mean `basic` |
-| Allowed names of clients where no certificate is asked for | a fault | they would keep nobody out |
-| `--socket-reuse-port` for two listeners of one process on one port | a fault | requests would go to either of them |
-| RSA keys below 2048 bits, signatures with SHA-1 | an error at the start | OpenSSL takes neither |
-| HTTP/1.1 with bare line feeds or folded lines | 400 | two readers of such a request cut it in two ways |
-| A data dir of etcd's | an error at the start | the store is RocksDB: `dualmode snapshot import` brings it over |
-
-## Data dir
-
-`dualmode` without a sub-command looks at the data dir, as etcd does: `member/` in it starts a member, `proxy/` a
-proxy, both are fatal, and a new one becomes a member unless `--proxy` says otherwise. `dualmode member` and
-`dualmode proxy` name the mode and refuse the data dir of the other one, and of etcd itself. The data dir is
-`NAME.etcd`, or `NAME.proxy` for `dualmode proxy`, so that the two live side by side.
-
-| Path in the data dir | What it is |
-| --- | --- |
-| `member/dualmode.json` | the mark that it is ours, with the version of the format |
-| `member/wal/` | the write-ahead log, in etcd's format (`--wal-dir` moves it) |
-| `member/store/` | the store (RocksDB) |
-| `proxy/` | what a proxy remembers |
-| `fixtures/` | certificates of `--auto-tls` |
+Without a subcommand, the [data directory](storage.md#data-directory) selects the mode, as in etcd: `member/` starts a
+member, `proxy/` starts a proxy, and both together are an error. An empty directory starts a member unless `--proxy` is
+set. `dualmode member` and `dualmode proxy` refuse a directory that belongs to the other mode or to etcd.
 """
 
 
 def document() -> str:
-    """The whole page."""
+    """Return the page as Markdown."""
     parts = [_HEAD]
     for group in GROUPS:
         options = [option for option in group.options if not option.ignored]
@@ -102,15 +66,15 @@ def document() -> str:
             rows = [_row(option) for option in options]
             parts.append(
                 "\n".join(
-                    [f"## {group.title}\n", "| Option | Default | What it does |", "| --- | --- | --- |", *rows, ""]
+                    [f"## {group.title}\n", "| Option | Default | Description |", "| --- | --- | --- |", *rows, ""]
                 )
             )
     parts.append(
         "\n".join(
             [
-                "## Accepted, and of no effect\n",
-                "Flags of etcd's, of whatever release, that have nothing to do here. Giving one is logged once.\n",
-                "| Option | Why |",
+                "## Ignored options\n",
+                "These etcd options are accepted but have no effect. Setting one is logged at start-up.\n",
+                "| Option | Reason |",
                 "| --- | --- |",
                 *(f"| {_names(option)} | {_cell(option.ignored)} |" for option in OPTIONS if option.ignored),
                 "",
@@ -128,9 +92,9 @@ def _row(option: Option) -> str:
     if option.modes == (Mode.PROXY,):
         notes.append("Proxy only.")
     if option.place is not None:
-        notes.append(f"In the file: `{'.'.join(option.place)}`.")
+        notes.append(f"YAML: `{'.'.join(option.place)}`.")
     if option.since:
-        notes.append("Ours." if option.since == OURS else f"etcd {option.since}.")
+        notes.append("dualmode only." if option.since == OURS else f"Since etcd {option.since}.")
     return f"| {_names(option)} | {_cell(default)} | {_cell(' '.join([option.help, *notes]))} |"
 
 

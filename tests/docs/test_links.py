@@ -1,4 +1,4 @@
-"""What the pages point to is there: other pages, their headings, files of the package."""
+"""The pages, headings, source files and tests that the manual refers to exist."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-PAGES = sorted([ROOT / "README.md", ROOT / "CHANGELOG.md", *(ROOT / "docs").rglob("*.md")])
-#: Folders that a page may leave out in front of a file.
+PAGES = sorted([*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+#: Directories that a path in the manual may be relative to.
 BASES = ("", "dualmode", "dualmode/member", "dualmode/proxy")
 
 
 def anchors(page: Path) -> set[str]:
-    """As the headings of a page are named in links."""
+    """Return the link anchors of the page's headings."""
     headings = re.findall(r"^#+ (.*)$", page.read_text(encoding="utf-8"), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).replace(" ", "-") for heading in headings}
 

@@ -1,4 +1,4 @@
-"""The commands of docs/operations.md, run as they stand, in the order of the page; only the address is another."""
+"""The manual's runbooks work as written, in order; only the address is changed."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.week.page import PAGE, blocks, moved, operators_environment, own_address
+from tests.week.page import blocks, moved, operators_environment, own_address
 
 
 @pytest.mark.slow
 def test_a_cluster_is_lost_and_restored(tmp_path: Path) -> None:
     environment = operators_environment(tmp_path)
-    commands = moved("\n".join(blocks(PAGE.read_text(encoding="utf-8")).values()), own_address())
+    commands = moved("\n".join(blocks().values()), own_address())
     told = tmp_path / "told"
-    with told.open("w") as output:  # and no pipe, which members would keep open
+    with told.open("w") as output:  # not a pipe, which the members would keep open
         command = ["bash", "-e", "-c", commands]
         shell = subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=output, stderr=output)
     try:
@@ -35,7 +35,7 @@ def test_a_cluster_is_lost_and_restored(tmp_path: Path) -> None:
 
 
 def _end(folder: Path) -> None:
-    """What the page leaves running."""
+    """Kill the processes that the runbooks leave running."""
     for file in folder.glob("*.pid"):
         try:
             os.kill(int(file.read_text()), signal.SIGKILL)

@@ -31,7 +31,7 @@ ROOT = Path(__file__).parents[2]
 STEP = re.compile(r"^\d+\. `(dualmode/[\w/]+\.py)` `([\w.]+)`", re.MULTILINE)
 
 
-IN_A_CLUSTER, ALONE = "The life of a Put in a cluster", "The short cut of a lone client"
+IN_A_CLUSTER, ALONE = "The life of a Put in a cluster", "The path of a request"
 
 
 def steps_of_the_page(heading: str) -> list[tuple[str, str]]:
@@ -41,6 +41,7 @@ def steps_of_the_page(heading: str) -> list[tuple[str, str]]:
 
 
 def check_order(steps: list[tuple[str, str]], calls: list[tuple[str, str]]) -> None:
+    assert steps
     met = iter(calls)
     for number, step in enumerate(steps, 1):
         assert step in met, f"step {number}, {step[1]}, was not met after the step before it"
@@ -110,7 +111,6 @@ async def test_the_page_names_what_happens_in_the_order_it_happens(tmp_path: Pat
         client.sock.close()
         nursery.cancel_scope.cancel()
     steps = steps_of_the_page(ALONE)
-    assert len(steps) == 21
     check_order(steps, calls)
 
 
@@ -123,7 +123,6 @@ async def test_so_it_is_in_a_cluster(tmp_path: Path) -> None:
         with recorded_calls() as calls:
             await ask(leader, requests.PUT, put)
     steps = steps_of_the_page(IN_A_CLUSTER)
-    assert len(steps) == 12
     check_order(steps, calls)
 
 

@@ -13,11 +13,11 @@ from tests.judge.threads import Threads
 from tests.week.clients import PASSWORD, PREFIX, USER, Clients
 from tests.week.ledger import Ledger
 from tests.week.operator import Operator
-from tests.week.page import PAGE, blocks, moved, operators_environment, own_address
+from tests.week.page import blocks, moved, operators_environment, own_address
 from tests.week.story import story
 from tests.week.troubles import TROUBLES, Trouble
 
-SET_UP = "A cluster that can be lost"
+SET_UP = "Setting up a secure cluster"
 #: Small, so that it can be reached.
 QUOTA_BYTES = 60_000_000
 
@@ -39,7 +39,7 @@ class Week:
         self._operator = operator
         self._tell = tell
         self._address = own_address()
-        self._blocks = blocks(PAGE.read_text(encoding="utf-8"))
+        self._blocks = blocks()
         #: For the story: when, and what happened.
         self._notes: list[tuple[str, str]] = []
         self._longest_pause_seconds = 0.0
@@ -96,7 +96,7 @@ class Week:
         if trouble.ends_history:
             # The first line is the end. Whatever is acknowledged behind it is of the history that follows.
             last_words, _, commands = commands.partition("\n")
-            self._type(last_words + "; sleep 1")
+            self._type(last_words + "\nsleep 1")
             before = self.ledger.written()
             if "backup restore" in commands:
                 backup_revision = max(int(one) for one in re.findall(r"-r(\d+)\.db", " ".join(self._backups())))

@@ -1,4 +1,4 @@
-"""Decides: the troubles, and what an operator types then: the commands of docs/operations.md as they stand."""
+"""The incidents to inject, each with the section of the manual whose commands resolve it."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ done
 _FULL_SECONDS = 15
 
 TROUBLES = (
-    Trouble("a member's disk is gone", heading="A member whose disk is gone"),
+    Trouble("a member's disk is gone", heading="Replacing a failed member"),
     Trouble(
         "the leader hangs for 20 s", _LEADER + "pid=$(cat $leader.pid); kill -STOP $pid; sleep 20; kill -CONT $pid"
     ),
     Trouble("the leader is killed", _LEADER + "kill -9 $(cat $leader.pid); start $leader ${leader#m}2"),
-    Trouble("most members are gone", heading="Most members are gone", ends_history=True),
-    Trouble("another authority", "rm -rf new", "Another authority, while all goes on"),
+    Trouble("most members are gone", heading="Recovering from quorum loss", ends_history=True),
+    Trouble("another authority", "rm -rf new", "Rotating certificates"),
     Trouble(
         "the disk is full for a while",
         f"cat /dev/zero >filler; sleep {_FULL_SECONDS}; rm filler",
@@ -47,14 +47,14 @@ with dualmode.Client.from_env() as etcd:
     for number in range(1000):  # until it is refused
         etcd.put(f"old/{number}", "x" * 1_000_000)
 END""",
-        "The store has reached its quota",
+        "Recovering from a full quota",
     ),
     Trouble(
         "the whole cluster is gone, and one of the old members comes back",
         # From a backup of now: an older one would bring the last trouble back, an alarm, say.
         """now=$(date -u +%Y%m%dT%H%M%SZ); until [[ $(ls backups | grep db$ | tail -n 1) > $now ]]; do sleep 1; done
 kill $(cat m3.pid); wait $(cat m3.pid); cp -r m3.etcd m3.old; start m3 32; healthy""",
-        "The whole cluster is gone",
+        "Restoring a cluster",
         ends_history=True,
         more="""
 kill -9 $(cat m3.pid); rm -r m3.etcd; mv m3.old m3.etcd
