@@ -16,8 +16,6 @@ MAX_REQUEST_BYTES: Final = 1536 * KIB
 GRPC_OVERHEAD_BYTES: Final = 512 * KIB
 #: etcd's `--max-txn-ops`: keeps one apply short.
 MAX_TXN_OPERATIONS: Final = 128
-#: Requests of keep-alive streams that are remembered, with their answers: some three hundred bytes each.
-REMEMBERED_KEEP_ALIVES: Final = 16_384
 #: etcd's `--max-learners`: members that get everything and decide nothing.
 MAX_LEARNERS: Final = 1
 

@@ -105,6 +105,7 @@ class MemberServer:
         checkpoint_seconds = settings.lease_checkpoint_interval_seconds if settings.lease_checkpoint else None
         self.lessor = Lessor(minimum_ttl_seconds(settings.election_seconds), checkpoint_seconds)
         self.lessor.load(self.store.leases.all())
+        self.store.leases.on_attach = self.lessor.note_attachment
         self.membership = Membership(self.store, settings.max_learners, self._on_member_change, self._forgets_learners)
         #: Set when this member is none any more.
         self.left = trio.Event()
@@ -435,6 +436,7 @@ class MemberServer:
                 nursery.start_soon(self.replica.run)
                 nursery.start_soon(self.kv.run)
                 nursery.start_soon(self.watch.run)
+                nursery.start_soon(self.lease.run)
                 nursery.start_soon(self.lease_expiry.run)
                 nursery.start_soon(self._look_for_leader)
                 nursery.start_soon(self.compactor.run)

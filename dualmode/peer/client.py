@@ -15,8 +15,10 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
+from dualmode.peer import renewal_batches
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
+from dualmode.peer.lease_connections import LeaseConnection, LeaseConnections, Response
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
 from dualmode.runtime.lazy_imports import lazily
@@ -29,9 +31,10 @@ else:
 #: What a peer may answer to a plain call: the keys of a lease are the most that is asked for.
 PEER_ANSWER_BYTES: Final = 64 * 1024 * 1024
 
-Made = TypeVar("Made")
+#: Calls in flight through httpx. Others wait outside its pool, whose cost grows with the number of waiting calls.
+CONCURRENT_CALLS: Final = 32
 
-_PROTOBUF: Final = {"Content-Type": "application/protobuf"}
+Made = TypeVar("Made")
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +65,8 @@ class PeerClient:
         """Peers are called from `local_address`; None: as the system has it."""
         self._answer_bytes = answer_bytes
         self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
-        #: A follower asks the leader for each lease that its clients keep alive: no handshake for each call.
+        self._lease_connections = LeaseConnections(self._tls, local_address, answer_bytes)
+        self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
         self._connections = KeptConnections(
             lambda context: httpx.AsyncClient(
                 transport=httpx.AsyncHTTPTransport(verify=context, trust_env=False, local_address=local_address),
@@ -74,6 +78,7 @@ class PeerClient:
 
     async def close(self) -> None:
         """Lets go of its connections, also when the caller is cancelled."""
+        self._lease_connections.close()
         await self._connections.close()
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
@@ -97,30 +102,27 @@ class PeerClient:
         answer = await self._call("GET", f"{url}/downgrade/enabled")
         return answer.status_code == 200 and answer.text.strip() == "true"
 
-    async def keep_alive(self, url: str, lease_id: int) -> int:
-        """Renews a lease at the leader; gives its TTL. Raises LEASE_NOT_FOUND, NOT_LEADER, TIMEOUT_WAIT_APPLIED."""
-        request = etcdserverpb.LeaseKeepAliveRequest(ID=lease_id)
-        answer = await self._lease_call(f"{url}/leases", request.SerializeToString())
-        return int(_read(etcdserverpb.LeaseKeepAliveResponse, answer).TTL)
+    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
+        """Renew leases at the leader and return a result for each (see `renewal_batches`).
 
-    async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> Any:
-        """A LeaseTimeToLiveResponse of the leader's. Raises as `keep_alive`."""
+        The caller limits the size of a batch, the number of concurrent calls and their duration.
+        """
+        return await self._lease_connections.call(url, lambda connection: _renew(connection, lease_ids))
+
+    async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+        """Query the leader for a lease's remaining TTL. Raises LEASE_NOT_FOUND if there is no such lease.
+
+        The caller limits the number of concurrent calls and their duration.
+        """
         inner = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
-        request = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=inner)
-        answer = await self._lease_call(f"{url}/leases/internal", request.SerializeToString())
-        return _read(leasepb.LeaseInternalResponse, answer).LeaseTimeToLiveResponse
-
-    async def _lease_call(self, url: str, body: bytes) -> _Answer:
-        answer = await self._call("POST", url, body, _PROTOBUF)
-        if answer.status_code == 200:
-            return answer
-        if answer.status_code == 404:
+        body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=inner).SerializeToString()
+        [response] = await self._lease_connections.call(url, lambda one: one.post(b"/leases/internal", [body]))
+        if response.status_code == 404:
             raise errors.LEASE_NOT_FOUND
-        if answer.status_code == 408:
-            raise errors.TIMEOUT_WAIT_APPLIED
-        if answer.status_code == 400:
-            raise errors.NOT_LEADER
-        raise PeerError(f"{url}: {_told(answer)}")
+        try:
+            return leasepb.LeaseInternalResponse.FromString(_lease_body(response)).LeaseTimeToLiveResponse
+        except (DecodeError, PeerError) as error:
+            raise PeerError(f"{url}/leases/internal: {error}") from None
 
     async def hash_kv(
         self, url: str, revision: int, cluster_id: int, caller: Mapping[str, str] | None = None
@@ -196,7 +198,10 @@ class PeerClient:
         try:
             async with self._connections.for_call(context) as http:
                 with trio.fail_after(self._timeout_seconds):
-                    async with http.stream(method, url, content=body or None, headers=headers) as response:
+                    async with (
+                        self._call_slots,
+                        http.stream(method, url, content=body or None, headers=headers) as response,
+                    ):
                         return await _answer(url, response, self._answer_bytes)
         except trio.TooSlowError:
             raise PeerError(f"{url}: no answer within {self._timeout_seconds:g} s") from None
@@ -213,11 +218,34 @@ async def _answer(url: str, response: httpx.Response, most_bytes: int) -> _Answe
     return _Answer(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))
 
 
-def _read(kind: Any, answer: _Answer) -> Any:
+async def _renew(connection: LeaseConnection, lease_ids: list[int]) -> list[int]:
+    """Renew leases with one batch request, or with one pipelined request per lease if the leader is etcd."""
+    if connection.supports_batches:
+        [response] = await connection.post(renewal_batches.PATH, [renewal_batches.encode(lease_ids)])
+        if response.status_code != 404:
+            results = renewal_batches.decode(_lease_body(response))
+            if results is None or len(results) != len(lease_ids):
+                raise PeerError("the response to a batch of keep-alives is malformed")
+            return results
+        connection.supports_batches = False
+    bodies = [etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString() for lease_id in lease_ids]
+    results = [_renewal_result(response) for response in await connection.post(b"/leases", bodies)]
+    return results + [renewal_batches.RETRY] * (len(lease_ids) - len(results))
+
+
+def _renewal_result(response: Response) -> int:
+    if response.status_code != 200:
+        return renewal_batches.NOT_FOUND if response.status_code == 404 else renewal_batches.RETRY
     try:
-        return kind.FromString(answer.content)
+        return etcdserverpb.LeaseKeepAliveResponse.FromString(response.content).TTL
     except DecodeError:
-        raise PeerError(f"{answer.url}: not a {kind.DESCRIPTOR.name}") from None
+        raise PeerError("the response is not a LeaseKeepAliveResponse") from None
+
+
+def _lease_body(response: Response) -> bytes:
+    if response.status_code != 200:
+        raise PeerError(f"{response.status_code} {response.content[:200].decode(errors='replace').strip()}")
+    return response.content
 
 
 def _made(make: Callable[[], Made], url: str) -> Made:

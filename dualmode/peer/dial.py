@@ -97,7 +97,7 @@ async def opened_stream(
 ) -> AsyncIterator[OpenedStream]:
     """Dials, asks, and gives the answer's head, which has to come within `read_seconds`. `local_address` is where it
     dials from; None: as the system has it. Raises `PeerError` and `OSError`."""
-    socket_stream = SocketStream(await _connect(target, local_address), start_task, lambda: None)
+    socket_stream = SocketStream(await connect(target, local_address), start_task, lambda: None)
     try:
         connection = h11.Connection(h11.CLIENT)
         try:
@@ -120,7 +120,7 @@ async def opened_stream(
         socket_stream.abort()
 
 
-async def _connect(target: Url, local_address: str | None) -> socket.socket:
+async def connect(target: Url, local_address: str | None) -> socket.socket:
     """Raises `UnreachableError`."""
     try:
         with trio.fail_after(limits.PEER_DIAL_SECONDS):

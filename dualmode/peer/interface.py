@@ -86,8 +86,8 @@ class PeerService(Protocol):
 
     def promote(self, member_id: int) -> Awaitable[list[Member]]: ...
 
-    def keep_alive(self, lease_id: int) -> Awaitable[int]:
-        """Renews a lease here; gives its TTL in seconds."""
+    def keep_alive(self, lease_ids: list[int]) -> Awaitable[list[int]]:
+        """Renew leases as the leader and return a result for each (see `renewal_batches`)."""
 
     def time_to_live(self, lease_id: int, with_keys: bool) -> Awaitable[bytes]:
         """A serialised LeaseTimeToLiveResponse; its header says nothing but the revision."""

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from datetime import UTC, datetime
 from typing import Any, Final
 
+import trio
 from google.protobuf.message import DecodeError
 
 from dualmode import errors, limits
@@ -16,6 +17,7 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import PeerError, RpcError, UnknownMessageError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, Mux, Sink
+from dualmode.peer import renewal_batches
 from dualmode.peer.answers import (
     JSON,
     REMOVED_BODY,
@@ -57,6 +59,7 @@ def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
     builder.path(b"/members/hashkv", _Page(pages.hash_kv))
     builder.prefix(b"/members/promote/", _Page(pages.promote, b"POST"))
     builder.path(b"/leases", _Page(pages.keep_alive, b"POST"))
+    builder.path(renewal_batches.PATH, _Page(pages.keep_alive_batch, b"POST"))
     builder.path(b"/leases/internal", _Page(pages.time_to_live, b"POST"))
     builder.path(STATE_PATH.encode(), _Page(pages.state))
     builder.path(WATCHES_PATH.encode(), _Page(pages.watches))
@@ -256,11 +259,27 @@ class PlainPages:
         return 200, _members(members), JSON
 
     async def keep_alive(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """A lease that another member was asked to renew."""
+        """Renew one lease for a follower that does not send batches."""
         request = _decoded(etcdserverpb.LeaseKeepAliveRequest, body)
-        ttl = await _leased(self._service.keep_alive(request.ID))
-        answer = etcdserverpb.LeaseKeepAliveResponse(ID=request.ID, TTL=ttl)
-        return 200, bytes(answer.SerializeToString()), "application/protobuf"
+        response = etcdserverpb.LeaseKeepAliveResponse(ID=request.ID, TTL=await _leased(self._renew_one(request.ID)))
+        return 200, response.SerializeToString(), "application/protobuf"
+
+    async def _renew_one(self, lease_id: int) -> int:
+        [result] = await self._service.keep_alive([lease_id])
+        if result == renewal_batches.NOT_FOUND:
+            raise errors.LEASE_NOT_FOUND
+        if result == renewal_batches.RETRY:
+            await trio.sleep(limits.LEADER_RETRY_SECONDS)  # older etcd releases retry without a pause
+            raise errors.TIMEOUT_WAIT_APPLIED
+        return result
+
+    async def keep_alive_batch(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
+        """Renew a batch of leases for a dualmode follower."""
+        lease_ids = renewal_batches.decode(body)
+        if lease_ids is None:
+            raise _PageError(400, "error unmarshalling request")
+        results = await _leased(self._service.keep_alive(lease_ids))
+        return 200, renewal_batches.encode(results), "application/octet-stream"
 
     async def time_to_live(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
         """A lease that another member was asked about."""

@@ -5,6 +5,7 @@ Who counts the time is the lessor, not this. Everything written here belongs to 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -34,6 +35,8 @@ class Leases:
 
     def __init__(self, pending: PendingRows) -> None:
         self._pending = pending
+        #: Called with the lease ID whenever a key is attached to a lease.
+        self.on_attach: Callable[[int], None] = lambda lease_id: None
 
     def save(self, lease_id: int, ttl_seconds: int, remaining_seconds: int = 0) -> None:
         """Makes or updates a lease."""
@@ -56,6 +59,7 @@ class Leases:
     def attach(self, key: bytes, lease_id: int) -> None:
         """`key` hangs on the lease from now on."""
         self._pending.put(rows.attachment_prefix(lease_id) + key, b"")
+        self.on_attach(lease_id)
 
     def detach(self, key: bytes, lease_id: int) -> None:
         """`key` does not hang on the lease any more."""

@@ -21,6 +21,7 @@ from dualmode.errors import DualmodeError
 from dualmode.peer.interface import KvHash, PeerIdentity
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
+from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.peer.routes import peer_mux
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message
@@ -94,11 +95,9 @@ class Service:
         self._check()
         return [Member(member_id, ("http://b:1",))]
 
-    async def keep_alive(self, lease_id: int) -> int:
+    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         self._check()
-        if lease_id != 5:
-            raise errors.LEASE_NOT_FOUND
-        return 60
+        return [{5: 60, 6: RETRY}.get(lease_id, NOT_FOUND) for lease_id in lease_ids]
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> bytes:
         self._check()

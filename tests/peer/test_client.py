@@ -32,7 +32,7 @@ async def test_what_is_answered(end: End) -> None:
     assert await client.members(url) == (CLUSTER, end.service.members())
     assert (await client.version(url))["etcdcluster"] == "3.6.0"
     assert await client.is_downgrade_enabled(url)
-    assert await client.keep_alive(url, 5) == 60
+    assert await client.keep_alive(url, [5]) == [60]
     answer = await client.time_to_live(url, 5, True)
     assert (answer.ID, answer.TTL, answer.grantedTTL, list(answer.keys)) == (5, 9, 60, [b"k"])
     assert await client.hash_kv(url, 3, CLUSTER) == KvHash(9, 0xFFFFFFFF, -1, 3)
@@ -40,23 +40,6 @@ async def test_what_is_answered(end: End) -> None:
     assert await client.watches(url) == end.service.watches()
     assert await client.promote(url, 7) == [Member(7, ("http://b:1",))]
     assert await client.promote(url, 2**64 - 1) == [Member(2**64 - 1, ("http://b:1",))]
-
-
-@pytest.mark.parametrize(
-    ("told", "heard"),
-    [
-        (errors.LEASE_NOT_FOUND, errors.LEASE_NOT_FOUND),
-        (errors.NOT_LEADER, errors.NOT_LEADER),
-        (errors.TIMEOUT_WAIT_APPLIED, errors.TIMEOUT_WAIT_APPLIED),
-        (errors.NO_LEADER, errors.NOT_LEADER),
-    ],
-)
-async def test_refusals_of_lease_calls_arrive_as_what_they_were(end: End, told: RpcError, heard: RpcError) -> None:
-    end.service.refusal = told
-    for ask in (PeerClient(None).keep_alive(end.url, 5), PeerClient(None).time_to_live(end.url, 5, False)):
-        with pytest.raises(RpcError) as caught:
-            await ask
-        assert caught.value == heard
 
 
 @pytest.mark.parametrize("refusal", [errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY])
@@ -90,7 +73,7 @@ async def every_call(url: str) -> list[str]:
     calls: list[Callable[[], Awaitable[object]]] = [
         lambda: client.members(url),
         lambda: client.version(url),
-        lambda: client.keep_alive(url, 5),
+        lambda: client.keep_alive(url, [5]),
         lambda: client.time_to_live(url, 5, False),
         lambda: client.hash_kv(url, 3, CLUSTER),
         lambda: client.promote(url, 7),

@@ -296,10 +296,10 @@ class SimulatedPeerClient:
         """See PeerClient."""
         return bool(await self._ask(url, lambda answers: _now(answers.is_downgrade_enabled())))
 
-    async def keep_alive(self, url: str, lease_id: int) -> int:
+    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
         """See PeerClient."""
-        told = (errors.LEASE_NOT_FOUND, errors.NOT_LEADER, errors.TIMEOUT_WAIT_APPLIED)
-        return int(await self._ask(url, lambda answers: answers.keep_alive(lease_id), told))
+        results: list[int] = await self._ask(url, lambda answers: answers.keep_alive(lease_ids))
+        return results
 
     async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object) -> KvHash:
         """See PeerClient."""

@@ -141,9 +141,9 @@ class Access:
                     self._permissions.check_read(caller, key, b"")
 
     @property
-    def guards_renewals(self) -> bool:
-        """While authentication is on."""
-        return self._accounts.is_enabled
+    def auth_revision(self) -> int:
+        """The revision of the auth store, which increases with every change to users and roles."""
+        return self._accounts.revision
 
     def check_renewal(self, call: Call, lease_id: int) -> None:
         """Who may write all keys on a lease: keeping it alive keeps them."""

@@ -3,12 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Final
 
-import trio
-
-from dualmode import errors
-from dualmode.api import etcdserverpb
 from dualmode.member.cluster.cluster_version import counts_as
 from dualmode.member.cluster.etcd_members import OURS
 from dualmode.member.cluster.service import ClusterService
@@ -19,9 +14,6 @@ from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.storage.mvcc.hashing import StoreHash
 from dualmode.version import ETCD_VERSION, __version__
-
-#: etcd's wait for what was committed when a lease call came from another member.
-WAIT_APPLIED_SECONDS: Final = 1.0
 
 
 class MemberPeerService:
@@ -73,37 +65,13 @@ class MemberPeerService:
     async def promote(self, member_id: int) -> list[Member]:
         return await self._cluster.promote_here(member_id)
 
-    async def keep_alive(self, lease_id: int) -> int:
-        """See PeerService. Raises LEASE_NOT_FOUND, NOT_LEADER, TIMEOUT_WAIT_APPLIED."""
-        if not self._replica.is_leader:
-            raise errors.NOT_LEADER
-        if not self._lease.is_known(lease_id):  # one that is being granted may be among what is not applied yet
-            await self._wait_until_applied()
-        ttl = await self._lease.renew_here(lease_id)
-        if ttl is None:
-            raise errors.NOT_LEADER
-        return ttl
+    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
+        return await self._lease.renew_as_leader(lease_ids)
 
     async def time_to_live(self, lease_id: int, with_keys: bool) -> bytes:
-        """See PeerService. Raises as `keep_alive`."""
-        await self._wait_until_applied()
-        if not self._replica.is_leader:
-            raise errors.NOT_LEADER
-        request = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
-        found = self._lease.time_to_live_here(request)
-        if found.TTL == -1 and not found.grantedTTL:
-            raise errors.LEASE_NOT_FOUND
-        found.header.revision = self._replica.store.revision
-        return bytes(found.SerializeToString())
-
-    async def _wait_until_applied(self) -> None:
-        """What was committed when the call came must be applied: a lease may be among it."""
-        if not self._replica.is_leader:
-            raise errors.NOT_LEADER
-        with trio.move_on_after(WAIT_APPLIED_SECONDS) as scope:
-            await self._replica.applying.wait_until(self._replica.node.committed)
-        if scope.cancelled_caught:
-            raise errors.TIMEOUT_WAIT_APPLIED
+        response = await self._lease.time_to_live_as_leader(lease_id, with_keys)
+        response.header.revision = self._replica.store.revision
+        return response.SerializeToString()
 
     async def hash_kv(self, revision: int) -> KvHash:
         """See PeerService. Raises COMPACTED, FUTURE_REVISION."""

@@ -1,34 +1,41 @@
-"""Does: the way to the leader for lease calls, wherever it is: another member's peer port, or this member itself."""
+"""Access to the cluster's leader for lease requests, whether that is another member or this one."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import trio
 
 from dualmode import errors, limits
-from dualmode.errors import PeerError, RpcError
+from dualmode.api import etcdserverpb
+from dualmode.errors import PeerError
 from dualmode.member.replica.replica import Replica
-from dualmode.peer.client import PeerClient
 from dualmode.runtime import log
 
-_log = log.get("lease")
+_log: Final = log.get("lease")
 
-#: What the next try may do better: the leader is about to be known, or to catch up.
-_PASSING: Final = (errors.NOT_LEADER, errors.TIMEOUT_WAIT_APPLIED)
+
+class LeaseClient(Protocol):
+    """The lease calls of `peer.client.PeerClient`."""
+
+    async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]: ...
+
+    async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse: ...
 
 
 class ClusterLeader:
-    """`lease.interface.Leader` of a member of a cluster. Calls end when whoever calls cancels them."""
+    """The implementation of `lease.interface.Leader` on top of the replica and the peer client."""
 
-    def __init__(self, replica: Replica, client: PeerClient, confirmed_seconds: float) -> None:
-        """A leader that a majority has followed within `confirmed_seconds` (an election timeout) surely leads."""
+    def __init__(self, replica: Replica, client: LeaseClient, confirmed_seconds: float) -> None:
+        """`confirmed_seconds` is how long a confirmation by a quorum stays valid: one election timeout."""
         self._replica = replica
         self._client = client
         self._confirmed_seconds = confirmed_seconds
         self._confirmed_at = -float("inf")
         self._confirmed_term = 0
+        self._calls: set[trio.CancelScope] = set()
+        replica.leadership.on_leader.append(self._cancel_calls)
 
     @property
     def is_confirmed(self) -> bool:
@@ -46,25 +53,37 @@ class ClusterLeader:
             raise errors.LEADER_CHANGED
         self._confirmed_at, self._confirmed_term = asked_at, term
 
-    async def keep_alive(self, lease_id: int) -> int:
-        answer: int = await self._ask(lambda url: self._client.keep_alive(url, lease_id))
-        return answer
+    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
+        results: list[int] = await self._forward(lambda url: self._client.keep_alive(url, lease_ids))
+        return results
 
-    async def time_to_live(self, request: Any) -> Any:
-        return await self._ask(lambda url: self._client.time_to_live(url, request.ID, request.keys))
+    async def time_to_live(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+        response: etcdserverpb.LeaseTimeToLiveResponse = await self._forward(
+            lambda url: self._client.time_to_live(url, lease_id, with_keys)
+        )
+        return response
 
-    async def _ask(self, call: Callable[[str], Awaitable[Any]]) -> Any:
-        while True:
-            leader = self._replica.node.leader
-            if leader == self._replica.node.id:
-                raise errors.LEADER_CHANGED  # to us: the caller looks here
-            member = self._replica.applier.membership.get(leader)
-            for url in member.peer_urls if member is not None else ():
-                try:
+    async def _forward(self, call: Callable[[str], Awaitable[Any]]) -> Any:
+        """Try each peer URL of the leader once. Raises NO_LEADER if none responds."""
+        leader = self._replica.node.leader
+        member = None if leader == self._replica.node.id else self._replica.applier.membership.get(leader)
+        urls = () if member is None else member.peer_urls
+        for url in urls:
+            # The URLs share the time, so that one that drops packets cannot use up the request timeout.
+            scope = trio.move_on_after(limits.PEER_CALL_SECONDS / len(urls))
+            self._calls.add(scope)
+            try:
+                with scope:
                     return await call(url)
-                except PeerError as error:
-                    _log.debug("a lease call to the leader failed", url=url, error=str(error))
-                except RpcError as error:
-                    if error not in _PASSING:
-                        raise
-            await trio.sleep(limits.LEADER_RETRY_SECONDS)
+            except PeerError as error:
+                _log.debug("failed to forward a lease request to the leader", url=url, error=str(error))
+            finally:
+                self._calls.discard(scope)
+            if self._replica.node.leader != leader:
+                break
+        raise errors.NO_LEADER
+
+    def _cancel_calls(self, leader: int) -> None:
+        """Stop waiting for the previous leader, which may be frozen or unreachable."""
+        for scope in self._calls:
+            scope.cancel()

@@ -1,71 +1,78 @@
-"""Decides: what the lease calls need of the world around them: the leader, wherever it is, and who may do what."""
+"""Interfaces that the lease service depends on: proposals, the leader and access control."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
+from dualmode.api import etcdserverpb
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
 
-#: (kind of request, serialised request, the same decoded, who hears of the outcome); raises `RpcError` if refused.
+#: Propose (request kind, serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
 Propose = Callable[[int, bytes, Any, Reply], None]
-#: The same for a user.
+#: Like `Propose`, on behalf of a user.
 ProposeFor = Callable[[int, bytes, Any, Reply, Caller], None]
 
 
 class Leader(Protocol):
-    """The way to the leader of the cluster; the peer layer implements it."""
+    """The cluster's leader. Forwarding methods make one attempt and raise `RpcError` if it fails."""
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether a majority has followed this member within the last election timeout, so that it surely leads."""
+        """Whether a quorum has confirmed this member as leader within the last election timeout."""
 
     async def confirm(self) -> None:
-        """Waits for a majority to say that this member leads; raises LEADER_CHANGED if it does not."""
+        """Confirm this member's leadership with a quorum and wait until all committed entries are applied.
 
-    async def keep_alive(self, lease_id: int) -> int:
-        """Renews a lease on another member; gives its TTL. Raises LEASE_NOT_FOUND, NO_LEADER, NOT_LEADER ..."""
+        Raises LEADER_CHANGED if this member is not the leader.
+        """
 
-    async def time_to_live(self, request: Any) -> Any:
-        """Asks another member; gives a LeaseTimeToLiveResponse without header. Raises LEASE_NOT_FOUND, NO_LEADER ..."""
+    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
+        """Renew leases on the remote leader and return a result for each (see `peer.renewal_batches`)."""
+
+    async def time_to_live(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+        """Query the remote leader for a lease's remaining TTL. Raises LEASE_NOT_FOUND if there is no such lease."""
 
 
 class Guard(Protocol):
-    """Who may do what with leases while authentication is on. Each raises `RpcError` when it is not allowed."""
-
-    def check_user(self, call: UnaryCall) -> Caller:
-        """Any user that exists; gives them."""
+    """Access control for lease requests. The `check_*` methods raise `RpcError` to deny a request."""
 
     @property
-    def guards_renewals(self) -> bool:
-        """Whether `check_renewal` could refuse anybody now."""
+    def is_on(self) -> bool:
+        """Whether authentication is enabled."""
+
+    @property
+    def auth_revision(self) -> int:
+        """The revision of the auth store, which increases with every change to users and roles."""
+
+    def check_user(self, call: UnaryCall | ServerStream) -> Caller:
+        """Require an existing user and return that user."""
 
     def check_renewal(self, stream: ServerStream, lease_id: int) -> None:
-        """Who may write all keys on the lease."""
+        """Require write permission for every key attached to the lease."""
 
     def check_readable(self, call: UnaryCall, keys: Iterable[bytes]) -> None:
-        """Who may read all these keys."""
+        """Require read permission for all of `keys`."""
 
     def sees_every_lease(self, call: UnaryCall) -> bool:
-        """Whether nothing needs to be filtered out for this caller."""
+        """Return whether the caller may list all leases, regardless of their keys."""
 
 
 class NoGuard:
-    """The rules while authentication is off."""
+    """A `Guard` that allows everything."""
 
-    guards_renewals = False
+    is_on = False
+    auth_revision = 0
 
-    def check_user(self, call: UnaryCall) -> Caller:
-        """Everyone, whoever they are."""
+    def check_user(self, call: UnaryCall | ServerStream) -> Caller:
         return NOBODY
 
     def check_renewal(self, stream: ServerStream, lease_id: int) -> None:
-        """Everyone."""
+        pass
 
     def check_readable(self, call: UnaryCall, keys: Iterable[bytes]) -> None:
-        """Everyone."""
+        pass
 
     def sees_every_lease(self, call: UnaryCall) -> bool:
-        """Everyone does."""
         return True

@@ -6,7 +6,7 @@ when the leases were last kept alive, so each starts again with its full time to
 remained), and an election timeout on top.
 
 Nothing here costs more than O(log n) at a time, an election included. `promote` and `demote` only turn a page: a lease
-carries the number of the reign its times were counted in, and one of an older reign expires at `promotion + time to
+carries the number of the epoch its times were counted in, and one of an older epoch expires at `promotion + time to
 live`. The heap of expiries is filled in bounded steps (`enqueue`) by the task that asks for what has expired.
 
 A heap entry is not moved when its lease is kept alive: when its time comes it is found to be early and put back with
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import heapq
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final, Protocol
 
 from dualmode import errors
@@ -27,9 +27,6 @@ from dualmode.runtime.metrics import Histogram, exponential_buckets
 LEASE_REVOKE_RETRY_SECONDS: Final = 3.0
 #: Heap entries of leases that are gone, above the number of leases, before the heap is built anew.
 LEASE_DEAD_ENTRIES: Final = 1000
-
-#: Heard once: True when the lease has been revoked, False when this member ceased to be primary first.
-Outcome = Callable[[bool], None]
 
 _NEVER: Final = math.inf
 
@@ -58,13 +55,14 @@ class Lease:
     """One lease. Durations are in seconds, points in time on the clock of whoever calls the lessor."""
 
     __slots__ = (
+        "epoch",
         "expiry",
-        "is_being_noted",
+        "is_checkpoint_pending",
         "lease_id",
         "queued_for",
-        "queued_in_reign",
-        "reign",
+        "queued_in_epoch",
         "remaining_seconds",
+        "renewable_by",
         "ttl_seconds",
     )
 
@@ -75,13 +73,15 @@ class Lease:
         #: What the last checkpoint said was left; 0 when there is none.
         self.remaining_seconds = remaining_seconds
         #: A checkpoint is on its way: it will say what was left before, whatever happens to the lease meanwhile.
-        self.is_being_noted = False
-        #: When it expires; holds in `reign` only.
+        self.is_checkpoint_pending = False
+        #: When it expires; holds in `epoch` only.
         self.expiry = _NEVER
-        self.reign = 0
-        #: Time of its live entry in the heap of expiries, which is the heap of `queued_in_reign`.
+        self.epoch = 0
+        #: Time of its live entry in the heap of expiries, which is the heap of `queued_in_epoch`.
         self.queued_for = _NEVER
-        self.queued_in_reign = 0
+        self.queued_in_epoch = 0
+        #: The last client identity that was authorized to renew the lease. Reset when a key is attached.
+        self.renewable_by: object = None
 
     @property
     def span_seconds(self) -> int:
@@ -91,7 +91,7 @@ class Lease:
     @property
     def has_checkpoint(self) -> bool:
         """Whether the next leader would go by less than its whole time, or may do so soon."""
-        return self.remaining_seconds != 0 or self.is_being_noted
+        return self.remaining_seconds != 0 or self.is_checkpoint_pending
 
 
 class Lessor:
@@ -102,15 +102,14 @@ class Lessor:
         self._minimum_ttl_seconds = minimum_ttl_seconds
         self._checkpoint_interval_seconds = checkpoint_interval_seconds
         self._leases: dict[int, Lease] = {}
-        self._reign = 0
+        self._epoch = 0
         self._promoted_until = _NEVER
-        #: (time, lease id), all of this reign; live if the lease says that it is queued for this time.
+        #: (time, lease id), all of this epoch; live if the lease says that it is queued for this time.
         self._expiries: list[tuple[float, int]] = []
         self._dead_expiries = 0
         self._checkpoints: list[tuple[float, int]] = []
         #: Leases that the last promotion found and that are not yet in the heaps.
         self._unqueued: Iterator[int] = iter(())
-        self._waiting: dict[int, list[Outcome]] = {}
         self.is_primary = False
         # Counters for the metrics.
         self.granted = self.revoked = self.renewed = self.expired_total = 0
@@ -147,7 +146,7 @@ class Lessor:
         self.granted += 1
         self.ttl_seconds.observe(lease.ttl_seconds)
         if self.is_primary:
-            lease.reign = self._reign
+            lease.epoch = self._epoch
             lease.expiry = now + lease.ttl_seconds
             self._queue(lease, lease.expiry)
             self._schedule_checkpoint(lease, now)
@@ -159,11 +158,15 @@ class Lessor:
         if lease is None:
             raise errors.LEASE_NOT_FOUND
         self.revoked += 1
-        if self.is_primary and lease.queued_in_reign == self._reign:
+        if self.is_primary and lease.queued_in_epoch == self._epoch:
             self._dead_expiries += 1
             self._drop_dead_expiries()
-        for outcome in self._waiting.pop(lease_id, ()):
-            outcome(True)
+
+    def note_attachment(self, lease_id: int) -> None:
+        """Record that a key was attached to the lease, which invalidates the cached authorization."""
+        lease = self._leases.get(lease_id)
+        if lease is not None:
+            lease.renewable_by = None
 
     def checkpoint(self, lease_id: int, remaining_seconds: int, now: float) -> Lease | None:
         """Notes what remains of a lease, where 0 takes the note away; gives None when there is no such lease."""
@@ -172,10 +175,10 @@ class Lessor:
             return None
         expiry = self.expiry(lease)
         lease.remaining_seconds = remaining_seconds
-        lease.is_being_noted = False
+        lease.is_checkpoint_pending = False
         if self.is_primary:
             # A lease still counted from the promotion would otherwise move with its own checkpoint.
-            lease.expiry, lease.reign = expiry, self._reign
+            lease.expiry, lease.epoch = expiry, self._epoch
             self._schedule_checkpoint(lease, now)
         return lease
 
@@ -187,7 +190,7 @@ class Lessor:
         """When a lease expires unless it is kept alive: never, while this member is not primary."""
         if not self.is_primary:
             return _NEVER
-        if lease.reign != self._reign:
+        if lease.epoch != self._epoch:
             return self._promoted_until + lease.span_seconds
         return lease.expiry
 
@@ -197,7 +200,7 @@ class Lessor:
         """This member leads now: every lease begins to count again, `extend_seconds` (an election timeout) longer."""
         self.demote()
         self.is_primary = True
-        self._reign += 1
+        self._epoch += 1
         self._promoted_until = now + extend_seconds
         self._unqueued = iter(list(self._leases))
 
@@ -207,51 +210,33 @@ class Lessor:
         self._promoted_until = _NEVER
         self._expiries, self._checkpoints, self._dead_expiries = [], [], 0
         self._unqueued = iter(())
-        waiting, self._waiting = self._waiting, {}
-        for outcomes in waiting.values():
-            for outcome in outcomes:
-                outcome(False)
 
     def renew(self, lease_id: int, now: float) -> int:
-        """Keeps a lease alive; gives its TTL, or 0 when it has expired and only waits to be revoked: then it cannot be
-        saved any more (see `when_ended`). Raises LEASE_NOT_FOUND, or NOT_LEADER when this member is not primary."""
-        if not self.is_primary:
-            raise errors.NOT_LEADER
-        lease = self._leases.get(lease_id)
-        if lease is None:
-            raise errors.LEASE_NOT_FOUND
-        if now >= self.expiry(lease):
-            return 0
-        ttl = lease.ttl_seconds
-        lease.expiry = now + ttl
-        lease.reign = self._reign
-        self.renewed += 1
-        return ttl
+        """Renew a lease and return its TTL.
 
-    def renew_at_once(self, lease_id: int, now: float) -> int:
-        """The same, for a primary, where it takes nothing else: 0 for a lease that is not there, has expired, has a
-        checkpoint to be cleared, or still counts from the promotion."""
+        Returns 0 if this member is not primary, or if the lease is unknown, has expired or has a checkpoint to clear.
+        """
         lease = self._leases.get(lease_id)
-        if lease is None or lease.reign != self._reign or now >= lease.expiry:
+        if lease is None or lease.has_checkpoint or not self._restart(lease, now):
             return 0
-        if lease.remaining_seconds or lease.is_being_noted:
-            return 0
-        ttl = lease.ttl_seconds
-        lease.expiry = now + ttl
         self.renewed += 1
-        return ttl
+        return lease.ttl_seconds
+
+    def extend(self, lease_id: int, now: float) -> None:
+        """Keep a lease from expiring while its renewal waits for a quorum."""
+        lease = self._leases.get(lease_id)
+        if lease is not None:
+            self._restart(lease, now)
+
+    def _restart(self, lease: Lease, now: float) -> bool:
+        if not self.is_primary or now >= self.expiry(lease):
+            return False
+        lease.expiry, lease.epoch = now + lease.ttl_seconds, self._epoch
+        return True
 
     def remaining_seconds(self, lease: Lease, now: float) -> int:
         """Whole seconds until a lease expires, for a primary; below 0 when it is long overdue."""
         return math.trunc(self.expiry(lease) - now)
-
-    def when_ended(self, lease_id: int, outcome: Outcome) -> None:
-        """Calls back once: True when this expired lease has been revoked (at once, if it has), False if another
-        leader has to decide about it."""
-        if lease_id not in self._leases or not self.is_primary:
-            outcome(lease_id not in self._leases)
-        else:
-            self._waiting.setdefault(lease_id, []).append(outcome)
 
     def enqueue(self, count: int, now: float) -> bool:
         """After a promotion, puts up to `count` leases into the heaps; True when all are in them.
@@ -263,7 +248,7 @@ class Lessor:
             if lease_id is None:
                 return True
             lease = self._leases.get(lease_id)
-            if lease is not None and lease.queued_in_reign != self._reign:
+            if lease is not None and lease.queued_in_epoch != self._epoch:
                 self._queue(lease, self.expiry(lease))
                 self._schedule_checkpoint(lease, now)
         return False
@@ -307,22 +292,22 @@ class Lessor:
             if remaining >= lease.ttl_seconds:
                 self._schedule_checkpoint(lease, now)
             elif remaining > 0:
-                lease.is_being_noted = True
+                lease.is_checkpoint_pending = True
                 found.append((lease.lease_id, remaining))
         return found
 
     # --- Heaps -------------------------------------------------------------------------------------------------
 
     def _queue(self, lease: Lease, time: float) -> None:
-        lease.queued_for, lease.queued_in_reign = time, self._reign
+        lease.queued_for, lease.queued_in_epoch = time, self._epoch
         heapq.heappush(self._expiries, (time, lease.lease_id))
 
     def _drop_dead_expiries(self) -> None:
         """Leases with a long time to live that are granted and revoked at once would pile up otherwise."""
         if self._dead_expiries <= len(self._leases) + LEASE_DEAD_ENTRIES:
             return
-        reign = self._reign
-        live = (lease for lease in self._leases.values() if lease.queued_in_reign == reign)
+        epoch = self._epoch
+        live = (lease for lease in self._leases.values() if lease.queued_in_epoch == epoch)
         self._expiries = [(lease.queued_for, lease.lease_id) for lease in live]
         heapq.heapify(self._expiries)
         self._dead_expiries = 0

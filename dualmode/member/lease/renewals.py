@@ -1,80 +1,184 @@
-"""Does: renews leases of one stream, many at a time, where that takes waiting, and answers in the order of requests.
+"""Keep-alives that cannot be served immediately: one queue for the member, and the response order of each stream.
 
-At a follower each renewal is a call to the leader, and a proxy may bring a thousand leases on one stream: one call
-after the other would take longer than they live.
+A follower must ask the leader, and a leader must sometimes confirm its leadership first. In both cases the keep-alives
+of all streams are queued here and renewed in batches by a few tasks. A batch holds whatever has accumulated when a task
+becomes free, so batching adds no delay. Renewing is idempotent, so a failed batch is retried until its requests time
+out, and clients do not notice a leader change.
 """
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Awaitable, Callable
+from typing import Final
 
 import trio
 
+from dualmode import errors, limits
 from dualmode.errors import RpcError
-from dualmode.member.lease.waiting import Answer
+from dualmode.member.lease.keep_alive_responses import KeepAliveResponse
+from dualmode.peer.renewal_batches import MAX_LEASES, RETRY
+from dualmode.rpc.calls import ServerStream
+from dualmode.runtime.waking import Signal
+
+#: Batches in flight, each on its own connection. An etcd leader serves a connection sequentially and blocks on an
+#: expired lease until it is revoked, so one would not be enough.
+CONCURRENT_BATCHES: Final = 8
+#: Unfinished renewals per member, and unsent responses per stream. Beyond these limits, streams are not read and flow
+#: control makes their clients wait.
+MEMBER_RENEWALS: Final = 32_768
+STREAM_RENEWALS: Final = 2048
 
 
-class Renewal(Answer):
-    """One that is under way, with the header that its answer begins with."""
+class Renewal:
+    """One queued keep-alive request."""
 
-    __slots__ = ("header_field", "lease_id", "ttl_seconds")
+    __slots__ = ("deadline", "has_timed_out", "header_field", "response", "stream", "ttl_seconds")
 
-    def __init__(self, lease_id: int, header_field: bytes) -> None:
-        super().__init__()
-        self.lease_id = lease_id
+    def __init__(
+        self, stream: StreamRenewals, response: KeepAliveResponse, header_field: bytes, deadline: float
+    ) -> None:
+        self.stream = stream
+        self.response = response
+        #: Taken before renewing, as in etcd: a response must not name a revision at which the lease was already gone.
         self.header_field = header_field
-        self.ttl_seconds = 0
+        self.deadline = deadline
+        self.ttl_seconds = RETRY
+        self.has_timed_out = False
 
 
-class Renewals:
-    """Of one stream. `renew` gives the time that a lease has got; at most `most` are under way."""
+class RenewalQueue:
+    """The member's unfinished renewals.
 
-    def __init__(self, renew: Callable[[int], Awaitable[int]], most: int) -> None:
+    `renew` takes lease IDs and returns a result for each (see `peer.renewal_batches`), or raises `RpcError`.
+    """
+
+    def __init__(
+        self,
+        renew: Callable[[list[int]], Awaitable[list[int]]],
+        timeout_seconds: float,
+        max_renewals: int = MEMBER_RENEWALS,
+    ) -> None:
+        self.timeout_seconds = timeout_seconds
+        #: How many more renewals may be added.
+        self.capacity = max_renewals
         self._renew = renew
-        self._entrance, self._line = trio.open_memory_channel[Renewal](most)
-        self._unanswered = 0
+        self._waiting: deque[Renewal] = deque()
+        self._idle_tasks = trio.lowlevel.ParkingLot()
+        self._finished = Signal()
+
+    def add(self, renewal: Renewal) -> None:
+        """Queue a renewal. The caller has checked `capacity`."""
+        if not self._waiting:
+            self._idle_tasks.unpark()
+        self._waiting.append(renewal)
+        self.capacity -= 1
+
+    async def wait_for_capacity(self) -> None:
+        """Wait until a renewal may be added."""
+        while self.capacity <= 0:
+            await self._finished.wait()
+
+    async def run(self) -> None:
+        """Renew batches until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for _ in range(CONCURRENT_BATCHES):
+                nursery.start_soon(self._work)
+
+    async def _work(self) -> None:
+        waiting = self._waiting
+        while True:
+            while not waiting:
+                await self._idle_tasks.park()
+            batch = [waiting.popleft() for _ in range(min(len(waiting), MAX_LEASES))]
+            if waiting:
+                self._idle_tasks.unpark()
+            await self._attempt(batch)
+            unfinished = self._finish(batch)
+            if unfinished:
+                await trio.sleep(limits.LEADER_RETRY_SECONDS)
+                waiting.extend(unfinished)  # at the end, so that expired leases cannot starve live ones
+            elif waiting:
+                await trio.lowlevel.checkpoint()  # a leader renews without yielding
+
+    async def _attempt(self, batch: list[Renewal]) -> None:
+        with trio.move_on_at(min([renewal.deadline for renewal in batch])):
+            try:
+                results = await self._renew([renewal.response.lease_id for renewal in batch])
+            except RpcError as error:
+                error.forget_raising()
+                return
+            for position, renewal in enumerate(batch):
+                renewal.ttl_seconds = results[position]
+
+    def _finish(self, batch: list[Renewal]) -> list[Renewal]:
+        """Send the responses that are ready and return the renewals to retry."""
+        now = trio.current_time()
+        unfinished: list[Renewal] = []
+        for renewal in batch:
+            if renewal.ttl_seconds != RETRY:
+                continue
+            if now >= renewal.deadline:
+                renewal.has_timed_out = True
+            elif renewal.stream.is_open:
+                unfinished.append(renewal)
+        for renewal in batch:
+            renewal.stream.send_ready()
+        if len(unfinished) < len(batch):
+            self.capacity += len(batch) - len(unfinished)
+            self._finished.set()
+        return unfinished
+
+
+class StreamRenewals:
+    """The queued keep-alives of one stream, whose responses are sent in request order."""
+
+    __slots__ = ("_max_renewals", "_queue", "_sent", "_stream", "unsent")
+
+    def __init__(self, stream: ServerStream, queue: RenewalQueue, max_renewals: int = STREAM_RENEWALS) -> None:
+        self._stream = stream
+        self._queue = queue
+        self._max_renewals = max_renewals
+        self._sent = Signal()
+        self.unsent: deque[Renewal] = deque()
 
     @property
-    def are_answered(self) -> bool:
-        """Whether an answer may be sent past them."""
-        return not self._unanswered
+    def is_open(self) -> bool:
+        """Whether the client can still receive responses."""
+        return self._stream.is_open
 
-    async def run(
-        self, next_renewal: Callable[[], Awaitable[Renewal | None]], answer: Callable[[Renewal], Awaitable[None]]
-    ) -> None:
-        """Works until `next_renewal` gives None and all are answered. Raises what it, a renewal or `answer` raises."""
-        fault: RpcError | None = None
-        async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._take, next_renewal, nursery)
-            async for renewal in self._line:
-                try:
-                    await renewal.wait()
-                    await answer(renewal)
-                except RpcError as error:
-                    fault = error
-                    break
-                self._unanswered -= 1
-            nursery.cancel_scope.cancel()
-        if fault is not None:
-            raise fault
+    def try_add(self, response: KeepAliveResponse, header_field: bytes) -> bool:
+        """Queue a keep-alive, or return False if the stream or the member is at its limit."""
+        queue = self._queue
+        if queue.capacity <= 0 or len(self.unsent) >= self._max_renewals:
+            return False
+        renewal = Renewal(self, response, header_field, trio.current_time() + queue.timeout_seconds)
+        self.unsent.append(renewal)
+        queue.add(renewal)
+        return True
 
-    async def _take(self, next_renewal: Callable[[], Awaitable[Renewal | None]], nursery: trio.Nursery) -> None:
-        with self._entrance:
-            try:
-                while (renewal := await next_renewal()) is not None:
-                    self._unanswered += 1
-                    await self._entrance.send(renewal)
-                    nursery.start_soon(self._finish, renewal)
-            except RpcError as error:  # whoever asked before is answered first
-                last = Renewal(0, b"")
-                last.fail(error)
-                self._unanswered += 1
-                await self._entrance.send(last)
+    async def wait_for_capacity(self) -> None:
+        """Wait until `try_add` would succeed."""
+        while len(self.unsent) >= self._max_renewals:
+            await self._sent.wait()
+        await self._queue.wait_for_capacity()
 
-    async def _finish(self, renewal: Renewal) -> None:
-        try:
-            renewal.ttl_seconds = await self._renew(renewal.lease_id)
-        except RpcError as error:
-            renewal.fail(error)
-        else:
-            renewal.reply(b"")
+    async def wait_until_sent(self) -> None:
+        """Wait until every queued keep-alive has its response."""
+        while self.unsent:
+            await self._sent.wait()
+
+    def send_ready(self) -> None:
+        """Send the responses that no unfinished renewal precedes. End the stream at the first one that timed out."""
+        unsent = self.unsent
+        frames: list[bytes] = []
+        while unsent and unsent[0].ttl_seconds != RETRY:
+            renewal = unsent.popleft()
+            frames.append(renewal.response.frame(renewal.header_field, renewal.ttl_seconds))
+        if frames:
+            self._stream.send_frames(b"".join(frames), len(frames))
+            self._sent.set()
+        if unsent and unsent[0].has_timed_out:
+            unsent.clear()
+            self._stream.end(errors.TIMEOUT)
+            self._sent.set()

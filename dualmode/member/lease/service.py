@@ -1,4 +1,8 @@
-"""Does: the calls of `etcdserverpb.Lease`. Granting and revoking go through the log, the rest is the leader's word."""
+"""The `etcdserverpb.Lease` service.
+
+Grants and revocations go through the Raft log. Keep-alives and TTL queries are served by the leader, which alone tracks
+expiry times.
+"""
 
 from __future__ import annotations
 
@@ -11,35 +15,39 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Guard, Leader, NoGuard, ProposeFor
-from dualmode.member.lease.keep_alive_answers import KeepAliveAnswers
+from dualmode.member.lease.keep_alive_responses import KeepAliveResponses
 from dualmode.member.lease.lessor import Lease, Lessor
-from dualmode.member.lease.renewals import Renewal, Renewals
-from dualmode.member.lease.waiting import Answer, Outcome
+from dualmode.member.lease.renewals import MEMBER_RENEWALS, STREAM_RENEWALS, RenewalQueue, StreamRenewals
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY
+from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.runtime.varints import varint
+from dualmode.rpc.local_calls import AwaitableReply
 
-#: Of one stream, where the leader has to be asked: a proxy brings a thousand leases on one.
-LEASE_RENEWALS_AT_ONCE: Final = 32
+#: How long the leader waits for a quorum and for pending entries before it asks for a retry (etcd: 1 s).
+LEADER_WAIT_SECONDS: Final = 1.0
+#: TTL queries in flight to the leader, each on its own connection.
+CONCURRENT_TTL_QUERIES: Final = 8
+#: TTL queries that may wait for the leader. Further ones fail with "too many requests".
+WAITING_TTL_QUERIES: Final = 10_000
 
 _SERVICE: Final = "etcdserverpb.Lease"
 
 
 class AttachedKeys(Protocol):
-    """Which keys hang on a lease (`storage.leases.Leases`)."""
+    """The keys attached to each lease (`storage.leases.Leases`)."""
 
     def keys_of(self, lease_id: int) -> Iterable[bytes]:
-        """In ascending order."""
+        """Return the lease's keys in ascending order."""
 
 
 class LeaseService:
-    """`etcdserverpb.Lease` of one member.
+    """The `etcdserverpb.Lease` service of one member.
 
-    `header_field` gives the header of an answer now (field 1, tag and length included), `next_lease_id` a positive id
-    for a lease whose client leaves the choice to us, `now` the lessor's clock.
+    `header_field` returns the current response header (field 1, including tag and length). `next_lease_id` returns a
+    positive ID for a grant that specifies none. `now` is the lessor's clock.
     """
 
     def __init__(
@@ -55,8 +63,9 @@ class LeaseService:
         request_timeout_seconds: float,
         now: Callable[[], float] = trio.current_time,
         guard: Guard | None = None,
-        most_answers: int = limits.REMEMBERED_KEEP_ALIVES,
-        most_renewals: int = LEASE_RENEWALS_AT_ONCE,
+        max_member_renewals: int = MEMBER_RENEWALS,
+        max_stream_renewals: int = STREAM_RENEWALS,
+        max_ttl_queries: int = WAITING_TTL_QUERIES,
     ) -> None:
         self._lessor = lessor
         self._attached = attached
@@ -68,11 +77,14 @@ class LeaseService:
         self._request_timeout_seconds = request_timeout_seconds
         self._now = now
         self._guard = guard or NoGuard()
-        self._answers = KeepAliveAnswers(most_answers)
-        self._most_renewals = most_renewals
+        self._responses = KeepAliveResponses()
+        self._renewals = RenewalQueue(self._renew, request_timeout_seconds, max_member_renewals)
+        self._max_stream_renewals = max_stream_renewals
+        self._ttl_slots = trio.Semaphore(CONCURRENT_TTL_QUERIES)
+        self._ttl_capacity = max_ttl_queries
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the service's entries for the method table."""
         return [
             Method(_SERVICE, "LeaseGrant", Kind.UNARY, *_messages("LeaseGrant"), self.grant),
             Method(_SERVICE, "LeaseRevoke", Kind.UNARY, *_messages("LeaseRevoke"), self.revoke),
@@ -81,10 +93,14 @@ class LeaseService:
             Method(_SERVICE, "LeaseLeases", Kind.UNARY, *_messages("LeaseLeases"), self.leases),
         ]
 
-    # --- Through the log ---------------------------------------------------------------------------------------
+    async def run(self) -> None:
+        """Process queued keep-alives until cancelled."""
+        await self._renewals.run()
+
+    # --- Grant and revoke ----------------------------------------------------------------------------------------
 
     def grant(self, call: UnaryCall, message: bytes) -> None:
-        """A lease without an id gets one of ours, which is then part of the proposal: every member must use it."""
+        """Propose a new lease. A missing ID is chosen before proposing, so that all members use the same one."""
         request = decode(etcdserverpb.LeaseGrantRequest, message)
         caller = self._guard.check_user(call)
         if request.ID == 0:
@@ -94,154 +110,211 @@ class LeaseService:
         self._propose(requests.LEASE_GRANT, message, request, call, caller)
 
     def revoke(self, call: UnaryCall, message: bytes) -> None:
-        """Answered when the lease and its keys are gone."""
+        """Propose to revoke a lease. The response is sent once the lease and its keys are deleted."""
         request = decode(etcdserverpb.LeaseRevokeRequest, message)
         caller = self._guard.check_user(call)
         self._propose(requests.LEASE_REVOKE, message, request, call, caller)
 
-    # --- Keep-alive --------------------------------------------------------------------------------------------
+    # --- Keep-alive ----------------------------------------------------------------------------------------------
 
     async def keep_alive(self, stream: ServerStream) -> None:
-        """One answer for each request, with TTL 0 for a lease that does not exist (any more)."""
-        renewals = Renewals(self._renew, self._most_renewals)
-        stream.answer_at_once(lambda messages: self._answer_at_once(stream, messages) if renewals.are_answered else 0)
-
-        async def next_renewal() -> Renewal | None:
-            while (message := await stream.receive()) is not None:
-                if renewals.are_answered and self._answer_at_once(stream, [message]):
-                    continue
-                lease_id = decode(etcdserverpb.LeaseKeepAliveRequest, message).ID
-                self._guard.check_renewal(stream, lease_id)
-                # etcd fills the header in before it renews: it must not tell a revision the lease did not live to see.
-                return Renewal(lease_id, self._header_field())
-            return None
-
-        async def answer(renewal: Renewal) -> None:
-            ids = _id_field(renewal.lease_id) + _ttl_field(renewal.ttl_seconds)
-            await stream.send(renewal.header_field + ids)
-
+        """Send one response per request, in order. A lease that does not exist is reported with TTL 0."""
+        renewals = StreamRenewals(stream, self._renewals, self._max_stream_renewals)
+        # Most requests are accepted in this callback. The task only wakes up for errors and for back-pressure.
+        stream.answer_at_once(lambda messages: self._accept(stream, renewals, messages, False))
         with self._leader_streams.holding(stream):
-            await renewals.run(next_renewal, answer)
+            failure: RpcError | None = None
+            try:
+                while (message := await stream.receive()) is not None:
+                    while stream.is_open and not self._accept(stream, renewals, [message], True):
+                        await stream.wait_for_room()
+                        await renewals.wait_for_capacity()
+            except RpcError as error:
+                failure = error
+            if stream.is_open:
+                await renewals.wait_until_sent()
+            if failure is not None:
+                raise failure
 
-    def _answer_at_once(self, stream: ServerStream, messages: list[bytes]) -> int:
-        """The usual case, which waits for nothing: this member surely leads, the leases are alive, and the client
-        reads. Returns how many requests were answered; the task looks at the next one."""
-        lessor, answers, guard = self._lessor, self._answers, self._guard
-        if not (lessor.is_primary and self._leader.is_confirmed) or stream.unsent_bytes > limits.STREAM_UNSENT_BYTES:
-            return 0
-        header_field, now = self._header_field(), self._now()
-        is_guarded = guard.guards_renewals
-        framed: list[bytes] = []
-        try:
-            for message in messages:
-                answer = answers.to(message)
-                if is_guarded:
-                    guard.check_renewal(stream, answer.lease_id)
-                ttl = lessor.renew_at_once(answer.lease_id, now)
-                if not ttl:
-                    break
-                if not answer.ttl_seconds:
-                    answers.remember(message, answer)
-                if ttl != answer.ttl_seconds or header_field is not answer.header_field:
-                    answer.make(header_field, ttl)
-                framed.append(answer.framed)
-        except RpcError as error:
-            error.forget_raising()  # the task is told the same
-        if framed:
-            stream.send_frames(b"".join(framed), len(framed))
-        return len(framed)
+    def _accept(self, stream: ServerStream, renewals: StreamRenewals, messages: list[bytes], raises: bool) -> int:
+        """Serve or queue keep-alive requests and return how many were accepted, counting from the first.
 
-    async def _renew(self, lease_id: int) -> int:
-        try:
-            with trio.fail_after(self._request_timeout_seconds):
-                while True:
-                    ttl = await self.renew_here(lease_id) if self._lessor.is_primary else None
-                    if ttl is None and not self._lessor.is_primary:
-                        ttl = await self._leader.keep_alive(lease_id)
-                    if ttl is not None:
-                        return ttl
-        except trio.TooSlowError:
-            raise errors.TIMEOUT from None
-        except RpcError as error:
-            if error == errors.LEASE_NOT_FOUND:
-                error.forget_raising()
-                return 0
-            raise
-
-    def is_known(self, lease_id: int) -> bool:
-        """Whether this member has applied a grant of it, and no end."""
-        return self._lessor.get(lease_id) is not None
-
-    async def renew_here(self, lease_id: int) -> int | None:
-        """Renews on this member, for clients and for other members: the TTL, or None if it ceased to lead meanwhile.
-
-        Raises LEASE_NOT_FOUND, LEADER_CHANGED, NOT_LEADER. An expired lease is not answered for until it has been
-        revoked: a leader that is lost before may leave it alive.
+        Stops at a queue limit and at an invalid or unauthorized request, whose error is raised if `raises` is set.
         """
-        lessor = self._lessor
-        if not self._leader.is_confirmed:
-            await self._leader.confirm()
-        while (lease := lessor.get(lease_id)) is not None and lease.has_checkpoint:
-            await self._clear_checkpoint(lease_id)
-        ttl = lessor.renew(lease_id, self._now())
-        if ttl:
-            return ttl
-        ended = Outcome()
-        lessor.when_ended(lease_id, ended.tell)
-        if await ended.wait():
-            raise errors.LEASE_NOT_FOUND
-        return None
-
-    async def _clear_checkpoint(self, lease_id: int) -> None:
-        """A lease that is renewed has its whole time again, also for the next leader, before the client hears so."""
-        request = etcdserverpb.LeaseCheckpointRequest(checkpoints=[etcdserverpb.LeaseCheckpoint(ID=lease_id)])
-        done = Answer()
-        self._propose(requests.LEASE_CHECKPOINT, request.SerializeToString(), request, done, NOBODY)
-        await done.wait()
-
-    # --- Questions ---------------------------------------------------------------------------------------------
-
-    def time_to_live(self, call: UnaryCall, message: bytes) -> None:
-        """The leader counts the time, so it is asked if this member is not it. TTL -1 says that there is no lease."""
-        request = decode(etcdserverpb.LeaseTimeToLiveRequest, message)
-        self._guard.check_user(call)
-        if self._lessor.is_primary:
-            self._answer_time_to_live(call, self.time_to_live_here(request), self._header_field())
-        else:
-            call.spawn(self._ask_time_to_live, call, request)
-
-    def time_to_live_here(self, request: Any) -> Any:
-        """A LeaseTimeToLiveResponse without header, for clients and for other members; TTL -1: no such lease."""
-        answer = etcdserverpb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1)
-        lease = self._lessor.get(request.ID)
-        if lease is not None:
-            answer.TTL = self._lessor.remaining_seconds(lease, self._now())
-            answer.grantedTTL = lease.ttl_seconds
-            if request.keys:
-                answer.keys.extend(self._attached.keys_of(request.ID))
-        return answer
-
-    async def _ask_time_to_live(self, call: UnaryCall, request: Any) -> None:
-        # The leader's keys are of this revision at least; where its answer names one, that stands behind this one.
-        header_field = self._header_field()
+        if stream.unsent_bytes > limits.STREAM_UNSENT_BYTES:
+            return 0
+        lessor, guard = self._lessor, self._guard
+        is_immediate = lessor.is_primary and not renewals.unsent and self._leader.is_confirmed
+        header_field, now = self._header_field(), self._now()
+        frames: list[bytes] = []
+        accepted = 0
         try:
-            with trio.fail_after(self._request_timeout_seconds):
-                answer = await self._leader.time_to_live(request)
-        except trio.TooSlowError:
-            raise errors.TIMEOUT from None
+            identity = self._identity_of(stream) if guard.is_on else None
+            for message in messages:
+                response = self._responses.get(message)
+                if identity is not None:
+                    self._authorize_renewal(stream, response.lease_id, identity)
+                ttl_seconds = lessor.renew(response.lease_id, now) if is_immediate else 0
+                if ttl_seconds:
+                    frames.append(response.frame(header_field, ttl_seconds))
+                elif renewals.try_add(response, header_field):
+                    is_immediate = False
+                else:
+                    break
+                accepted += 1
         except RpcError as error:
-            if error != errors.LEASE_NOT_FOUND:
+            if raises:
                 raise
             error.forget_raising()
-            answer = etcdserverpb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1)
-        self._answer_time_to_live(call, answer, header_field)
+        if frames:
+            stream.send_frames(b"".join(frames), len(frames))
+        return accepted
 
-    def _answer_time_to_live(self, call: UnaryCall, answer: Any, header_field: bytes) -> None:
-        self._guard.check_readable(call, answer.keys)
-        call.reply(header_field + answer.SerializeToString())
+    def _identity_of(self, stream: ServerStream) -> object:
+        """Authenticate the stream and return everything that its permissions depend on."""
+        caller = self._guard.check_user(stream)
+        return caller.username, caller.auth_revision, self._guard.auth_revision
+
+    def _authorize_renewal(self, stream: ServerStream, lease_id: int, identity: object) -> None:
+        """Check the permissions for the lease's keys, unless nothing has changed since they were last granted."""
+        lease = self._lessor.get(lease_id)
+        if lease is not None and lease.renewable_by != identity:
+            self._guard.check_renewal(stream, lease_id)
+            lease.renewable_by = identity
+
+    async def _renew(self, lease_ids: list[int]) -> list[int]:
+        if self._lessor.is_primary:
+            return await self.renew_as_leader(lease_ids)
+        return await self._leader.keep_alive(lease_ids)
+
+    async def renew_as_leader(self, lease_ids: list[int]) -> list[int]:
+        """Renew leases for clients or followers and return a result for each (see `peer.renewal_batches`).
+
+        An expired lease gets RETRY until it has been revoked, because a leader change before then would keep it alive.
+        Raises NOT_LEADER.
+        """
+        lessor = self._lessor
+        self._check_primary()
+        now = self._now()
+        is_confirmed = self._leader.is_confirmed
+        results = [lessor.renew(lease_id, now) if is_confirmed else 0 for lease_id in lease_ids]
+        remaining = [lease_id for position, lease_id in enumerate(lease_ids) if not results[position]]
+        if not remaining:
+            return results
+        for lease_id in remaining:
+            lessor.extend(lease_id, now)  # it must not expire during the wait
+        is_current = False
+        with trio.move_on_after(LEADER_WAIT_SECONDS):
+            try:
+                # An unknown lease may be committed, and acknowledged by a follower, but not yet applied here.
+                if not is_confirmed or not all(lessor.has(lease_id) for lease_id in remaining):
+                    await self._leader.confirm()
+                is_current = True
+                await self._clear_checkpoints(remaining)
+            except RpcError as error:
+                error.forget_raising()  # the affected leases get RETRY
+        self._check_primary()
+        now = self._now()
+        for position, lease_id in enumerate(lease_ids):
+            if results[position]:
+                continue
+            if not is_current:
+                results[position] = RETRY
+            else:
+                results[position] = (lessor.renew(lease_id, now) or RETRY) if lessor.has(lease_id) else NOT_FOUND
+        return results
+
+    def _check_primary(self) -> None:
+        if not self._lessor.is_primary:
+            raise errors.NOT_LEADER
+
+    async def _clear_checkpoints(self, lease_ids: list[int]) -> None:
+        """Remove the leases' checkpoints, so that the next leader also gives a renewed lease its full TTL."""
+        request = etcdserverpb.LeaseCheckpointRequest()
+        for lease_id in dict.fromkeys(lease_ids):
+            lease = self._lessor.get(lease_id)
+            if lease is not None and lease.has_checkpoint and self._now() < self._lessor.expiry(lease):
+                request.checkpoints.add(ID=lease_id)
+        if request.checkpoints:
+            done = AwaitableReply()
+            self._propose(requests.LEASE_CHECKPOINT, request.SerializeToString(), request, done, NOBODY)
+            await done.result()
+
+    # --- Queries -------------------------------------------------------------------------------------------------
+
+    def time_to_live(self, call: UnaryCall, message: bytes) -> None:
+        """Report a lease's remaining TTL according to the leader, or -1 if the lease does not exist."""
+        request = decode(etcdserverpb.LeaseTimeToLiveRequest, message)
+        self._guard.check_user(call)
+        lease = self._lessor.get(request.ID) if self._lessor.is_primary else None
+        if lease is not None:
+            self._send_time_to_live(call, self._describe(lease, request.keys), self._header_field())
+        else:
+            call.spawn(self._query_leader, call, request)
+
+    async def time_to_live_as_leader(self, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+        """Return a lease's remaining TTL, without a header, for a client or a follower.
+
+        Raises LEASE_NOT_FOUND, or another `RpcError` if the query should be retried.
+        """
+        self._check_primary()
+        if not self._lessor.has(lease_id) or not self._leader.is_confirmed:
+            with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
+                await self._leader.confirm()
+            if scope.cancelled_caught:
+                raise errors.TIMEOUT_WAIT_APPLIED
+            self._check_primary()
+        lease = self._lessor.get(lease_id)
+        if lease is None:
+            raise errors.LEASE_NOT_FOUND
+        return self._describe(lease, with_keys)
+
+    def _describe(self, lease: Lease, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
+        return etcdserverpb.LeaseTimeToLiveResponse(
+            ID=lease.lease_id,
+            TTL=self._lessor.remaining_seconds(lease, self._now()),
+            grantedTTL=lease.ttl_seconds,
+            keys=self._attached.keys_of(lease.lease_id) if with_keys else (),
+        )
+
+    async def _query_leader(self, call: UnaryCall, request: etcdserverpb.LeaseTimeToLiveRequest) -> None:
+        if self._ttl_capacity <= 0:
+            raise errors.TOO_MANY_REQUESTS
+        # The leader's keys are at least as new as this header. A revision in the leader's response overrides it.
+        header_field = self._header_field()
+        response: etcdserverpb.LeaseTimeToLiveResponse | None = None
+        self._ttl_capacity -= 1
+        try:
+            with trio.move_on_after(self._request_timeout_seconds):
+                async with self._ttl_slots:
+                    while (response := await self._try_query(request)) is None:  # noqa: ASYNC110
+                        await trio.sleep(limits.LEADER_RETRY_SECONDS)
+        finally:
+            self._ttl_capacity += 1
+        if response is None:
+            raise errors.TIMEOUT
+        self._send_time_to_live(call, response, header_field)
+
+    async def _try_query(
+        self, request: etcdserverpb.LeaseTimeToLiveRequest
+    ) -> etcdserverpb.LeaseTimeToLiveResponse | None:
+        """Query the current leader once. Return None if the query should be retried."""
+        try:
+            if self._lessor.is_primary:
+                return await self.time_to_live_as_leader(request.ID, request.keys)
+            return await self._leader.time_to_live(request.ID, request.keys)
+        except RpcError as error:
+            is_missing = error.forget_raising() == errors.LEASE_NOT_FOUND
+        return etcdserverpb.LeaseTimeToLiveResponse(ID=request.ID, TTL=-1) if is_missing else None
+
+    def _send_time_to_live(
+        self, call: UnaryCall, response: etcdserverpb.LeaseTimeToLiveResponse, header_field: bytes
+    ) -> None:
+        self._guard.check_readable(call, response.keys)
+        call.reply(header_field + response.SerializeToString())
 
     def leases(self, call: UnaryCall, message: bytes) -> None:
-        """The leases this member knows, the next to expire first; it reads no log."""
+        """List the leases known to this member, soonest expiry first. The read is not linearizable."""
         decode(etcdserverpb.LeaseLeasesRequest, message)
         self._guard.check_user(call)
         leases = self._lessor.by_expiry()
@@ -261,11 +334,3 @@ class LeaseService:
 
 def _messages(method: str) -> tuple[Any, Any]:
     return getattr(etcdserverpb, method + "Request"), getattr(etcdserverpb, method + "Response")
-
-
-def _id_field(lease_id: int) -> bytes:
-    return b"\x10" + varint(lease_id) if lease_id else b""
-
-
-def _ttl_field(ttl_seconds: int) -> bytes:
-    return b"\x18" + varint(ttl_seconds) if ttl_seconds else b""

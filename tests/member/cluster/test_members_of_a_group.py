@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import cast
 
 import pytest
 import trio
@@ -16,7 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError, RpcError, StartError
-from dualmode.member.cluster import announcing, peer_service
+from dualmode.member.cluster import announcing
 from dualmode.member.cluster.announcing import Announcer
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor, set_version
@@ -167,33 +166,6 @@ async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_fro
         assert group.snapshots_sent == 1
 
 
-async def test_a_lease_that_is_known_is_renewed_for_others_at_once(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """As etcd 3.7: however much is committed and not applied yet."""
-    monkeypatch.setattr(peer_service, "WAIT_APPLIED_SECONDS", 0.1)
-
-    async def never(index: int) -> None:
-        await trio.sleep_forever()
-
-    async with running(tmp_path) as group:
-        leader = await group.leader()
-        await ask(leader, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=5, TTL=60))
-        behind: Any = SimpleNamespace(
-            is_leader=True, node=leader.replica.node, applying=SimpleNamespace(wait_until=never)
-        )
-        hashes = leader.maintenance.hash_by_revision
-        answers = peer_service.MemberPeerService(
-            behind, leader.cluster, leader.lease, hashes, highest_cluster_version="3.7"
-        )
-        assert await answers.keep_alive(5) == 60
-        for is_leader, refusal in ((True, errors.TIMEOUT_WAIT_APPLIED), (False, errors.NOT_LEADER)):
-            behind.is_leader = is_leader
-            with pytest.raises(RpcError) as caught:
-                await answers.keep_alive(6)
-            assert caught.value == refusal
-
-
 async def test_a_name_of_every_kind_arrives(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()
@@ -312,38 +284,6 @@ async def test_a_member_that_differs_does_not_start(tmp_path: Path) -> None:
 
 
 # --- Leases at the leader -----------------------------------------------------------------------------------------
-
-
-class LeaseCalls:
-    """A PeerClient for leases: what each call to a URL gives, in order."""
-
-    def __init__(self, *outcomes: Any) -> None:
-        self._outcomes = list(outcomes)
-        self.urls: list[str] = []
-
-    async def keep_alive(self, url: str, lease_id: int) -> int:
-        await trio.lowlevel.checkpoint()
-        self.urls.append(url)
-        outcome = self._outcomes.pop(0)
-        if isinstance(outcome, Exception):
-            raise outcome
-        return int(outcome)
-
-
-async def test_lease_calls_find_the_leader_and_go_on_until_it_answers(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
-        leader, follower = await group.leader(), await group.follower()
-        calls = LeaseCalls(PeerError("cut"), errors.NOT_LEADER, errors.TIMEOUT_WAIT_APPLIED, 60)
-        with trio.fail_after(20):
-            assert await ClusterLeader(follower.replica, cast(PeerClient, calls), 0.5).keep_alive(5) == 60
-        assert set(calls.urls) == {f"http://{group.name_of(leader)}:2380"}
-        gone = LeaseCalls(errors.LEASE_NOT_FOUND)
-        with pytest.raises(RpcError) as caught:
-            await ClusterLeader(follower.replica, cast(PeerClient, gone), 0.5).keep_alive(5)
-        assert caught.value == errors.LEASE_NOT_FOUND
-        with pytest.raises(RpcError) as caught:
-            await ClusterLeader(leader.replica, cast(PeerClient, gone), 0.5).keep_alive(5)
-        assert caught.value == errors.LEADER_CHANGED
 
 
 async def test_a_leader_is_confirmed_by_a_majority_and_not_for_ever(tmp_path: Path) -> None:

@@ -98,12 +98,17 @@ class FakeStream:
     async def send(self, message: bytes) -> None:
         self.send_now(message)
 
+    async def wait_for_room(self) -> None:
+        while self.unsent_bytes:  # noqa: ASYNC110 - the test changes it
+            await trio.sleep(1)
+
     def on_drained(self, callback: Any) -> None: ...
 
     def on_gone(self, callback: Any) -> None: ...
 
     def end(self, error: RpcError | None = None) -> None:
         self.ended_with = error
+        self.is_open = False
 
 
 class FakeRows:
@@ -138,6 +143,8 @@ class OtherLeader:
         self.confirmation: RpcError | None = None
         self.confirmations = 0
         self.keep_alive_answer: int | RpcError = errors.NO_LEADER
+        self.batches: list[list[int]] = []
+        self.delay_seconds = 0.0
         self.time_to_live_answer: Any = errors.NO_LEADER
 
     async def confirm(self) -> None:
@@ -146,13 +153,14 @@ class OtherLeader:
         if self.confirmation is not None:
             raise self.confirmation
 
-    async def keep_alive(self, lease_id: int) -> int:
-        await trio.lowlevel.checkpoint()
+    async def keep_alive(self, lease_ids: list[int]) -> list[int]:
+        self.batches.append(lease_ids)
+        await trio.sleep(self.delay_seconds)
         if isinstance(self.keep_alive_answer, RpcError):
             raise self.keep_alive_answer
-        return self.keep_alive_answer
+        return [self.keep_alive_answer] * len(lease_ids)
 
-    async def time_to_live(self, request: Any) -> Any:
+    async def time_to_live(self, lease_id: int, with_keys: bool) -> Any:
         await trio.lowlevel.checkpoint()
         if isinstance(self.time_to_live_answer, RpcError):
             raise self.time_to_live_answer
@@ -185,6 +193,22 @@ class Scene:
             request_timeout_seconds=7.0,
             **options,
         )
+
+    async def serve(self, *streams: FakeStream) -> None:
+        """Run the service until these keep-alive streams have ended. Each records its error in `ended_with`."""
+
+        async def serve_one(stream: Any) -> None:
+            try:
+                await self.service.keep_alive(stream)
+            except RpcError as error:
+                stream.end(error)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.service.run)
+            async with trio.open_nursery() as handlers:
+                for stream in streams:
+                    handlers.start_soon(serve_one, stream)
+            nursery.cancel_scope.cancel()
 
     def header_field(self) -> bytes:
         return HEADERS.field(self.revision)

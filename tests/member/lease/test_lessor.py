@@ -80,28 +80,12 @@ def test_keeping_alive_moves_the_expiry() -> None:
 def test_what_cannot_be_kept_alive() -> None:
     lessor = primary()
     lessor.grant(7, 10, 0.0)
-    assert refusal(lessor.renew, 8, 0.0) == errors.LEASE_NOT_FOUND
+    assert lessor.renew(8, 0.0) == 0
     assert lessor.renew(7, 10.0) == 0, "it has expired, even if nobody has looked yet"
     assert lessor.expired(10.0, 10) == [7]
     assert lessor.renew(7, 11.0) == 0
     lessor.demote()
-    assert refusal(lessor.renew, 7, 0.0) == errors.NOT_LEADER
-
-
-def test_whoever_waits_for_the_end_hears_of_it() -> None:
-    lessor = primary()
-    lessor.grant(7, 10, 0.0)
-    lessor.grant(8, 10, 0.0)
-    heard: list[tuple[str, bool]] = []
-    for name, lease_id in (("a", 7), ("b", 7), ("c", 8), ("gone", 99)):
-        lessor.when_ended(lease_id, lambda was_revoked, name=name: heard.append((name, was_revoked)))  # type: ignore[misc]
-    assert heard == [("gone", True)]
-    lessor.revoke(7)
-    assert heard[1:] == [("a", True), ("b", True)]
-    lessor.demote()
-    assert heard[3:] == [("c", False)]
-    lessor.when_ended(8, lambda was_revoked: heard.append(("d", was_revoked)))
-    assert heard[4:] == [("d", False)]
+    assert lessor.renew(7, 0.0) == 0
 
 
 def test_only_the_primary_counts_time() -> None:
@@ -165,6 +149,7 @@ def test_what_a_restart_finds() -> None:
     lessor.load([Row(1, 10), Row(2, 100, 30), Row(3, 1)])
     lessor.promote(0.0, 1.0)
     assert [(lease.lease_id, lessor.expiry(lease)) for lease in lessor.by_expiry()] == [(3, 6.0), (1, 11.0), (2, 31.0)]
+    lessor.checkpoint(2, 0, 1.0)
     assert lessor.renew(2, 1.0) == 100
 
 
@@ -221,11 +206,11 @@ def test_checkpoints() -> None:
 def test_a_lease_is_not_renewed_at_once_while_a_checkpoint_is_on_its_way() -> None:
     lessor = primary(300.0)
     lessor.grant(1, 1000, 0.0)
-    assert lessor.renew_at_once(1, 1.0) == 1000
+    assert lessor.renew(1, 1.0) == 1000
     assert lessor.due_checkpoints(301.0, 10) == [(1, 700)]
-    assert lessor.renew_at_once(1, 302.0) == 0
+    assert lessor.renew(1, 302.0) == 0
     lessor.checkpoint(1, 0, 303.0)
-    assert lessor.renew_at_once(1, 304.0) == 1000
+    assert lessor.renew(1, 304.0) == 1000
 
 
 def test_checkpoints_are_given_in_bounded_batches() -> None:

@@ -60,11 +60,7 @@ class LessorMachine(RuleBasedStateMachine):
     def renew(self, lease_id: int) -> None:
         outcome = outcome_of(self.lessor.renew, lease_id, self.now)
         lease = self.model.get(lease_id)
-        if not self.is_primary:
-            assert outcome == errors.NOT_LEADER
-        elif lease is None:
-            assert outcome == errors.LEASE_NOT_FOUND
-        elif self.now >= lease[2]:
+        if not self.is_primary or lease is None or self.now >= lease[2] or lease[1]:
             assert outcome == 0
         else:
             assert outcome == lease[0]

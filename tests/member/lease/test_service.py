@@ -12,8 +12,8 @@ import trio.testing
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
-from dualmode.member.lease.waiting import Answer
 from dualmode.member.state import requests
+from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.lease.fakes import FakeCall, FakeStream, Scene
 
 
@@ -31,7 +31,9 @@ def time_to_live(scene: Scene, lease_id: int, keys: bool = False) -> Any:
 
 async def keep_alive(scene: Scene, *lease_ids: int) -> list[tuple[int, int]]:
     stream = FakeStream(*lease_ids)
-    await scene.service.keep_alive(stream)
+    await scene.serve(stream)
+    if stream.ended_with is not None:
+        raise stream.ended_with
     assert all(answer.header.revision == 5 for answer in stream.answers)
     return [(answer.ID, answer.TTL) for answer in stream.answers]
 
@@ -94,35 +96,27 @@ async def test_keep_alive_of_a_lease_that_was_granted_anew(autojump_clock: Any) 
     assert await keep_alive(scene, 9, 9) == [(9, 70), (9, 70)]
 
 
-async def test_keep_alives_beyond_what_is_remembered(autojump_clock: Any) -> None:
-    scene = Scene(most_answers=2)
-    for lease_id in (9, 300, 2**62):
-        grant(scene, lease_id, 60)
-    asked = (9, 300, 2**62, 300, 9)
-    assert await keep_alive(scene, *asked) == [(lease_id, 60) for lease_id in asked]
-
-
 @pytest.mark.parametrize("message", [b"\x08\x89\x00", b"\x08\x09\x10\x01", b"\x08\x07\x08\x09"])
 async def test_a_keep_alive_that_is_written_oddly(autojump_clock: Any, message: bytes) -> None:
     scene = Scene()
     grant(scene, 9, 60)
     stream = FakeStream()
     stream.requests.append(message)
-    await scene.service.keep_alive(stream)
+    await scene.serve(stream)
     assert [(answer.ID, answer.TTL) for answer in stream.answers] == [(9, 60)]
 
 
 async def test_keep_alives_of_a_client_that_does_not_read_wait(autojump_clock: Any) -> None:
-    """They are left to the task, which waits to send."""
     scene = Scene()
     grant(scene, 9, 60)
     stream = FakeStream(9)
     stream.unsent_bytes = limits.STREAM_UNSENT_BYTES + 1
-    frames: list[bytes] = []
-    stream.send_frames = lambda data, count: frames.append(data)  # type: ignore[method-assign]
-    await scene.service.keep_alive(stream)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(scene.serve, stream)
+        await trio.sleep(10)
+        assert stream.answers == []
+        stream.unsent_bytes = 0
     assert [(answer.ID, answer.TTL) for answer in stream.answers] == [(9, 60)]
-    assert frames == []
 
 
 async def test_keep_alive_of_an_expired_lease_waits_for_its_end(autojump_clock: Any) -> None:
@@ -171,7 +165,7 @@ async def test_keep_alive_gives_up_after_the_request_timeout(autojump_clock: Any
 
 @pytest.mark.parametrize(
     ("answer", "outcome"),
-    [(30, [(9, 30)]), (errors.LEASE_NOT_FOUND, [(9, 0)]), (errors.NO_LEADER, errors.NO_LEADER)],
+    [(30, [(9, 30)]), (0, [(9, 0)]), (errors.NO_LEADER, errors.TIMEOUT)],
 )
 async def test_keep_alive_on_a_follower_asks_the_leader(autojump_clock: Any, answer: Any, outcome: Any) -> None:
     scene = Scene(is_primary=False)
@@ -193,7 +187,7 @@ async def test_keep_alive_asks_a_majority_when_it_is_not_sure_to_lead(autojump_c
     scene.leader.confirmation = errors.LEADER_CHANGED
     with pytest.raises(RpcError) as caught:
         await keep_alive(scene, 9)
-    assert caught.value == errors.LEADER_CHANGED
+    assert caught.value == errors.TIMEOUT
 
 
 async def test_keep_alive_clears_a_checkpoint_before_it_answers(autojump_clock: Any) -> None:
@@ -221,9 +215,9 @@ async def test_keep_alive_clears_a_checkpoint_that_is_still_on_its_way(autojump_
     """It says what was left before, and is applied behind the keep-alive: the next leader would go by it."""
     scene = Scene(applies_at_once=False)
     lease = scene.lessor.grant(9, 1000, trio.current_time())
-    lease.is_being_noted = True
+    lease.is_checkpoint_pending = True
     note = pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=9, remaining_TTL=600)])
-    scene.propose(requests.LEASE_CHECKPOINT, note.SerializeToString(), note, Answer())
+    scene.propose(requests.LEASE_CHECKPOINT, note.SerializeToString(), note, AwaitableReply())
 
     async def apply_soon() -> None:
         await trio.testing.wait_all_tasks_blocked()
@@ -261,7 +255,10 @@ async def test_time_to_live(autojump_clock: Any) -> None:
     assert (answer.ID, answer.TTL, answer.grantedTTL, list(answer.keys)) == (9, 58, 60, [])
     assert answer.header.revision == 5
     assert list(time_to_live(scene, 9, keys=True).keys) == [b"a", b"b"]
-    unknown = time_to_live(scene, 10)
+    call, request = FakeCall(), pb.LeaseTimeToLiveRequest(ID=10)
+    scene.service.time_to_live(call, request.SerializeToString())
+    await call.run_spawned()
+    unknown = scene.outcome(call, request)
     assert (unknown.ID, unknown.TTL, unknown.grantedTTL, unknown.header.revision) == (10, -1, 0, 5)
 
 
@@ -270,7 +267,7 @@ async def test_time_to_live(autojump_clock: Any) -> None:
     [
         (pb.LeaseTimeToLiveResponse(ID=9, TTL=3, grantedTTL=60, keys=[b"a"]), (9, 3, 60)),
         (errors.LEASE_NOT_FOUND, (9, -1, 0)),
-        (errors.NO_LEADER, errors.NO_LEADER),
+        (errors.NO_LEADER, errors.TIMEOUT),
     ],
 )
 async def test_time_to_live_on_a_follower_asks_the_leader(autojump_clock: Any, answer: Any, outcome: Any) -> None:
@@ -295,7 +292,7 @@ async def test_keys_from_the_leader_are_not_told_under_a_later_revision(
     scene = Scene(is_primary=False)
     request = pb.LeaseTimeToLiveRequest(ID=9, keys=True)
 
-    async def answer(_: Any) -> Any:
+    async def answer(lease_id: int, with_keys: bool) -> Any:
         await trio.lowlevel.checkpoint()
         scene.revision = 8  # applied here while the answer was under way
         found = pb.LeaseTimeToLiveResponse(ID=9, TTL=3, keys=[b"a"])
@@ -312,7 +309,7 @@ async def test_keys_from_the_leader_are_not_told_under_a_later_revision(
 async def test_time_to_live_on_a_follower_gives_up(autojump_clock: Any) -> None:
     scene = Scene(is_primary=False)
 
-    async def never(request: Any) -> Any:
+    async def never(lease_id: int, with_keys: bool) -> Any:
         await trio.sleep_forever()
 
     scene.leader.time_to_live = never  # type: ignore[method-assign]

@@ -1,0 +1,96 @@
+"""Lease requests in an in-process cluster: finding the leader, and the cached authorization of keep-alives."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from dualmode import errors, limits
+from dualmode.api import authpb
+from dualmode.api import etcdserverpb as pb
+from dualmode.config.settings import AuthSettings
+from dualmode.errors import RpcError
+from dualmode.member.lease.cluster_leader import ClusterLeader
+from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
+from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.rpc.metadata import CallMetadata
+from tests.member.cluster.group import running
+from tests.member.conftest import running_member
+from tests.member.lease.fakes import FakeStream
+
+
+@pytest.mark.slow
+async def test_a_call_to_a_frozen_leader_is_abandoned_when_another_is_elected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "PEER_CALL_SECONDS", 1000.0)
+    async with running(tmp_path) as group:
+        leader, follower, urls = await group.leader(), await group.follower(), list[str]()
+
+        async def freeze(url: str, lease_ids: list[int]) -> None:
+            urls.append(url)
+            group.cut(leader)
+            await trio.sleep_forever()
+
+        client: Any = SimpleNamespace(keep_alive=freeze)
+        for member in (leader, follower):  # the leader does not call itself
+            with trio.fail_after(60), pytest.raises(RpcError) as caught:
+                await ClusterLeader(member.replica, client, 0.5).keep_alive([5])
+            assert caught.value == errors.NO_LEADER
+        assert urls == [f"http://{group.name_of(leader)}:2380"]
+
+
+async def as_root(member: MemberServer, kind: int, request: Any) -> None:
+    reply = AwaitableReply()
+    member.replica.pending.propose(kind, request.SerializeToString(), request, reply, member.access.root())
+    await reply.result()
+
+
+async def renew_as(member: MemberServer, user: str) -> int | RpcError:
+    stream: Any = FakeStream(7)
+    stream.metadata, stream.peer = CallMetadata(()), SimpleNamespace(common_name=user)
+    try:
+        await member.lease.keep_alive(stream)
+    except RpcError as error:
+        return error
+    return int(stream.answers[0].TTL)
+
+
+async def test_keep_alives_read_the_keys_only_when_keys_or_permissions_have_changed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running_member(tmp_path, auth=AuthSettings(trusts_certificates=True)) as member:
+        no_password = authpb.UserAddOptions(no_password=True)
+        for name in ("root", "alice", "bob"):
+            await as_root(member, requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name=name, options=no_password))
+            await as_root(member, requests.AUTH_ROLE_ADD, pb.AuthRoleAddRequest(name=name))
+            await as_root(member, requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user=name, role=name))
+        permission = authpb.Permission(permType=authpb.Permission.WRITE, key=b"a")
+        grant = pb.AuthRoleGrantPermissionRequest(name="alice", perm=permission)
+        await as_root(member, requests.AUTH_ROLE_GRANT_PERMISSION, grant)
+        await as_root(member, requests.AUTH_ENABLE, pb.AuthEnableRequest())
+        await as_root(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=600))
+        await as_root(member, requests.PUT, pb.PutRequest(key=b"a", lease=7))
+
+        reads, keys_of = list[int](), member.store.leases.keys_of
+
+        def counted(lease_id: int) -> list[bytes]:
+            reads.append(lease_id)
+            return keys_of(lease_id)
+
+        monkeypatch.setattr(member.store.leases, "keys_of", counted)
+        assert [await renew_as(member, "alice") for _ in range(3)] == [600] * 3
+        assert reads == [7]
+        assert await renew_as(member, "bob") == errors.PERMISSION_DENIED
+        await as_root(member, requests.PUT, pb.PutRequest(key=b"b", lease=7))
+        assert await renew_as(member, "alice") == errors.PERMISSION_DENIED
+        await as_root(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"b"))
+        assert await renew_as(member, "alice") == 600
+        revoke = pb.AuthRoleRevokePermissionRequest(role="alice", key=b"a")
+        await as_root(member, requests.AUTH_ROLE_REVOKE_PERMISSION, revoke)
+        assert await renew_as(member, "alice") == errors.PERMISSION_DENIED

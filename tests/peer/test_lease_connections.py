@@ -1,0 +1,117 @@
+"""Forwarded lease requests against a dualmode leader and against a server that behaves like etcd's."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import h11
+import pytest
+import trio
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import leasepb
+from dualmode.errors import PeerError, RpcError
+from dualmode.peer.client import PeerClient
+from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
+from tests.peer.fakes import speaking
+
+
+class EtcdLeader:
+    """An HTTP/1.1 server with etcd's lease routes. Lease 5 exists, and lease 6 is refused."""
+
+    def __init__(self, requests_per_connection: int) -> None:
+        self.url = ""
+        self.connections = 0
+        self.paths: list[bytes] = []
+        self._requests_per_connection = requests_per_connection
+
+    async def serve(self, stream: trio.SocketStream) -> None:
+        self.connections += 1
+        http = h11.Connection(h11.SERVER)
+        with contextlib.suppress(trio.BrokenResourceError):
+            for _ in range(self._requests_per_connection):
+                body = b""
+                while not isinstance(event := http.next_event(), h11.EndOfMessage):
+                    if event is h11.NEED_DATA:
+                        http.receive_data(await stream.receive_some())
+                    elif isinstance(event, h11.Request):
+                        self.paths.append(event.target)
+                    elif isinstance(event, h11.Data):
+                        body += event.data
+                    else:
+                        return
+                status, content = self._respond(self.paths[-1], body)
+                # Like Go, send a body of more than 2 kB in chunks.
+                headers = [("content-length", str(len(content)))] if len(content) <= 2048 else []
+                parts = [h11.Data(data=content[start : start + 2048]) for start in range(0, len(content), 2048)]
+                for part in (h11.Response(status_code=status, headers=headers), *parts, h11.EndOfMessage()):
+                    await stream.send_all(http.send(part) or b"")
+                http.start_next_cycle()
+            await stream.send_eof()
+            async for _ in stream:
+                pass
+
+    def _respond(self, path: bytes, body: bytes) -> tuple[int, bytes]:
+        if path == b"/leases/internal":
+            found = pb.LeaseTimeToLiveResponse(ID=5, TTL=9, keys=[b"%04d" % number for number in range(1000)])
+            return 200, leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=found).SerializeToString()
+        if path != b"/leases":
+            return 404, b"404 page not found\n"
+        lease_id = pb.LeaseKeepAliveRequest.FromString(body).ID
+        if lease_id == 5:
+            return 200, pb.LeaseKeepAliveResponse(ID=5, TTL=60).SerializeToString()
+        return (400, b"not a primary lessor\n") if lease_id == 6 else (404, b"lease not found\n")
+
+
+@contextlib.asynccontextmanager
+async def etcd_leader(requests_per_connection: int = 10_000) -> AsyncIterator[tuple[EtcdLeader, PeerClient]]:
+    leader, client = EtcdLeader(requests_per_connection), PeerClient(None)
+    [listener] = await trio.open_tcp_listeners(0, host="127.0.0.1")
+    leader.url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(trio.serve_listeners, leader.serve, [listener])
+        yield leader, client
+        await client.close()
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
+    async with speaking(0xA, tmp_path) as end:
+        client = PeerClient(None)
+        assert await client.keep_alive(end.url, [5, 6, -1, 2**63 - 1]) == [60, RETRY, NOT_FOUND, NOT_FOUND]
+        assert await client.keep_alive(end.url, [5] * MAX_LEASES) == [60] * MAX_LEASES
+        end.service.refusal = errors.NOT_LEADER
+        with pytest.raises(PeerError, match="not a primary lessor"):
+            await client.keep_alive(end.url, [5])
+        end.service.refusal = errors.LEASE_NOT_FOUND
+        with pytest.raises(RpcError) as caught:
+            await client.time_to_live(end.url, 7, False)
+        assert caught.value == errors.LEASE_NOT_FOUND
+        await client.close()
+
+
+async def test_an_etcd_leader_gets_pipelined_requests_on_one_connection() -> None:
+    async with etcd_leader() as (leader, client):
+        assert await client.keep_alive(leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]
+        assert len((await client.time_to_live(leader.url, 5, True)).keys) == 1000
+        assert await client.keep_alive(leader.url, [7, 5] * 128) == [NOT_FOUND, 60] * 128
+        assert (leader.connections, leader.paths.count(b"/dualmode/leases")) == (1, 1)
+
+
+async def test_a_connection_that_the_leader_has_closed_is_replaced() -> None:
+    async with etcd_leader(requests_per_connection=3) as (leader, client):
+        assert await client.keep_alive(leader.url, [5, 5]) == [60, 60]
+        assert await client.keep_alive(leader.url, [5, 7, 5]) == [60, NOT_FOUND, RETRY]
+        assert leader.connections == 2
+
+
+async def test_the_responses_to_a_cancelled_call_are_not_given_to_the_next_one() -> None:
+    async with etcd_leader() as (leader, client):
+        assert await client.keep_alive(leader.url, [5]) == [60]
+        with trio.CancelScope() as scope:
+            scope.cancel()
+            await client.keep_alive(leader.url, [7])
+        assert await client.keep_alive(leader.url, [5]) == [60]
