@@ -25,9 +25,12 @@ _BY_KEY: Final = 0
 
 
 def check(request: Any) -> None:
-    """Whether a RangeRequest can be streamed: in the order of keys, and all of them."""
+    """Raise the error that etcd returns for a RangeRequest that it does not stream.
+
+    A sort target without a sort order is accepted, and sorts in ascending order as it does for Range.
+    """
     checks.check_range(request)
-    if request.sort_order not in (_NONE, _ASCEND) or request.sort_target != _BY_KEY:
+    if request.sort_order != _NONE and (request.sort_order != _ASCEND or request.sort_target != _BY_KEY):
         raise _SORTED
     if ranges.is_filtered(request):
         raise _FILTERED

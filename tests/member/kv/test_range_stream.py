@@ -75,6 +75,8 @@ REQUESTS = [
     {"count_only": True},
     {"serializable": True},
     {"sort_order": 1},
+    {"sort_target": 3},
+    {"sort_target": 4, "limit": 20},
     {"range_end": b""},
     {"range_end": b"000"},
 ]
@@ -149,7 +151,7 @@ async def test_a_compaction_takes_nothing_from_a_stream_that_has_begun(member: M
     [
         ({}, Code.INVALID_ARGUMENT, "key is not provided"),
         ({"key": b"a", "sort_order": 2}, Code.UNIMPLEMENTED, "custom sort orders"),
-        ({"key": b"a", "sort_target": 1}, Code.UNIMPLEMENTED, "custom sort orders"),
+        ({"key": b"a", "sort_target": 1, "sort_order": 1}, Code.UNIMPLEMENTED, "custom sort orders"),
         ({"key": b"a", "max_mod_revision": 1}, Code.UNIMPLEMENTED, "revision filters"),
         ({"key": b"a", "sort_target": 9}, Code.INVALID_ARGUMENT, "invalid sort option"),
     ],
@@ -158,3 +160,9 @@ def test_what_cannot_be_streamed(fields: dict[str, Any], code: Code, text: str) 
     with pytest.raises(RpcError, match=text) as caught:
         check(pb.RangeRequest(**fields))
     assert caught.value.code == code
+
+
+async def test_a_sort_target_without_an_order_sorts_ascending(member: MemberServer) -> None:
+    await ask(member, requests.PUT, pb.PutRequest(key=b"000"))
+    chunks = await stream(member, pb.RangeRequest(key=b"\0", range_end=b"\0", sort_target=pb.RangeRequest.MOD))
+    assert [kv.key for kv in together(chunks).kvs] == [b"%03d" % number for number in (*range(1, KEYS), 0)]
