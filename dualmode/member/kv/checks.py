@@ -10,7 +10,6 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction, are_sound
-from dualmode.storage.mvcc.interval import FROM_KEY
 
 _SORT_ORDERS: Final = frozenset((0, 1, 2))
 _SORT_TARGETS: Final = frozenset((0, 1, 2, 3, 4))
@@ -58,7 +57,6 @@ def check_txn(transaction: Transaction) -> None:
         # One operation cannot write a key twice, unless it is a transaction itself: the usual compare-and-put.
         if len(branch) > 1 or (branch and branch[0].kind == TXN):
             _written_by(branch)
-            _check_kept(branch, None)
 
 
 def _check_operations(transaction: Transaction) -> None:
@@ -115,24 +113,6 @@ def _written_by(branch: list[Operation]) -> tuple[set[bytes], Intervals]:
             _refuse_overlap((key,), puts, deletes)
             puts.add(key)
     return puts, deletes
-
-
-def _check_kept(branch: list[Operation], gone_from: bytes | None) -> bytes | None:
-    """Raises KEY_NOT_FOUND for a put that is to keep the value or the lease of a key that an earlier operation deletes:
-    members of etcd end at such an entry. Only a deletion of everything from a key on gets past DUPLICATE_KEY.
-    `gone_from` is that key before the branch; gives it behind it."""
-    for operation in branch:
-        kind, request = operation.kind, operation.request
-        if kind == PUT:
-            if gone_from is not None and request.key >= gone_from and (request.ignore_value or request.ignore_lease):
-                raise errors.KEY_NOT_FOUND
-        elif kind == DELETE_RANGE:
-            if request.range_end == FROM_KEY:
-                gone_from = request.key if gone_from is None else min(gone_from, request.key)
-        elif kind == TXN:
-            ends = _check_kept(request.success, gone_from), _check_kept(request.failure, gone_from)
-            gone_from = min((end for end in ends if end is not None), default=None)
-    return gone_from
 
 
 def _literal_interval(request: Any) -> tuple[bytes, bytes]:

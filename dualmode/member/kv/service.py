@@ -12,7 +12,7 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.member.auth.call_access import Access
-from dualmode.member.kv import checks, long_counts
+from dualmode.member.kv import checks, long_counts, unsafe_branches
 from dualmode.member.kv.bounded_reads import BoundedReads
 from dualmode.member.kv.key_count import KeyNumber
 from dualmode.member.kv.long_answers import LongAnswers
@@ -28,7 +28,7 @@ from dualmode.member.state.kv.counts import LongCountError
 from dualmode.member.state.kv.operations import Operations
 from dualmode.member.state.kv.ranges import LongRangeError
 from dualmode.member.state.kv.transaction import Transaction, take_apart
-from dualmode.rpc.calls import Kind, Method, UnaryCall
+from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.long_work import LongWork
 from dualmode.storage.mvcc.large_records import ManyLargeError
@@ -183,26 +183,29 @@ class KvService:
             self._replica.pending.when_readable(lambda: self._answer_reads(call, message, keys), call)
             return
         usual = transaction_fast_path.read(message, self._max_txn_operations)
-        if usual is not None:
+        if usual is not None and not unsafe_branches.is_unsafe(usual.failure):
             checks.check_txn(usual)
             self._propose(requests.TXN, message, usual, call)
             return
         request = decode(etcdserverpb.TxnRequest, message)
         transaction = take_apart(request, self._max_txn_operations)
         checks.check_txn(transaction)
-        if not checks.is_read_only(transaction):
+        if unsafe_branches.is_unsafe(transaction.success) or unsafe_branches.is_unsafe(transaction.failure):
+            reply = unsafe_branches.disable(request, transaction, call)
+            self._propose(requests.TXN, request.SerializeToString(), take_apart(request), call, reply)
+        elif not checks.is_read_only(transaction):
             self._propose(requests.TXN, request.SerializeToString(), transaction, call)  # see `delete_range`
         elif checks.is_serializable(transaction):
             self._answer_txn(call, message, transaction)
         else:
             self._replica.pending.when_readable(lambda: self._answer_txn(call, message, transaction), call)
 
-    def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall) -> None:
+    def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall, reply: Reply | None = None) -> None:
         caller = self._access.named_caller_of(call) if self._accounts.is_enabled else NOBODY
         if kind != requests.PUT and self._missing_checks.checks:
-            self._propose_prechecked(kind, message, request, call, caller)
+            self._propose_prechecked(kind, message, request, call if reply is None else reply, caller)
         else:
-            self._replica.pending.propose(kind, message, request, call, caller)
+            self._replica.pending.propose(kind, message, request, call if reply is None else reply, caller)
 
     def _answer_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
         if self._accounts.is_enabled:

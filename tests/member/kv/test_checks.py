@@ -74,10 +74,6 @@ BAD_BRANCHES = [
     ([nested([delete(b"k")]), put()], errors.DUPLICATE_KEY),
     ([nested([put()]), nested([put()])], errors.DUPLICATE_KEY),
     ([nested([delete(b"k")]), nested([put()])], errors.DUPLICATE_KEY),
-    # An entry with one of these ends etcd's members.
-    ([delete(b"a", b"\0"), put(ignore_value=True)], errors.KEY_NOT_FOUND),
-    ([delete(b"a", b"\0"), nested([], [put(ignore_lease=True)])], errors.KEY_NOT_FOUND),
-    ([nested([delete(b"k", b"\0")]), delete(b"z", b"\0"), put(ignore_value=True)], errors.KEY_NOT_FOUND),
     ([put() for _ in range(3)], errors.TOO_MANY_OPERATIONS),
     ([nested([nested([put()])])], errors.TOO_MANY_OPERATIONS),
 ]

@@ -1,0 +1,45 @@
+"""A branch that deletes a key and then keeps its value fails, but only if the transaction takes that branch."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.state import requests
+from tests.member.conftest import ask, running_member
+from tests.member.kv.test_checks import delete, nested, put
+from tests.rpc.calling import call_unary
+
+UNSAFE = [
+    [delete(b"a", b"\0"), put(ignore_value=True)],
+    [delete(b"a", b"\0"), nested([put(ignore_lease=True)])],
+    [nested([delete(b"k", b"\0")]), delete(b"z", b"\0"), put(ignore_value=True)],
+]
+#: The version of `k` is 1.
+HOLDS, FAILS = [pb.Compare(key=b"k", version=1)], [pb.Compare(key=b"k", version=2)]
+
+
+@pytest.mark.parametrize("unsafe", UNSAFE)
+async def test_only_the_branch_that_is_taken_counts(tmp_path: Path, unsafe: list[pb.RequestOp]) -> None:
+    safe = [put(b"other")]
+    async with running_member(tmp_path) as member:
+        await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=b"v"))
+        before = member.store.get(b"k")
+        for request in (
+            pb.TxnRequest(compare=HOLDS, success=unsafe, failure=safe),
+            pb.TxnRequest(compare=FAILS, success=safe, failure=unsafe),
+        ):
+            with pytest.raises(errors.RpcError) as caught:
+                await call_unary(member.kv.txn, request.SerializeToString())
+            assert caught.value == errors.KEY_NOT_FOUND
+        assert member.store.revision == 2
+        for request in (
+            pb.TxnRequest(compare=HOLDS, success=safe, failure=unsafe),
+            pb.TxnRequest(compare=FAILS, success=unsafe, failure=safe),
+        ):
+            response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, request.SerializeToString()))
+            assert [one.WhichOneof("response") for one in response.responses] == ["response_put"]
+        assert (member.store.revision, member.store.get(b"k")) == (4, before)
