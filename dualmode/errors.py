@@ -41,6 +41,10 @@ class NoSpaceError(StorageError):
     """The disk is full. Nothing of what was to be written is left half-done; later tries may succeed."""
 
 
+class CorruptionError(StorageError):
+    """Stored data is damaged or missing. The message names the file or directory and the remedy."""
+
+
 class InUseError(StorageError):
     """Another process has the directory."""
 

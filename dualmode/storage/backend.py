@@ -20,16 +20,17 @@ from pathlib import Path
 from time import perf_counter
 from typing import Any, Final, Protocol, TypeVar
 
-from rocksdict import BottommostLevelCompaction, CompactOptions, ReadOptions
+from rocksdict import ReadOptions
 
-from dualmode.errors import NoSpaceError, StorageError
+from dualmode.errors import CorruptionError, NoSpaceError, StorageError
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.column_families import Database
-from dualmode.storage.memtable_flushing import Room
-from dualmode.storage.rocksdb import check, fail
-from dualmode.storage.view import View, Walk
+from dualmode.storage.failures import FailureLatch, classify, corruption
+from dualmode.storage.memtable_flushing import FlushControl
+from dualmode.storage.rocksdb import RECORDS_FROM
+from dualmode.storage.view import View, Walk, check_cursor
 from dualmode.storage.wal.files import sync_directory
 
 #: Rows that are read before anybody looks how long they are: a megabyte, where they are longest.
@@ -104,18 +105,27 @@ class Reader(Protocol):
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
         """The keys, read as they are asked for."""
 
+    def report_corruption(self, detail: str) -> CorruptionError:
+        """Record that the store's contents are inconsistent, which stops the member, and return the error to raise."""
+
+
+def has_data_files(directory: Path) -> bool:
+    """Return whether `directory` holds RocksDB table or blob files."""
+    return directory.is_dir() and any(name.endswith((".sst", ".blob")) for name in os.listdir(directory))
+
 
 class Backend:
     """One open store. It belongs to one thread, except that `flush`, `compact` and `View` reads may run beside it."""
 
-    def __init__(self, database: Any, directory: Path) -> None:
+    def __init__(self, database: Any, directory: Path, read_only: bool = False) -> None:
         self.directory = directory
+        self._failures = FailureLatch(directory, persists=not read_only)
         self._database = database
         self._database_get = database.get
         #: What is seen and not written yet.
         self._postponed: PostponedRows | None = None
         #: Whether there is room for what is written, and when it is flushed.
-        self.room = Room(database, directory)
+        self.flushing = FlushControl(database, directory, self._failures)
         #: False while the log lacks what it comes from: the store must not have what a crash may take from the log.
         self.may_write_postponed = True
         #: How long `write` took, with etcd's bounds.
@@ -129,8 +139,11 @@ class Backend:
         files are damaged or missing.
         """
         path = Path(directory)
-        if read_only and not (path / "CURRENT").exists():
-            raise StorageError(f"there is no store in {path}")
+        if not (path / "CURRENT").exists():
+            if has_data_files(path):  # RocksDB would create an empty database and delete them
+                raise corruption(path / "CURRENT", "the file is missing")
+            if read_only:
+                raise StorageError(f"there is no store in {path}")
         try:
             if not read_only and not path.is_dir():
                 path.mkdir(mode=0o700)
@@ -138,8 +151,12 @@ class Backend:
             if not read_only:
                 sync_directory(path.parent)  # RocksDB syncs what is in its folder, and the folder's own name is ours
         except Exception as error:
-            fail("open", path, error)
-        return cls(database, path)
+            raise classify("open the store in", path, error) from error
+        return cls(database, path, read_only)
+
+    def report_corruption(self, detail: str) -> CorruptionError:
+        """Record that the store's contents are inconsistent, which stops the member, and return the error to raise."""
+        return self._failures.report_corruption(detail)
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
@@ -151,7 +168,7 @@ class Backend:
         try:
             return self._database_get(key)  # type: ignore[no-any-return]
         except Exception as error:
-            fail("read", self.directory, error)
+            raise self._failures.record("read", error) from error
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         """The values of several rows, for less than as many single reads."""
@@ -160,7 +177,7 @@ class Backend:
         try:
             return self._database.get_many(keys)  # type: ignore[no-any-return]
         except Exception as error:
-            fail("read", self.directory, error)
+            raise self._failures.record("read", error) from error
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows with low <= key < high, in order, read as they are asked for."""
@@ -168,12 +185,15 @@ class Backend:
         return self._stored(low, high) if postponed is None else postponed.scan(low, high, self._stored)
 
     def _stored(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
+        if low < RECORDS_FROM < high:
+            yield from self._stored(low, RECORDS_FROM)
+            low = RECORDS_FROM
         cursor = self._cursor(low, high)
         valid, key, value, advance = cursor.valid, cursor.key, cursor.value, cursor.next
         while valid():
             yield key(), value()
             advance()
-        check(cursor, self.directory)
+        check_cursor(cursor, self._failures)
 
     def rows(self, low: bytes, high: bytes, limit: int = 0) -> list[tuple[bytes, bytes]]:
         """The first `limit` rows (0: all) with low <= key < high."""
@@ -194,7 +214,7 @@ class Backend:
             if len(found) == limit:
                 return found
             advance()
-        check(cursor, self.directory)
+        check_cursor(cursor, self._failures)
         return found
 
     def values(
@@ -239,7 +259,7 @@ class Backend:
             cursor.next()
         if cursor.valid():
             return False
-        check(cursor, self.directory)
+        check_cursor(cursor, self._failures)
         return True
 
     def _values_by_cursor(self, low: bytes, high: bytes, limit: int) -> list[bytes]:
@@ -252,7 +272,7 @@ class Backend:
             if len(found) == limit:
                 return found
             advance()
-        check(cursor, self.directory)
+        check_cursor(cursor, self._failures)
         return found
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
@@ -266,7 +286,7 @@ class Backend:
         while valid():
             yield key()
             advance()
-        check(cursor, self.directory)
+        check_cursor(cursor, self._failures)
 
     def count(self, low: bytes, high: bytes) -> int:
         """How many rows have low <= key < high."""
@@ -310,12 +330,12 @@ class Backend:
         """
         twin = self.view() if has_twin else None
         if walked is None:
-            below, above, boundary = self._database.all_cursors(ReadOptions())
-            return View(below, above, boundary, self.directory, self._postponed, twin)
+            main, records = self._database.all_cursors(ReadOptions())
+            return View(main, records, self.directory, self._failures, self._postponed, twin)
         low, high = walked
         rows = self._database.items(low, high, _for_walk(high))
-        below, above, boundary = self._database.all_cursors(_for_walk())
-        return View(below, above, boundary, self.directory, self._postponed, twin, Walk(low, high, rows))
+        main, records = self._database.all_cursors(_for_walk())
+        return View(main, records, self.directory, self._failures, self._postponed, twin, Walk(low, high, rows))
 
     def _cursor(self, low: bytes, high: bytes) -> Any:
         bounds = ReadOptions()
@@ -323,20 +343,20 @@ class Backend:
         try:
             return self._database.cursor(low, high, bounds)
         except Exception as error:
-            fail("read", self.directory, error)
+            raise self._failures.record("read", error) from error
 
     # --- Writing -------------------------------------------------------------------------------------------------
 
     @property
     def can_write(self) -> bool:
         """Whether a batch is taken now. Ask before making one; cheap while there is room."""
-        return self.room.can_write and (self._postponed is None or self._write_postponed())
+        return self.flushing.can_write and (self._postponed is None or self._write_postponed())
 
     @property
     def has_recovered(self) -> bool:
         """Whether the store goes on after it has met a full disk. It does so by itself, some seconds after there is
         room; whoever asks has it write what was postponed."""
-        return self.room.has_recovered and (self._postponed is None or self._write_postponed())
+        return self.flushing.has_recovered and (self._postponed is None or self._write_postponed())
 
     def new_batch(self) -> Batch:
         """An empty batch: `put(key, value)`, `delete(key)`, `delete_range(low, high)`; `write` consumes it."""
@@ -355,9 +375,9 @@ class Backend:
         try:
             self._database.write(batch)
         except Exception as error:
-            self.room.note_refusal()
-            fail("write to", self.directory, error)
-        self.room.note_written(size_bytes)
+            self.flushing.note_refusal()
+            raise self._failures.record("write to", error) from error
+        self.flushing.note_written(size_bytes)
         self.write_seconds.observe(perf_counter() - began)
 
     def postpone(self, rows: PostponedRows) -> None:
@@ -386,7 +406,7 @@ class Backend:
         try:
             self._database.flush(True)
         except Exception as error:
-            fail("flush", self.directory, error)
+            raise self._failures.record("flush", error) from error
 
     def take_in(self, records: list[Path], others: list[Path]) -> None:
         """Blocks until these tables (`table_files.py`) are in the store, above its other rows, and on the disk: first
@@ -394,24 +414,23 @@ class Backend:
         try:
             self._database.take_in(list(map(str, records)), list(map(str, others)))
         except Exception as error:
-            fail("take tables into", self.directory, error)
+            raise self._failures.record("ingest table files into", error) from error
 
     def compact(self, low: bytes, high: bytes) -> None:
         """Blocks until RocksDB has dropped what was deleted between the two keys. Gives up the interpreter's lock.
         Raises `NoSpaceError` as `flush` does; of errors on the way the binding does not tell."""
         self._check_for_flush()
-        options = CompactOptions()
-        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
-        options.set_exclusive_manual_compaction(False)
         try:
-            self._database.compact_range(low, high, options)
+            self._database.compact_range(low, high)
         except Exception as error:
-            fail("compact", self.directory, error)
+            raise self._failures.record("compact", error) from error
+        if not self.flushing.has_recovered:  # the binding does not report the errors of a compaction
+            raise NoSpaceError(f"cannot compact the store in {self.directory}: no space left on device")
 
     def _check_for_flush(self) -> None:
         if self._postponed is not None:
             raise NoSpaceError(f"the store in {self.directory} waits for room to write what it has been given")
-        self.room.check_for_flush()
+        self.flushing.check_for_flush()
 
     def size_bytes(self) -> int:
         """What RocksDB holds in files and memory, as it estimates it."""
@@ -423,4 +442,4 @@ class Backend:
         try:
             self._database.close()
         except Exception as error:
-            fail("close", self.directory, error)
+            raise self._failures.record("close", error) from error

@@ -6,6 +6,8 @@ from typing import Any
 
 from rocksdict import WriteBatch
 
+from dualmode.storage.rocksdb import RECORDS_FROM
+
 
 class RecordFamily:
     """Names the family of records to the binding, as long as the store is open: who holds `handle` itself keeps RocksDB
@@ -20,36 +22,33 @@ class RecordFamily:
 class Batch:
     """All of it is written, or nothing."""
 
-    __slots__ = ("_boundary", "_records", "rows")
+    __slots__ = ("_records", "rows")
 
-    def __init__(self, boundary: bytes, records: RecordFamily) -> None:
-        """Rows from `boundary` on go to `records`."""
-        self._boundary = boundary
+    def __init__(self, records: RecordFamily) -> None:
         self._records = records
         #: What the binding takes. Rows of keys, their heads and their history, may be put here without a detour.
         self.rows = WriteBatch(raw_mode=True)
 
     def put(self, key: bytes, value: bytes) -> None:
         """Writes a row."""
-        if key < self._boundary:
+        if key < RECORDS_FROM:
             self.rows.put(key, value)
         else:
             self.rows.put(key, value, self._records.handle)
 
     def delete(self, key: bytes) -> None:
         """Deletes a row, if it is there."""
-        if key < self._boundary:
+        if key < RECORDS_FROM:
             self.rows.delete(key)
         else:
             self.rows.delete(key, self._records.handle)
 
     def delete_range(self, low: bytes, high: bytes) -> None:
         """Deletes all rows with low <= key < high."""
-        boundary = self._boundary
-        if low < boundary:
-            self.rows.delete_range(low, min(high, boundary))
-        if high > boundary:
-            self.rows.delete_range(max(low, boundary), high, self._records.handle)
+        if low < RECORDS_FROM:
+            self.rows.delete_range(low, min(high, RECORDS_FROM))
+        if high > RECORDS_FROM:
+            self.rows.delete_range(max(low, RECORDS_FROM), high, self._records.handle)
 
     def size_in_bytes(self) -> int:
         """All rows together."""

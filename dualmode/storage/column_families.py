@@ -1,249 +1,227 @@
-"""Does: one RocksDB whose rows lie in two column families, to be used as one ordered key space.
+"""One RocksDB database whose rows are divided between two column families by key.
 
-From some row on, all that comes is put behind what is there: the records of all revisions. In a family of their own
-they are written once. Beside the other rows they would be merged with them again and again, which is more than half of
-what the disk would have to write.
+Records (the rows from `RECORDS_FROM` on) are appended in revision order. In a family of their own they are written to
+disk once. Mixed with the other rows they would be rewritten by RocksDB's compactions, which doubles the disk traffic.
+A scan reads one family, so its bounds must not lie on both sides of `RECORDS_FROM`.
 
-After a crash both must be of the same moment, so they are flushed together or not at all. The binding flushes one
-family alone; what flushes all of them is a family that is full, and one that is compacted. That is what the third one
-is for, the marks: a long row in it has RocksDB flush without waiting, and compacting it waits. It also holds from which
-row on records have their own family: a store that is older than that keeps those that it had where they were.
+After a crash both families must reflect the same batch, so they are always flushed together. The binding can only flush
+one family, but RocksDB flushes all of them atomically when one is full or is compacted manually. A third family,
+`marks`, exists to trigger that: writing a large row to it starts a flush, and compacting it waits for one.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
-from itertools import chain
 from pathlib import Path
 from threading import Lock
 from typing import Any, Final
 
-from rocksdict import (
-    AccessType,
-    Cache,
-    IngestExternalFileOptions,
-    Options,
-    Rdict,
-    ReadOptions,
-    WriteOptions,
+from rocksdict import IngestExternalFileOptions, ReadOptions
+
+from dualmode.errors import StorageError
+from dualmode.storage.batch import Batch, RecordFamily
+from dualmode.storage.failures import corruption
+from dualmode.storage.migration import check_has_records, migrate, needs_migration
+from dualmode.storage.rocksdb import (
+    MARKS_MEMTABLE_BYTES,
+    RECORDS,
+    RECORDS_FROM,
+    TRIGGER_ROW,
+    Families,
+    compact_fully,
+    flush_atomically,
+    open_families,
+    raise_memtable_limit,
 )
 
-from dualmode.storage.batch import Batch, RecordFamily
-from dualmode.storage.rocksdb import STORE_CACHE_BYTES, hold_memory, options_for
-from dualmode.storage.two_cursors import TwoCursors
+_LARGE_VALUE: Final = bytes(2 * MARKS_MEMTABLE_BYTES)
 
-#: What is put behind all other rows, in a new store: `mvcc/rows.py` has the table.
-RECORDS_FROM: Final = b"R"
 
-_RECORDS: Final = "records"
-_MARKS: Final = "marks"
-_BOUNDARY: Final = b"boundary"
-_BELL: Final = b"bell"
-#: The smallest memory that a family can have, and a row that fills it.
-_MARKS_MEMORY_BYTES: Final = 64 * 1024
-_LONG_ROW: Final = bytes(2 * _MARKS_MEMORY_BYTES)
-#: Flushes that may wait for each other: with one more RocksDB would stop whoever writes.
-_MOST_FLUSHES: Final = 64
-#: How often a flush is tried that has not come to its end, though nothing is wrong any more.
-_FLUSH_ATTEMPTS: Final = 3
-#: Of a store that is only read and has no such family: there is no such row.
-_NOWHERE: Final = b"\xff" * 32
+class _UnmigratedRecords:
+    """A stand-in for the records family of an unmigrated store that was opened read-only."""
+
+    def __init__(self, directory: Path) -> None:
+        self._directory = directory
+
+    def get(self, key: object) -> Any:
+        raise self._error()
+
+    def iter(self, options: object) -> Any:
+        raise self._error()
+
+    def items(self, from_key: bytes, read_opt: object) -> Any:
+        raise self._error()
+
+    def keys(self, from_key: bytes, read_opt: object) -> Any:
+        raise self._error()
+
+    def values(self, from_key: bytes, read_opt: object) -> Any:
+        raise self._error()
+
+    def property_int_value(self, name: str) -> int:
+        return 0
+
+    def _error(self) -> StorageError:
+        return StorageError(f"the store in {self._directory} has an older layout; start the member once to migrate it")
 
 
 class Database:
-    """An open one. All calls raise what the binding raises."""
+    """An open database. Its methods raise the binding's exceptions unchanged."""
 
-    def __init__(self, main: Any, records: Any, marks: Any, boundary: bytes) -> None:
+    def __init__(self, main: Any, records: Any, marks: Any) -> None:
+        """`marks` is None if the database is read-only."""
         self._main = main
         self._records = records
         self._marks = marks
-        self._boundary = boundary
-        #: Whoever has it is the only one that writes marks.
+        #: Serializes writes to the marks family.
         self._flushing = Lock()
-        self._record_family = RecordFamily(None if records is None else main.get_column_family_handle(_RECORDS))
+        self._record_family = RecordFamily(None if marks is None else main.get_column_family_handle(RECORDS))
 
     @classmethod
     def open(cls, directory: Path, read_only: bool) -> Database:
-        """Makes what is missing, unless it is `read_only`."""
-        path = str(directory)
-        is_there = (directory / "CURRENT").exists()
-        names = [name for name in Rdict.list_cf(path) if name != "default"] if is_there else []
-        cache = Cache(STORE_CACHE_BYTES)
-        options = {_RECORDS: options_for(read_only, cache), _MARKS: _options_of_marks()}
-        families = {name: options[name] for name in names}
-        access = AccessType.read_only(False) if read_only else AccessType.read_write()
-        main = Rdict(path, options_for(read_only, cache), families, access_type=access)
-        if read_only and not names:
-            return cls(main, None, None, _NOWHERE)
-        records, marks = (
-            main.get_column_family(name) if name in names else main.create_column_family(name, options[name])
-            for name in (_RECORDS, _MARKS)
-        )
-        boundary = marks.get(_BOUNDARY)
-        if read_only:
-            return cls(main, records, None, boundary or _NOWHERE)
-        for family in (main, records, marks):
-            family.set_write_options(_without_log())
-        if boundary is None:
-            boundary = _behind_last(main)
-            marks.put(_BOUNDARY, boundary)
-            marks.flush(True)
-        for family in (main, records):
-            hold_memory(family)
-        return cls(main, records, marks, boundary)
+        """Open the database. Unless `read_only`, create it if it is missing and migrate it if its layout is older."""
+        families = open_families(directory, read_only)
+        try:
+            _check_blob_files(directory, families)
+            check_has_records(directory, families)
+            if read_only:
+                records = _UnmigratedRecords(directory) if needs_migration(families) else families.records
+                return cls(families.main, records, None)
+            raise_memtable_limit(families.main)
+            if needs_migration(families):
+                migrate(directory, families)
+            raise_memtable_limit(families.records)
+            return cls(families.main, families.records, families.marks)
+        finally:
+            families.release()  # the traceback of a failure would otherwise keep the directory locked
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of one row."""
-        return (self._main if key < self._boundary else self._records).get(key)  # type: ignore[no-any-return]
+        """Return the value of one row, or None if it does not exist."""
+        return (self._main if key < RECORDS_FROM else self._records).get(key)  # type: ignore[no-any-return]
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Of several, for less than as many single reads."""
-        boundary = self._boundary
-        if max(keys, default=b"") < boundary:
+        """Return the values of several rows, faster than separate reads."""
+        if max(keys, default=b"") < RECORDS_FROM:
             return self._main.get(keys)  # type: ignore[no-any-return]
-        if min(keys) >= boundary:
+        if min(keys) >= RECORDS_FROM:
             return self._records.get(keys)  # type: ignore[no-any-return]
         return [self.get(key) for key in keys]
 
     def items(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[tuple[bytes, bytes]]:
-        """The binding's quick iterators of the rows with low <= key < high; `options` have the same bound. They may end
-        early at a damaged block and say nothing."""
-        return self._iterate("items", low, high, options)
+        """Return the binding's fast iterator over the rows in [low, high). `options` must have `high` as upper bound.
+
+        The iterator stops silently at a damaged block, so the caller must confirm the end with a cursor.
+        """
+        return self._family(low, high).items(from_key=low, read_opt=options)  # type: ignore[no-any-return]
 
     def keys(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[bytes]:
-        """Likewise."""
-        return self._iterate("keys", low, high, options)
+        """Return the keys that `items` would, with the same caveat."""
+        return self._family(low, high).keys(from_key=low, read_opt=options)  # type: ignore[no-any-return]
 
     def values(self, low: bytes, high: bytes, options: ReadOptions) -> Iterator[bytes]:
-        """Likewise."""
-        return self._iterate("values", low, high, options)
-
-    def _iterate(self, what: str, low: bytes, high: bytes, options: ReadOptions) -> Iterator[Any]:
-        boundary = self._boundary
-        if low >= boundary:
-            return getattr(self._records, what)(from_key=low, read_opt=options)  # type: ignore[no-any-return]
-        first: Iterator[Any] = getattr(self._main, what)(from_key=low, read_opt=options)
-        if high <= boundary:
-            return first
-        return chain(first, getattr(self._records, what)(from_key=boundary, read_opt=options))
+        """Return the values that `items` would, with the same caveat."""
+        return self._family(low, high).values(from_key=low, read_opt=options)  # type: ignore[no-any-return]
 
     def cursor(self, low: bytes, high: bytes, options: ReadOptions) -> Any:
-        """The binding's cursor, at `low`; it has a status to ask at the end. `options` have the bound `high`."""
-        boundary = self._boundary
-        if low >= boundary:
-            return _at(self._records, low, options)
-        first = _at(self._main, low, options)
-        return first if high <= boundary else TwoCursors(first, _at(self._records, boundary, options))
+        """Return a cursor positioned at `low`. `options` must have `high` as upper bound."""
+        cursor = self._family(low, high).iter(options)
+        cursor.seek(low)
+        return cursor
 
-    def all_cursors(self, options: ReadOptions) -> tuple[Any, Any, bytes]:
-        """(one that sees the rows below the third, one that sees the others, and that): the store of this moment."""
-        records = self._main if self._records is None else self._records
-        return self._main.iter(options), records.iter(options), self._boundary
+    def all_cursors(self, options: ReadOptions) -> tuple[Any, Any]:
+        """Return an unpositioned cursor for the main family and one for the records family."""
+        return self._main.iter(options), self._records.iter(options)
+
+    def _family(self, low: bytes, high: bytes) -> Any:
+        if low >= RECORDS_FROM:
+            return self._records
+        assert high <= RECORDS_FROM, "a scan reads one column family"
+        return self._main
 
     # --- Writing -------------------------------------------------------------------------------------------------
 
     def new_batch(self) -> Batch:
-        """An empty one."""
-        return Batch(self._boundary, self._record_family)
+        """Return an empty batch."""
+        return Batch(self._record_family)
 
     def write(self, batch: Batch) -> None:
-        """All of it or nothing. The batch is empty afterwards."""
+        """Write the batch atomically. This consumes it."""
         self._main.write(batch.rows)
 
     def delete(self, key: bytes) -> None:
-        """One row."""
+        """Delete one row of the main family."""
         self._main.delete(key)
 
     def take_in(self, records: list[str], others: list[str]) -> None:
-        """Makes files with tables part of the store, first those of records."""
-        options = IngestExternalFileOptions()
-        options.set_move_files(True)
+        """Move table files into the database: `records` into the records family, then `others` into the main one."""
         for family, paths in ((self._records, records), (self._main, others)):
             if paths:
-                family.ingest_external_file(paths, options)
+                _ingest(family, paths)
 
     def flush(self, wait: bool) -> None:
-        """Everything that was written before is put into files. Without `wait` this begins with the next write."""
+        """Flush all families atomically. Without `wait`, the flush starts in the background at the next write."""
         if wait:
             with self._flushing:
-                self._flush()
-        elif self._flushing.acquire(blocking=False):  # else it is being done
+                flush_atomically(self._marks)
+        elif self._flushing.acquire(blocking=False):  # otherwise a flush is already running
             try:
-                self._marks.put(_BELL, _LONG_ROW)
+                self._marks.put(TRIGGER_ROW, _LARGE_VALUE)
             finally:
                 self._flushing.release()
 
-    def _flush(self) -> None:
-        marks = self._marks
-        for _ in range(_FLUSH_ATTEMPTS):
-            marks.put(_BELL, b"")
-            marks.compact_range(None, None)  # which does not tell whether anything went wrong
-            if not _entries_in_memory(marks):
-                return  # this row is in a file, and so is all that was written before it
-            marks.flush(True)  # tells
-        raise OSError("IO error: the store was not flushed")
-
-    def compact_range(self, low: bytes, high: bytes, options: Any) -> None:
-        """Drops what was deleted between the two keys."""
-        if low < self._boundary:
-            self._main.compact_range(low, min(high, self._boundary), options)
-        if high > self._boundary:
-            self._records.compact_range(max(low, self._boundary), high, options)
+    def compact_range(self, low: bytes, high: bytes) -> None:
+        """Rewrite the table and blob files that hold [low, high), without their deleted rows."""
+        if low < RECORDS_FROM:
+            compact_fully(self._main, low, min(high, RECORDS_FROM))
+        if high > RECORDS_FROM:
+            compact_fully(self._records, max(low, RECORDS_FROM), high)
 
     def property_int_value(self, name: str) -> int:
-        """A number of RocksDB's: of both families together, where each has its own."""
+        """Return a RocksDB property, summed over both data families unless it describes the whole database."""
         number: int = self._main.property_int_value(name) or 0
-        if self._records is not None and not name.endswith(("background-errors", "num-running-flushes")):
+        if not name.endswith(("background-errors", "num-running-flushes")):
             number += self._records.property_int_value(name) or 0
         return number
 
     def close(self) -> None:
-        """Flushes and lets go of the directory."""
-        families = [family for family in (self._records, self._marks, self._main) if family is not None]
+        """Flush the database and release its directory."""
         try:
             if self._marks is not None:
                 self.flush(True)
-                for family in families:
+                for family in (self._records, self._marks, self._main):
                     family.close()
         finally:
-            # Where it was not flushed RocksDB tries it once more, all families together, when nobody knows of it any
-            # more. To close one would flush it alone.
+            # After a failed flush, closing a family would flush it alone. Dropping the last reference instead makes
+            # RocksDB try once more to flush all families together.
             self._main = self._records = self._marks = self._record_family.handle = None
 
 
-def _at(family: Any, key: bytes, options: ReadOptions) -> Any:
-    cursor = family.iter(options)
-    cursor.seek(key)
-    return cursor
+def _check_blob_files(directory: Path, families: Families) -> None:
+    """Raise `CorruptionError` if a blob file is missing or truncated. RocksDB would only notice when it reads one."""
+    expected_bytes = families.total("total-blob-file-size")
+    found_bytes = 0
+    for path in directory.glob("*.blob"):
+        try:
+            found_bytes += path.stat().st_size
+        except FileNotFoundError:
+            return  # a compaction is already replacing files
+    if found_bytes < expected_bytes and families.total("total-blob-file-size") == expected_bytes:
+        raise corruption(directory, f"its *.blob files hold {found_bytes} of {expected_bytes} bytes")
 
 
-def _options_of_marks() -> Options:
-    options = Options(raw_mode=True)
-    options.set_write_buffer_size(_MARKS_MEMORY_BYTES)
-    options.set_max_write_buffer_number(_MOST_FLUSHES)
-    return options
-
-
-def _without_log() -> WriteOptions:
-    """RocksDB's own."""
-    options = WriteOptions()
-    options.disable_wal = True  # type: ignore[method-assign, assignment] # the stub is wrong
-    return options
-
-
-def _behind_last(main: Any) -> bytes:
-    """Where the records begin that have no family yet."""
-    last = main.iter(ReadOptions())
-    last.seek_to_last()
-    if last.valid():
-        key: bytes = last.key()
-        return max(key + b"\x00", RECORDS_FROM)
-    last.status()  # raises where a block is damaged
-    return RECORDS_FROM
-
-
-def _entries_in_memory(family: Any) -> int:
-    names = ("num-entries-active-mem-table", "num-entries-imm-mem-tables")
-    return sum(family.property_int_value(f"rocksdb.{name}") or 0 for name in names)
+def _ingest(family: Any, paths: list[str]) -> None:
+    options = IngestExternalFileOptions()
+    options.set_move_files(True)
+    try:
+        family.ingest_external_file(paths, options)
+    except Exception as error:
+        # RocksDB moves a file by linking it. It falls back to copying for some errors of link(2), but not for EPERM,
+        # which is what a file system without hard links returns.
+        if "while link file" not in str(error):
+            raise
+        family.ingest_external_file(paths, IngestExternalFileOptions())
+        for path in paths:
+            os.unlink(path)

@@ -15,6 +15,8 @@ from typing import Any, Final
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError
+from dualmode.storage import disk_space
+from dualmode.storage.failures import FailureLatch
 
 #: Written between two looks at how large the memtable has become.
 STORE_LOOK_BYTES: Final = 1024 * 1024
@@ -22,14 +24,19 @@ STORE_LOOK_BYTES: Final = 1024 * 1024
 STORE_SURE_SPACE_BYTES: Final = 1024 * 1024 * 1024
 
 
-class Room:
+class FlushControl:
     """Belongs to one open store, whose only writer it is told of."""
 
     def __init__(
-        self, database: Any, directory: Path, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
+        self,
+        database: Any,
+        directory: Path,
+        failures: FailureLatch,
+        statvfs: Callable[[Path], os.statvfs_result] = os.statvfs,
     ) -> None:
         self._database = database
         self._directory = directory
+        self._failures = failures
         self._statvfs = statvfs
         self._unseen_bytes = 0
         #: Whether a write may fail, or has to wait.
@@ -83,11 +90,15 @@ class Room:
     @property
     def has_recovered(self) -> bool:
         """Whether RocksDB takes writes; it takes none from a flush that found no room until it has found some."""
+        self._failures.check()
         errors = self._number("background-errors")
         if errors != self._survived_errors:
             try:
                 self._database.delete(b"")  # there is no such row
-            except Exception:
+            except Exception as error:
+                failure = self._failures.record("write to", error)
+                if not isinstance(failure, NoSpaceError):
+                    raise failure from error
                 self._is_short = True
                 return False
             self._survived_errors = errors
@@ -109,5 +120,4 @@ class Room:
         return self._database.property_int_value(f"rocksdb.{name}") or 0
 
     def _free_bytes(self) -> int:
-        status = self._statvfs(self._directory)
-        return status.f_bavail * status.f_frsize
+        return disk_space.free_bytes(self._statvfs(self._directory))

@@ -1,59 +1,111 @@
-"""Does: what RocksDB is told when a store is opened, and what it says when it fails, in words that help.
-
-Only `backend.py` and `view.py` beside this one know RocksDB.
-"""
+"""RocksDB's options, and the operations on column families that its binding (`rocksdict`) lacks."""
 
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import Any, Final
 
 from rocksdict import (
+    AccessType,
     BlockBasedIndexType,
     BlockBasedOptions,
+    BottommostLevelCompaction,
     Cache,
+    CompactOptions,
     DataBlockIndexType,
     DBCompressionType,
     Options,
+    Rdict,
+    WriteOptions,
 )
 
 from dualmode import limits
-from dualmode.errors import NoSpaceError, StorageError
 
-#: The level that memtables are merged into, all of it each time, and one of its files. Revisions, which only grow at
-#: their end, go on from there without being written again; larger means that more is written with every memtable.
+#: The names of the column families other than the main one; see `column_families.py`.
+RECORDS: Final = "records"
+MARKS: Final = "marks"
+#: Rows from this key on belong to the records family; `mvcc/rows.py` has the schema.
+RECORDS_FROM: Final = b"R"
+#: The row of the marks family that is written to trigger a flush.
+TRIGGER_ROW: Final = b"bell"
+#: The smallest memtable that RocksDB accepts.
+MARKS_MEMTABLE_BYTES: Final = 64 * 1024
+
+#: The size of level 1 and of its files. Each flush rewrites this level, so a larger one increases write amplification.
 STORE_FIRST_LEVEL_BYTES: Final = 32 * 1024 * 1024
 STORE_FILE_BYTES: Final = 32 * 1024 * 1024
-#: Blocks, filters and indexes of table files kept in memory. The operating system's page cache stands behind it.
+#: The cache for blocks, filters and indexes, in front of the operating system's page cache.
 STORE_CACHE_BYTES: Final = 16 * 1024 * 1024
-#: A point read reads one block; small blocks make it cheap, and the index is a few bytes per block.
+#: A point read reads one block, so blocks are small. The index costs a few bytes per block.
 STORE_BLOCK_BYTES: Final = 4 * 1024
-#: Table files held open, far below RESERVED_DESCRIPTORS.
-STORE_OPEN_FILES: Final = 96
-#: A table file in which half of this many neighbouring rows are deletions is compacted at once: scans stay short.
+#: The table and blob files that stay open. The 150 descriptors that a member reserves must also cover the files of
+#: running compactions and scans, the write-ahead log and peer connections.
+STORE_OPEN_FILES: Final = 64
+#: A table file is compacted early if half of this many adjacent rows are tombstones.
 STORE_DELETION_WINDOW_ROWS: Final = 1024
-
-#: Room that RocksDB waits for before it goes on after a flush that found none. It flushes all its memory then, and
-#: waits again if there was not enough for that.
+#: The free space that RocksDB waits for before it retries a flush that failed on a full disk.
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 
-#: What the system says of a full disk, and of one that has a quota.
-_FULL: Final = ("No space left", "Disk quota exceeded")
-_BLOOM_BITS: Final = 10  # one false positive in a hundred lookups of a missing key
+_BLOOM_BITS: Final = 10  # 1% false positives
 _MEMTABLE_BLOOM_BYTES: Final = limits.STORE_MEMTABLE_BYTES // 50
+#: The flushes that may be queued before RocksDB stalls writes.
+_MAX_QUEUED_FLUSHES: Final = 64
+#: A flush can remain incomplete although its cause has gone away, so it is retried.
+_FLUSH_ATTEMPTS: Final = 3
+#: RocksDB's default: the share of blob files, oldest first, whose live values an automatic compaction rewrites.
+_BLOB_AGE_CUTOFF: Final = 0.25
+
+
+class Families:
+    """The column families of a database while it is being opened. `records` and `marks` are None until they exist."""
+
+    def __init__(self, main: Any, options: dict[str, Options], names: list[str]) -> None:
+        self._options = options
+        self.main = _without_log(main)
+        self.records: Any = _without_log(main.get_column_family(RECORDS)) if RECORDS in names else None
+        self.marks: Any = _without_log(main.get_column_family(MARKS)) if MARKS in names else None
+
+    def create_missing(self) -> None:
+        """Create the families that do not exist yet."""
+        if self.records is None:
+            self.records = _without_log(self.main.create_column_family(RECORDS, self._options[RECORDS]))
+        if self.marks is None:
+            self.marks = _without_log(self.main.create_column_family(MARKS, self._options[MARKS]))
+
+    def total(self, name: str) -> int:
+        """Return the sum of a RocksDB property over the data families."""
+        present = [family for family in (self.main, self.records) if family is not None]
+        return sum([family.property_int_value(f"rocksdb.{name}") or 0 for family in present])
+
+    def release(self) -> None:
+        """Drop the references to the families. RocksDB closes the database when the last one is gone."""
+        self.main = self.records = self.marks = None
+
+
+def open_families(directory: Path, read_only: bool) -> Families:
+    """Open the existing families of the database in `directory`. Unless `read_only`, create the database if needed."""
+    path = str(directory)
+    names = [name for name in Rdict.list_cf(path) if name != "default"] if (directory / "CURRENT").exists() else []
+    cache = Cache(STORE_CACHE_BYTES)
+    options = {RECORDS: options_for(read_only, cache), MARKS: _options_of_marks()}
+    access = AccessType.read_only(False) if read_only else AccessType.read_write()
+    main = Rdict(path, options_for(read_only, cache), {name: options[name] for name in names}, access_type=access)
+    return Families(main, options, names)
 
 
 def options_for(read_only: bool, cache: Cache | None = None) -> Options:
-    """Tuned for small memory first, then for point reads and short scans; reasons in docs/architecture.md. What is
-    opened together has one `cache`."""
+    """Return the options of a data family, tuned for low memory use, then for point reads and short scans.
+
+    The families of one database share one `cache`.
+    """
     blocks = BlockBasedOptions()
     blocks.set_block_cache(cache or Cache(STORE_CACHE_BYTES))
     blocks.set_block_size(STORE_BLOCK_BYTES)
     blocks.set_bloom_filter(_BLOOM_BITS, False)
     blocks.set_format_version(5)
     blocks.set_data_block_index_type(DataBlockIndexType.binary_and_hash())
-    # Indexes and filters live in the cache, so that memory does not grow with the number of keys, and are cut into
-    # small partitions: whole ones (hundreds of KiB) push each other out, and a point read costs 50 us instead of 5.
+    # Indexes and filters are kept in the cache, so that memory does not grow with the number of keys. They are
+    # partitioned because whole ones (hundreds of KiB) evict each other, which makes a point read ten times slower.
     blocks.set_index_type(BlockBasedIndexType.two_level_index_search())
     blocks.set_partition_filters(True)
     blocks.set_metadata_block_size(STORE_BLOCK_BYTES)
@@ -63,73 +115,79 @@ def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     options = Options(raw_mode=True)
     options.create_if_missing(not read_only)
     options.set_block_based_table_factory(blocks)
-    options.set_write_buffer_size(STORE_RESUME_SPACE_BYTES)  # until `hold_memory`
+    options.set_write_buffer_size(STORE_RESUME_SPACE_BYTES)  # until `raise_memtable_limit`
     options.set_arena_block_size(STORE_RESUME_SPACE_BYTES)
     options.set_max_write_buffer_number(4)
     options.set_memtable_whole_key_filtering(True)
     options.set_atomic_flush(True)
     options.set_max_background_jobs(2)
     options.set_bytes_per_sync(1 << 20)
-    # The same on all levels, since a file that need not be merged only moves down to one with the same compression.
+    # RocksDB can only move a file down a level without rewriting it if both levels use the same compression.
     options.set_compression_type(DBCompressionType.lz4())
     options.set_max_bytes_for_level_base(STORE_FIRST_LEVEL_BYTES)
     options.set_target_file_size_base(STORE_FILE_BYTES)
     options.set_target_file_size_multiplier(2)
     options.set_max_open_files(STORE_OPEN_FILES)
+    options.set_table_cache_num_shard_bits(0)  # each shard rounds its share of the open files up
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(1 << 20)
     options.set_stats_dump_period_sec(0)
     options.set_level_compaction_dynamic_level_bytes(True)
-    # Large records stay in the files they are first written into; what merging tables drops of them is collected.
+    # Large records go to blob files, which compactions do not rewrite except to collect garbage.
     options.set_enable_blob_files(True)
     options.set_min_blob_size(limits.STORE_ONCE_BYTES)
     options.set_enable_blob_gc(True)
-    # Lease churn and queues leave runs of deletions that scans must step over: such files are compacted early.
+    # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
     options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)
     return options
 
 
-def hold_memory(database: Any) -> None:
-    """Lets a store that was just opened keep more in memory than it will ever have: it is flushed long before, by
-    `memtable_flushing.py`, since RocksDB itself does not ask whether there is room.
+def _options_of_marks() -> Options:
+    options = Options(raw_mode=True)
+    options.set_write_buffer_size(MARKS_MEMTABLE_BYTES)
+    options.set_max_write_buffer_number(_MAX_QUEUED_FLUSHES)
+    return options
 
-    Not from the beginning, since after a flush that found none RocksDB wants as much room as its memory was to be when
-    it was opened. And the first memtable can grow only if it has no filter.
+
+def _without_log(family: Any) -> Any:
+    """Disable RocksDB's own write-ahead log for writes through `family`, and return it."""
+    options = WriteOptions()
+    options.disable_wal = True  # type: ignore[method-assign, assignment] # the stub is wrong
+    family.set_write_options(options)
+    return family
+
+
+def raise_memtable_limit(family: Any) -> None:
+    """Raise a family's memtable limit so far that `memtable_flushing.py`, not RocksDB, decides when to flush.
+
+    The limit cannot be set at opening: after a flush fails on a full disk, RocksDB waits for as much free space as the
+    limit it was opened with. The first memtable can also only grow if it was created without a Bloom filter.
     """
     held_bytes = limits.STORE_HELD_MEMTABLE_BYTES
     ratio = _MEMTABLE_BLOOM_BYTES / held_bytes
-    database.set_options({"write_buffer_size": str(held_bytes), "memtable_prefix_bloom_size_ratio": str(ratio)})
+    family.set_options({"write_buffer_size": str(held_bytes), "memtable_prefix_bloom_size_ratio": str(ratio)})
 
 
-def check(cursor: Any, directory: Path) -> None:
-    """A cursor stops at the end and at damage alike; this tells them apart."""
+def flush_atomically(marks: Any) -> None:
+    """Flush all families together by compacting the marks family, and wait until that is durable."""
+    for _ in range(_FLUSH_ATTEMPTS):
+        marks.put(TRIGGER_ROW, b"")
+        marks.compact_range(None, None)  # does not report errors
+        names = ("num-entries-active-mem-table", "num-entries-imm-mem-tables")
+        if not any(marks.property_int_value(f"rocksdb.{name}") for name in names):
+            return  # the trigger row is in a file, and so is everything written before it
+        marks.flush(True)  # raises the error
+    raise OSError("IO error: the store was not flushed")
+
+
+def compact_fully(family: Any, low: bytes, high: bytes) -> None:
+    """Rewrite a family's table files for [low, high) and the blob files they refer to. Errors are not reported."""
+    options = CompactOptions()
+    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    options.set_exclusive_manual_compaction(False)
+    # One live value keeps a whole blob file on disk, so the live values of all files have to be moved.
+    family.set_options({"blob_garbage_collection_age_cutoff": "1.0"})
     try:
-        cursor.status()
-    except Exception as error:
-        fail("read", directory, error)
-
-
-def fail(doing: str, directory: Path, error: Exception) -> NoReturn:
-    """Raises `StorageError` for an error of RocksDB, with what to do about it; a full disk is a `NoSpaceError`."""
-    kind = NoSpaceError if _is_full(str(error)) else StorageError
-    raise kind(f"cannot {doing} the store in {directory}: {error}{advice(str(error))}") from error
-
-
-def _is_full(text: str) -> bool:
-    return any(words in text for words in _FULL)
-
-
-def advice(text: str) -> str:
-    """What the operator can do about an error of RocksDB, from its text."""
-    if "lock" in text and ("No locks available" in text or "Resource temporarily unavailable" in text):
-        return "; another process is using this data directory: stop it, or give this one a data directory of its own"
-    if _is_full(text):
-        return "; make room on this file system and start again, nothing that was acknowledged is lost"
-    if "Permission denied" in text or "Read-only file system" in text:
-        return "; the data directory must be writable by the user this program runs as"
-    if "Corruption" in text or "No such file" in text or "checksum" in text:
-        return (
-            "; if this member has others, remove it and add it again with an empty data dir; if it is alone, restore "
-            "the newest backup"
-        )
-    return ""
+        family.compact_range(low, high, options)
+    finally:
+        family.set_options({"blob_garbage_collection_age_cutoff": str(_BLOB_AGE_CUTOFF)})

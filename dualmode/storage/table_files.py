@@ -14,7 +14,8 @@ from typing import Any, Final
 
 from rocksdict import SstFileWriter
 
-from dualmode.storage.rocksdb import fail, options_for
+from dualmode.storage.failures import classify
+from dualmode.storage.rocksdb import options_for
 
 #: Of one file, or one piece of rows more. Merging takes whole files; smaller ones would be more to keep open.
 TABLE_FILE_BYTES: Final = 32 * 1024 * 1024
@@ -42,7 +43,7 @@ class TableFiles:
                 for key, value in piece:
                     put(key, value)
         except Exception as error:
-            fail("write a table for", self._folder, error)
+            raise classify("write a table file in", self._folder, error) from error
 
     def _open(self) -> Any:
         if self._writer is not None and self._writer.file_size() >= TABLE_FILE_BYTES:
@@ -63,4 +64,4 @@ class TableFiles:
                     os.fdatasync(written.fileno())
                 writer.finish()
             except Exception as error:
-                fail("write a table for", self._folder, error)
+                raise classify("write a table file in", self._folder, error) from error

@@ -8,13 +8,23 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, Final
 
+from dualmode.errors import CorruptionError
 from dualmode.storage.changed_rows import PostponedRows
-from dualmode.storage.rocksdb import check
+from dualmode.storage.failures import FailureLatch
+from dualmode.storage.rocksdb import RECORDS_FROM
 
 #: Rows that are read at a time.
 _PIECE_ROWS: Final = 256
 #: Of a walk, before anybody looks how long they are: each may have the size of a request.
 _WALKED_ROWS: Final = 16
+
+
+def check_cursor(cursor: Any, failures: FailureLatch) -> None:
+    """Raise `StorageError` if a cursor that is no longer valid stopped at an error rather than at the end."""
+    try:
+        cursor.status()
+    except Exception as error:
+        raise failures.record("read", error) from error
 
 
 class Walk:
@@ -47,9 +57,9 @@ class Walk:
 class _Cursor:
     """One of the binding's, which is moved about. It sees the store of the moment when it was made."""
 
-    def __init__(self, cursor: Any, directory: Path) -> None:
+    def __init__(self, cursor: Any, failures: FailureLatch) -> None:
         self._cursor = cursor
-        self._directory = directory
+        self._failures = failures
         #: The row that it stands on, when it was the last of a piece.
         self._last: bytes | None = None
 
@@ -75,7 +85,7 @@ class _Cursor:
                 self._last = key
                 return found
             advance()
-        check(cursor, self._directory)
+        check_cursor(cursor, self._failures)
         return found
 
 
@@ -89,10 +99,10 @@ class View:
 
     def __init__(
         self,
-        below: Any,
-        above: Any,
-        boundary: bytes,
+        main: Any,
+        records: Any,
         directory: Path,
+        failures: FailureLatch,
         postponed: PostponedRows | None = None,
         twin: View | None = None,
         walk: Walk | None = None,
@@ -103,10 +113,14 @@ class View:
         self.twin = twin
         self.directory = directory
         self._postponed = postponed
-        self._below: _Cursor | None = _Cursor(below, directory)
-        self._above: _Cursor | None = _Cursor(above, directory)
-        self._boundary = boundary
+        self._failures = failures
+        self._main: _Cursor | None = _Cursor(main, failures)
+        self._records: _Cursor | None = _Cursor(records, failures)
         self._walk = walk
+
+    def report_corruption(self, detail: str) -> CorruptionError:
+        """Record that the store's contents are inconsistent, which stops the member, and return the error to raise."""
+        return self._failures.report_corruption(detail)
 
     def get(self, key: bytes) -> bytes | None:
         """The value of one row, None when there is none."""
@@ -141,23 +155,15 @@ class View:
         return found
 
     def _stored_rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        below, above, boundary, walk = self._below, self._above, self._boundary, self._walk
-        assert below is not None, "the view is closed"
-        assert above is not None, "both are"
+        cursor, walk = self._records if low >= RECORDS_FROM else self._main, self._walk
+        assert cursor is not None, "the view is closed"
+        assert low >= RECORDS_FROM or high <= RECORDS_FROM, "a scan reads one column family"
         if walk is not None and limit and low == walk.position and high <= walk.high:
             found = walk.take(limit, limit_bytes or sys.maxsize)
             if not walk.is_over and found[-1][0] < high:
                 return found
             self._walk = None  # the last piece is read by a cursor, which tells the end from damage
-        if low >= boundary:
-            return above.rows(low, high, limit, limit_bytes)
-        if high <= boundary:
-            return below.rows(low, high, limit, limit_bytes)
-        found = below.rows(low, boundary, limit, limit_bytes)
-        left_rows, left_bytes = limit - len(found), limit_bytes - sum([len(value) for _, value in found])
-        if (limit and not left_rows) or (limit_bytes and left_bytes <= 0):
-            return found
-        return found + above.rows(boundary, high, left_rows if limit else 0, left_bytes if limit_bytes else 0)
+        return cursor.rows(low, high, limit, limit_bytes)
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
         """The keys, read in pieces as they are asked for."""
@@ -165,6 +171,6 @@ class View:
 
     def close(self) -> None:
         """Lets go of the old versions."""
-        self._below = self._above = self._walk = None
+        self._main = self._records = self._walk = None
         if self.twin is not None:
             self.twin.close()

@@ -17,7 +17,6 @@ from typing import Any, Final, NamedTuple
 import trio
 
 from dualmode.storage import backend, table_files
-from dualmode.storage.column_families import RECORDS_FROM
 from tests.sim.files import File, Folder
 from tests.sim.system_calls import place
 
@@ -226,8 +225,8 @@ class Database:
         cursor.seek(low)
         return cursor
 
-    def all_cursors(self, _: ReadOptions) -> tuple[_Cursor, _Cursor, bytes]:
-        return _Cursor(self._state, None), _Cursor(self._state, None), RECORDS_FROM
+    def all_cursors(self, _: ReadOptions) -> tuple[_Cursor, _Cursor]:
+        return _Cursor(self._state, None), _Cursor(self._state, None)
 
     def keys(self, low: bytes, high: bytes, _: ReadOptions) -> Iterator[bytes]:
         keys = self._state.keys

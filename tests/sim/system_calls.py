@@ -20,7 +20,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from dualmode.member.replica.free_space import reserve_of
-from dualmode.storage.memtable_flushing import Room
+from dualmode.storage.memtable_flushing import FlushControl
 from tests.sim.files import File, FileSystem, Folder
 
 ROOT: Final = "/simulated/"
@@ -303,7 +303,7 @@ _BY_DESCRIPTOR: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
 
 
 #: They were given the real call when they were defined.
-_WITH_CALLS_AS_DEFAULTS: Final[tuple[Any, ...]] = (reserve_of, Room.__init__)
+_WITH_CALLS_AS_DEFAULTS: Final[tuple[Any, ...]] = (reserve_of, FlushControl.__init__)
 
 
 def _by_path(real: Callable[..., Any], simulated: Callable[..., Any]) -> Callable[..., Any]:

@@ -40,8 +40,8 @@ class _Stopped:
 def full_disk(backend: Backend) -> Iterator[_Stopped]:
     """While this lasts nothing is written."""
     database = backend._database
-    stopped = backend._database = backend.room._database = _Stopped(database)
+    stopped = backend._database = backend.flushing._database = _Stopped(database)
     try:
         yield stopped
     finally:
-        backend._database = backend.room._database = database
+        backend._database = backend.flushing._database = database

@@ -40,10 +40,10 @@ def main(disk: Path) -> None:
             file.write(bytes(1 << 16))
     with pytest.raises(Exception, match="No space left"):
         backend._database.flush(True)  # the disk was filled behind the last look
-    assert not backend.room.has_recovered
+    assert not backend.flushing.has_recovered
     other.unlink()
     deadline = time.monotonic() + RECOVERY_SECONDS
-    while not backend.room.can_write:
+    while not backend.flushing.can_write:
         with contextlib.suppress(NoSpaceError):
             backend.flush()  # as whoever keeps the log short does, again and again
         assert time.monotonic() < deadline, "the store does not go on, though there is room"
@@ -51,7 +51,7 @@ def main(disk: Path) -> None:
     write(backend, b"after")
     backend.close()
     backend = Backend.open(disk / "store")
-    assert [key for key, _ in backend.rows(b"", b"z")] == [b"after", b"before"]
+    assert [key for key, _ in backend.scan(b"", b"z")] == [b"after", b"before"]
     backend.close()
 
 

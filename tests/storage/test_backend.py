@@ -7,18 +7,22 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dualmode.errors import StorageError
+from dualmode.errors import CorruptionError, StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.rocksdb import advice
+from dualmode.storage.rocksdb import STORE_OPEN_FILES
+from dualmode.storage.table_files import TableFiles
 from tests.storage.own_mounts import run_with_own_mounts
 
-KEYS = st.binary(max_size=3)
+#: Rows of the main column family; `test_column_families.py` covers the other one.
+KEYS = st.binary(max_size=3).map(lambda key: b"K" + key)
 
 
 @pytest.fixture
@@ -41,7 +45,7 @@ def test_scans_are_slices_of_the_sorted_rows(
     backend: Backend, rows: dict[bytes, bytes], low: bytes, high: bytes, limit: int
 ) -> None:
     batch = backend.new_batch()
-    batch.delete_range(b"", b"\xff\xff\xff\xff")
+    batch.delete_range(b"K", b"L")
     backend.write(batch)
     fill(backend, rows)
     expected = sorted((key, value) for key, value in rows.items() if low <= key < high)
@@ -68,7 +72,7 @@ def test_a_batch_is_taken_in_order(backend: Backend) -> None:
     batch.delete_range(b"b", b"d")
     batch.put(b"c", b"2")
     backend.write(batch)
-    assert backend.rows(b"", b"\xff") == [(b"c", b"2")]
+    assert backend.rows(b"a", b"z") == [(b"c", b"2")]
     assert backend.get(b"a") is None
     assert backend.get_many([b"a", b"c"]) == [None, b"2"]
 
@@ -77,7 +81,7 @@ def test_a_view_stays_as_it_was(backend: Backend) -> None:
     before = {b"%04d" % number: b"old" for number in range(700)}
     fill(backend, before)
     view = backend.view()
-    scan = view.scan(b"", b"\xff")
+    scan = view.scan(b"", b"R")
     assert next(scan) == (b"0000", b"old")
     fill(backend, {b"%04d" % number: b"new" for number in range(300, 900)})
     batch = backend.new_batch()
@@ -115,10 +119,10 @@ def test_a_view_is_read_in_pieces(backend: Backend) -> None:
 
 
 def test_a_view_is_read_in_another_thread(backend: Backend) -> None:
-    fill(backend, {b"a": b"1"})
+    fill(backend, {b"A": b"1"})
     with ThreadPoolExecutor(1) as pool:
         view = backend.view()
-        assert pool.submit(lambda: list(view.scan(b"", b"\xff"))).result() == [(b"a", b"1")]
+        assert pool.submit(lambda: list(view.scan(b"", b"R"))).result() == [(b"A", b"1")]
         pool.submit(view.close).result()
 
 
@@ -156,22 +160,6 @@ def test_a_place_where_no_store_can_be(tmp_path: Path) -> None:
         Backend.open(tmp_path / "no" / "parent")
 
 
-@pytest.mark.parametrize(
-    ("text", "said"),
-    [
-        ("IO error: While lock file: x/LOCK: Resource temporarily unavailable", "another process"),
-        ("IO error: No space left on device: while appending", "make room"),
-        ("IO error: Permission denied: x", "must be writable"),
-        ("IO error: Read-only file system: x", "must be writable"),
-        ("Corruption: block checksum mismatch", "restore the newest backup"),
-        ("something else", ""),
-    ],
-)
-def test_an_error_says_what_to_do(text: str, said: str) -> None:
-    assert said in advice(text)
-    assert bool(said) == bool(advice(text))
-
-
 # --- A disk that lies ------------------------------------------------------------------------------------------
 
 
@@ -194,7 +182,7 @@ def damaged(directory: Path) -> Backend:
 
 def test_a_damaged_block_is_an_error_and_never_a_shorter_answer(tmp_path: Path) -> None:
     backend = damaged(tmp_path / "store")
-    low, high = b"", b"\xff"
+    low, high = b"", b"R"
     view = backend.view()
     for read in (
         lambda: list(backend.scan(low, high)),
@@ -212,18 +200,104 @@ def test_a_damaged_block_is_an_error_and_never_a_shorter_answer(tmp_path: Path) 
         lambda: list(backend.view((low, high)).scan(low, high)),
         lambda: backend.view((low, high)).rows(low, high, 3000),
     ):
-        with pytest.raises(StorageError, match="checksum") as raised:
+        with pytest.raises(CorruptionError, match="checksum") as raised:
             read()
         assert "restore the newest backup" in str(raised.value)
     assert backend.get(b"000000") == b"000000" * 30
     backend.close()
 
 
+def test_corruption_that_a_reader_finds_reaches_the_owner_of_the_store(tmp_path: Path) -> None:
+    backend = damaged(tmp_path / "store")
+    assert backend.has_recovered
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(backend.view().rows, b"", b"R").exception()
+    with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
+        assert backend.has_recovered
+    backend.close()
+
+
+def test_corruption_that_a_compaction_finds_is_not_a_full_disk(tmp_path: Path) -> None:
+    backend = damaged(tmp_path / "store")
+    for ask in (lambda: backend.compact(b"", b"R"), lambda: backend.has_recovered, backend.flush):
+        with pytest.raises(CorruptionError, match=largest_table(tmp_path / "store").name):
+            ask()
+    with suppress(CorruptionError):
+        backend.close()
+
+
+def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> None:
+    damaged(tmp_path / "store").close()
+    (tmp_path / "store" / "CURRENT").unlink()
+    before = sorted(os.listdir(tmp_path / "store"))
+    with pytest.raises(CorruptionError, match="CURRENT: the file is missing"):
+        Backend.open(tmp_path / "store")
+    assert sorted(os.listdir(tmp_path / "store")) == before
+
+
+def test_a_missing_blob_file_is_an_error_at_once(tmp_path: Path) -> None:
+    backend = Backend.open(tmp_path / "store")
+    fill(backend, {b"R1": bytes(20_000)})
+    backend.close()
+    next((tmp_path / "store").glob("*.blob")).unlink()
+    with pytest.raises(CorruptionError, match="blob files hold 0 of"):
+        Backend.open(tmp_path / "store")
+
+
+# --- Resources ---------------------------------------------------------------------------------------------------
+
+
+def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backend) -> None:
+    for number in range(8):
+        fill(backend, {b"R%d-live" % number: os.urandom(20_000), b"R%d-dead" % number: os.urandom(500_000)})
+        backend.flush()
+    batch = backend.new_batch()
+    for number in range(8):
+        batch.delete(b"R%d-dead" % number)
+    backend.write(batch)
+    backend.compact(b"R", b"S")
+    assert sum(path.stat().st_size for path in backend.directory.glob("*.blob")) < 200_000
+    assert backend.count(b"R", b"S") == 8
+
+
+@pytest.mark.slow
+def test_a_store_of_many_files_keeps_few_of_them_open(backend: Backend) -> None:
+    before = len(os.listdir("/proc/self/fd"))
+    for number in range(100):
+        fill(backend, {b"R%03d" % number: bytes(20_000)})
+        backend.flush()
+    assert len(backend.rows(b"R", b"S")) == 100
+    assert len(os.listdir(backend.directory)) > 2 * STORE_OPEN_FILES
+    assert len(os.listdir("/proc/self/fd")) - before <= STORE_OPEN_FILES + 10
+
+
+def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tmp_path: Path) -> None:
+    class WithoutLinks:
+        def __init__(self, family: Any) -> None:
+            self.family, self.has_tried = family, False
+
+        def ingest_external_file(self, paths: list[str], options: object) -> None:
+            if not self.has_tried:
+                self.has_tried = True
+                raise Exception(f"IO error: while link file to x.sst: {paths[0]}: Operation not permitted")
+            self.family.ingest_external_file(paths, options)
+
+    table = TableFiles(tmp_path, "rows")
+    table.put_all([(b"K1", b"ingested")])
+    table.finish()
+    database: Any = backend._database
+    database._main = WithoutLinks(database._main)
+    backend.take_in([], table.paths)
+    database._main = database._main.family
+    assert backend.get(b"K1") == b"ingested"
+    assert not table.paths[0].exists()
+
+
 def test_values_that_tell_their_rows_are_the_same_values(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     rows = {b"%02d" % number: b"%02d" % number for number in range(20)}
     fill(backend, rows)
-    for low, high in ((b"", b"\xff"), (b"05", b"05"), (b"05", b"08"), (b"19", b"99"), (b"30", b"99")):
+    for low, high in ((b"", b"R"), (b"05", b"05"), (b"05", b"08"), (b"19", b"99"), (b"30", b"99")):
         for limit in (0, 1, 3, 100, 2**63):
             found = backend.values(low, high, limit, row_of=lambda value: value)
             assert found == backend.values(low, high, limit)

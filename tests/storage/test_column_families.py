@@ -1,4 +1,4 @@
-"""Two families are one key space, which is of one moment also after a crash, and a store without them goes on."""
+"""The two column families: one key space for writes, and consistent with each other after a crash."""
 
 from __future__ import annotations
 
@@ -10,16 +10,13 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, assume, given, settings
 from hypothesis import strategies as st
-from rocksdict import Rdict, WriteBatch
 
-from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.column_families import RECORDS_FROM
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
-from dualmode.storage.rocksdb import options_for
+from dualmode.storage.rocksdb import RECORDS_FROM
 from dualmode.storage.table_files import TableFiles
 
 KILLS = 12
@@ -94,7 +91,7 @@ def test_whatever_flushes_one_flushes_both(tmp_path: Path) -> None:
 
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=60)
 @given(st.dictionaries(KEYS, st.binary(max_size=2)), KEYS, KEYS, st.integers(0, 5), KEYS, KEYS)
-def test_they_are_read_and_deleted_as_one(
+def test_they_are_written_as_one_and_scanned_separately(
     tmp_path_factory: pytest.TempPathFactory,
     content: dict[bytes, bytes],
     low: bytes,
@@ -103,6 +100,7 @@ def test_they_are_read_and_deleted_as_one(
     gone_low: bytes,
     gone_high: bytes,
 ) -> None:
+    assume(not low < RECORDS_FROM < high)
     backend = Backend.open(tmp_path_factory.mktemp("families") / "store")
     batch = backend.new_batch()
     for key, value in content.items():
@@ -124,54 +122,3 @@ def test_they_are_read_and_deleted_as_one(
     assert backend.get_many([key for key, _ in before]) == [dict(left).get(key) for key, _ in before]
     view.close()
     backend.close()
-
-
-def test_a_store_of_one_family_goes_on_with_two(tmp_path: Path) -> None:
-    """Its records stay where they are, new ones get a family of their own, and both are changed and compacted."""
-    store = Store(Backend.open(tmp_path / "new"))
-    write(store, 40)
-    old = Rdict(str(tmp_path / "old"), options_for(read_only=False))
-    batch = WriteBatch(raw_mode=True)
-    for row, value in store.backend.scan(b"", b"\xff"):
-        batch.put(row, b"\x02" + value[1:] if row == rows.STATE else value)
-    old.write(batch)
-    old.close()
-    for _ in range(2):
-        went_on = Store(Backend.open(tmp_path / "old"))
-        check(went_on)
-        for one in (went_on, store):
-            write(one, 10)
-            one.begin_pass()
-            one.compact(one.revision - 15)
-            one.end_pass(one.applied_index + 1, 1)
-            while not one.compaction_step(7):
-                pass
-        check(went_on)
-        assert list(went_on.backend.scan(b"", b"\xff")) == list(store.backend.scan(b"", b"\xff"))
-        assert went_on.hash_by_revision() == store.hash_by_revision()
-        went_on.backend.close()
-    store.backend.close()
-
-
-def test_a_store_of_one_family_whose_end_cannot_be_read_is_not_taken_for_an_empty_one(tmp_path: Path) -> None:
-    dice, directory = Random(1), tmp_path / "store"
-    content = {b"R%03d" % number: dice.randbytes(500) for number in range(100)}
-    old = Rdict(str(directory), options_for(read_only=False))
-    for row, value in content.items():
-        old.put(row, value)
-    old.close()
-    (table,) = directory.glob("*.sst")
-    data = bytearray(table.read_bytes())
-    data[data.index(content[b"R099"]) + 100] ^= 1
-    table.write_bytes(data)
-    with pytest.raises(StorageError, match="checksum"):
-        Backend.open(directory)
-
-
-def write(store: Store, count: int) -> None:
-    for number in range(count):
-        store.begin_pass()
-        store.put(b"key%d" % (number % 7), b"%d" % number)
-        if number % 5 == 0:
-            store.delete_range(b"key3")
-        store.end_pass(store.applied_index + 1, 1)

@@ -9,14 +9,15 @@ import pytest
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError
-from dualmode.storage.memtable_flushing import STORE_SURE_SPACE_BYTES, Room
+from dualmode.storage.failures import FailureLatch
+from dualmode.storage.memtable_flushing import STORE_SURE_SPACE_BYTES, FlushControl
 
 MIB = 1 << 20
 PLENTY = 100 * STORE_SURE_SPACE_BYTES
 
 
 class Database:
-    """What `Room` sees of RocksDB."""
+    """What `FlushControl` sees of RocksDB."""
 
     def __init__(self) -> None:
         self.memory_bytes = self.running_flushes = self.errors = self.flushes = 0
@@ -45,16 +46,18 @@ class Scene:
     def __init__(self) -> None:
         self.free_bytes = PLENTY
         self.database = Database()
-        self.room = Room(self.database, Path("/store"), self.statvfs)
+        self.flushing = FlushControl(
+            self.database, Path("/store"), FailureLatch(Path("/store"), persists=False), self.statvfs
+        )
 
     def statvfs(self, path: Path) -> os.statvfs_result:
         return os.statvfs_result((1, 1, PLENTY, 0, self.free_bytes, 0, 0, 0, 0, 255))
 
     def write(self, size_bytes: int) -> None:
         for _ in range(size_bytes // MIB):
-            assert self.room.can_write
+            assert self.flushing.can_write
             self.database.memory_bytes += MIB
-            self.room.note_written(MIB)
+            self.flushing.note_written(MIB)
 
 
 def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
@@ -63,7 +66,7 @@ def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
     assert scene.database.flushes == 0
     scene.write(2 * MIB)
     assert scene.database.flushes == 1
-    assert scene.room.can_write
+    assert scene.flushing.can_write
 
 
 def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() -> None:
@@ -71,9 +74,9 @@ def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() 
     scene.free_bytes = STORE_SURE_SPACE_BYTES - 1
     scene.write(limits.STORE_MEMTABLE_BYTES)
     assert scene.database.flushes == 1
-    assert not scene.room.can_write
+    assert not scene.flushing.can_write
     scene.database.running_flushes = 0
-    assert scene.room.can_write
+    assert scene.flushing.can_write
 
 
 def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_room() -> None:
@@ -82,10 +85,10 @@ def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_ro
     scene.write(limits.STORE_HELD_MEMTABLE_BYTES // 2)
     assert scene.database.flushes == 0
     with pytest.raises(NoSpaceError, match="0 bytes are free"):
-        scene.room.check_for_flush()
-    assert not scene.room.can_write
+        scene.flushing.check_for_flush()
+    assert not scene.flushing.can_write
     scene.free_bytes = PLENTY
-    assert scene.room.can_write
+    assert scene.flushing.can_write
     assert scene.database.flushes == 1
 
 
@@ -95,20 +98,20 @@ def test_after_a_flush_that_failed_writing_waits_until_rocksdb_takes_it() -> Non
     scene.write(limits.STORE_MEMTABLE_BYTES)
     scene.free_bytes = scene.database.running_flushes = 0
     scene.database.errors, scene.database.is_stopped = 1, True
-    assert not scene.room.can_write
+    assert not scene.flushing.can_write
     scene.free_bytes = PLENTY
-    assert not scene.room.can_write
+    assert not scene.flushing.can_write
     scene.database.is_stopped = False
-    assert scene.room.can_write
+    assert scene.flushing.can_write
 
 
 def test_a_store_that_waits_for_room_is_asked_for_no_flush() -> None:
     """Each would keep it from going on."""
     scene = Scene()
     scene.database.errors, scene.database.is_stopped = 1, True
-    assert not scene.room.has_recovered
+    assert not scene.flushing.has_recovered
     with pytest.raises(NoSpaceError, match="waits for room, after a flush that found none"):
-        scene.room.check_for_flush()
+        scene.flushing.check_for_flush()
     scene.database.is_stopped = False
-    assert scene.room.has_recovered
-    scene.room.check_for_flush()
+    assert scene.flushing.has_recovered
+    scene.flushing.check_for_flush()

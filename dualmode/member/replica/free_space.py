@@ -13,6 +13,7 @@ from pathlib import Path
 
 from dualmode import limits
 from dualmode.runtime import log
+from dualmode.storage.disk_space import free_bytes
 
 _log = log.get("disk")
 
@@ -67,12 +68,12 @@ class FreeSpace:
         short: dict[str, str | int] | None = None
         for directory in self._directories.values():
             status = self._statvfs(directory)
-            free = status.f_bavail * status.f_frsize
+            free = free_bytes(status)
             reserve = reserve_bytes(status.f_blocks * status.f_frsize, self._most_bytes)
             if free <= reserve:
                 short = {"directory": str(directory), "free_bytes": free, "reserve_bytes": reserve}
         had_space = self.has_space
-        self.has_space = short is None and self._store_goes_on()
+        self.has_space = self._store_goes_on() and short is None
         if had_space and not self.has_space:
             found = short or {"error": "the store has found no room: it goes on some seconds after there is"}
             _log.error("the disk is nearly full: writes are refused until there is room, all else goes on", **found)

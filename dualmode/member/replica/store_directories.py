@@ -19,9 +19,10 @@ from typing import Final
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import log
 from dualmode.storage.backend import Backend
+from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog, read_snapshots
-from dualmode.storage.wal.files import OUT_OF_SPACE, sync_directory
+from dualmode.storage.wal.files import sync_directory
 
 _log = log.get("snapshot")
 _FIRST: Final = "store"

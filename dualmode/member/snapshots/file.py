@@ -9,7 +9,7 @@ starves beside a busy loop.
 
 from __future__ import annotations
 
-import shutil
+import os
 import tempfile
 import time
 from collections.abc import Callable
@@ -27,6 +27,7 @@ from dualmode.raft import ConfState
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
+from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 
@@ -101,7 +102,7 @@ class SnapshotFiles:
     def _check_room(self) -> None:
         """The file must not take the room that the log and the store need to go on."""
         try:
-            free = shutil.disk_usage(self._directory).free
+            free = free_bytes(os.statvfs(self._directory))
         except OSError as error:
             raise StorageError(f"cannot make a snapshot in {self._directory}: {error.strerror}") from error
         needed = self._store.total_size + self._reserve_bytes

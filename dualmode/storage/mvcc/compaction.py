@@ -25,7 +25,6 @@ from itertools import groupby
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
-from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.batch import Batch
 from dualmode.storage.mvcc import keyvalue, rows
@@ -230,7 +229,9 @@ class Compaction:
             piece = found[start : start + _MEASURED_ROWS]
             for row, record in zip(piece, self._backend.get_many(piece), strict=True):
                 if record is None:
-                    raise StorageError(f"damaged store in {self._backend.directory}: row {row!r} is missing")
+                    raise self._backend.report_corruption(
+                        f"the record at revision {rows.revision_of(row)[0]} is missing"
+                    )
                 size_bytes += len(record)
         return size_bytes
 

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
-from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend, Reader
 from dualmode.storage.mvcc import keyvalue, rows
 
@@ -184,7 +183,5 @@ def _fetch(backend: Backend, wanted: list[bytes]) -> list[bytes]:
     found = [record for record in records if record is not None]
     if len(found) != len(wanted):
         missing = wanted[records.index(None)]
-        raise StorageError(
-            f"damaged store in {backend.directory}: history names revision {missing!r}, which is not there"
-        )
+        raise backend.report_corruption(f"the record at revision {rows.revision_of(missing)[0]} is missing")
     return found

@@ -11,7 +11,6 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode import limits
-from dualmode.errors import StorageError
 from dualmode.storage.backend import Reader
 from dualmode.storage.mvcc import rows
 
@@ -47,7 +46,7 @@ def record_of(backend: Reader, head: bytes) -> bytes:
     main, sub = int.from_bytes(head[1:9], "big"), int.from_bytes(head[9:_REVISION_END], "big")
     kv = backend.get(rows.revision_row(main, sub))
     if kv is None:
-        raise StorageError(f"damaged store: {key_of(head)!r} has no record at revision {main}.{sub}")
+        raise backend.report_corruption(f"the newest record of a key, at revision {main}.{sub}, is missing")
     return kv
 
 

@@ -24,6 +24,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from dualmode.errors import StorageError
+from dualmode.storage.migration import FORMAT, STATE_ROW
 
 #: All buckets that etcd 3.5 makes at its start, by name: the order in which it writes and hashes them.
 ETCD_BUCKETS: Final = (
@@ -47,7 +48,7 @@ HISTORY: Final = b"H"
 HISTORY_END: Final = b"I"
 ATTACHMENT: Final = b"A"
 BUCKET: Final = b"B"
-STATE: Final = b"M"
+STATE: Final = STATE_ROW
 #: All records, in the order in which they were written.
 RECORDS: Final = (REVISION, REVISION_END)
 #: What grows with keys and their history, as intervals of rows.
@@ -183,7 +184,4 @@ class State:
         self.record_bytes, self.record_count = after.record_bytes, after.record_count
 
 
-#: What this program writes; an earlier one refuses it. In 2 heads of large records began to say where these are, in 3
-#: records have a column family of their own (`column_families.py`).
-FORMAT: Final = 3
 _STATE: Final = struct.Struct(">BQQQqQQqQQ")

@@ -22,7 +22,7 @@ from typing import Final
 
 from dualmode import errors, limits
 from dualmode.api.key_range import prefix_end
-from dualmode.errors import NoSpaceError, StorageError
+from dualmode.errors import NoSpaceError
 from dualmode.runtime.varints import varint
 from dualmode.storage.backend import Backend
 from dualmode.storage.batch import Batch
@@ -69,8 +69,8 @@ class Store:
 
     def _open(self, backend: Backend) -> None:
         stored = backend.get(rows.STATE)
-        if stored is None and backend.rows(b"", b"\xff", limit=1):
-            raise StorageError(f"the store in {backend.directory} has rows but no state row: it is damaged or not ours")
+        if stored is None and next(backend.scan(b"", b"\xff"), None) is not None:
+            raise backend.report_corruption("the store has rows but no state row")
         self.backend = backend
         self.state = rows.State() if stored is None else rows.State.decode(stored)
         #: Newest revision: what the next write goes above.
@@ -202,7 +202,8 @@ class Store:
         low, high = head_rows(key, range_end)
         heads = self.backend.values(low, high, limit, head_row_of, limit_bytes)
         found = large_records.some_records_of(self.backend, heads, limit_bytes)
-        return found, len(found) == limit or sum(map(len, found)) >= limit_bytes
+        # A head that refers to its record can be longer than the record, so either list may reach the limit first.
+        return found, len(found) == limit or max(sum(map(len, heads)), sum(map(len, found))) >= limit_bytes
 
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int

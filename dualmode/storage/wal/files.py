@@ -12,13 +12,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from dualmode.errors import StorageError
+from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.wal.records import parse_segment_name
-
-#: A full disk is the operator's to mend while we run; everything else that a write says is final.
-OUT_OF_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 
 
 @dataclass(slots=True)
@@ -119,8 +116,7 @@ def preallocate(descriptor: int, size: int) -> None:
     missing_bytes = size - os.fstat(descriptor).st_size
     if missing_bytes <= 0:
         return
-    status = os.fstatvfs(descriptor)
-    if status.f_bavail * status.f_frsize < missing_bytes:
+    if free_bytes(os.fstatvfs(descriptor)) < missing_bytes:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
     try:
         os.posix_fallocate(descriptor, 0, size)

@@ -20,10 +20,10 @@ from typing import NoReturn
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
+from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
-    OUT_OF_SPACE,
     Segment,
     list_segments,
     made_aside,

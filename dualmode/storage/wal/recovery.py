@@ -12,7 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.wal.files import OUT_OF_SPACE, Segment, list_segments, newest_run
+from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.wal.files import Segment, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage, is_zero
 from dualmode.storage.wal.torn_writes import is_torn

@@ -14,8 +14,8 @@ import contextlib
 import os
 from typing import Final
 
+from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.wal.disk_calls import DiskCalls
-from dualmode.storage.wal.files import OUT_OF_SPACE
 
 #: More makes the one sync that has them slower, fewer make more of such syncs.
 ZEROS_AHEAD_BYTES: Final = 256 * 1024

@@ -15,7 +15,8 @@ import os
 from typing import Final
 
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.wal.files import OUT_OF_SPACE, Segment, preallocate, sync_directory, write_all
+from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.wal.files import Segment, preallocate, sync_directory, write_all
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
 

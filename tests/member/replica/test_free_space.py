@@ -56,3 +56,9 @@ def test_a_small_disk_has_a_small_reserve_and_small_segments(tmp_path: Path) -> 
     wal_dir = tmp_path / "not" / "made" / "yet"
     found = [segment_bytes(wal_dir, lambda _, size=size: disk(size, 0)) for size in sizes]  # type: ignore[misc]
     assert found == [4_000_000, 12_500_000, 64_000_000]
+
+
+def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
+    space = FreeSpace([tmp_path], 1000, lambda _: disk(0, 0))
+    space.look()
+    assert space.has_space

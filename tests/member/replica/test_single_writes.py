@@ -59,7 +59,7 @@ class Learners(NoPeers):
 
 
 def rows(member: MemberServer) -> int:
-    return len(member.store.backend.rows(b"", b"\xff"))
+    return len(list(member.store.backend.scan(b"", b"\xff")))
 
 
 def put_alone(member: MemberServer, reply: Any) -> None:

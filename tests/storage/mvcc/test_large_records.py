@@ -52,7 +52,7 @@ def test_a_record_that_is_missing_is_damage_and_is_said_to_be(backend: Backend) 
     batch = backend.new_batch()
     batch.delete(rows.revision_row(2, 0))
     backend.write(batch)
-    with pytest.raises(StorageError, match="b'a' has no record at revision 2"):
+    with pytest.raises(StorageError, match=r"at revision 2\.0, is missing"):
         Store(backend).get(b"a")
 
 
@@ -63,3 +63,15 @@ def test_only_what_is_large_is_referred_to() -> None:
     assert large_records.is_reference(reference)
     assert not large_records.is_reference(kv)
     assert large_records.key_of(reference) == b"key"
+
+
+def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path: Path) -> None:
+    store = Store(Backend.open(tmp_path / "long-keys"))
+    store.begin_pass()
+    for number in range(74):
+        store.put(b"%02d" % number + bytes(limits.STORE_ONCE_BYTES), b"")
+    store.end_pass(1, 1)
+    head_bytes = sum(map(len, store.backend.values(b"K", b"L", 64)))
+    found, has_more = store.select_some(b"0", b"\0", 1000, head_bytes)
+    assert (len(found), has_more) == (64, True)
+    store.backend.close()

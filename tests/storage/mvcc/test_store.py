@@ -264,7 +264,7 @@ def test_a_store_that_lost_a_record_says_so(store: Store) -> None:
     with pytest.raises(StorageError, match="missing"):
         store.compaction_step(10)
     store.state.compacted = -1
-    with pytest.raises(StorageError, match="not there"):
+    with pytest.raises(StorageError, match="is missing"):
         store.select(b"a", revision=2)
 
 
@@ -338,5 +338,5 @@ def test_undoing_misses_no_record(store: Store) -> None:
     batch = store.backend.new_batch()
     batch.delete(b"R" + (5).to_bytes(8, "big") + b"_" + bytes(8))
     store.backend.write(batch)
-    with pytest.raises(StorageError, match="not there"):
+    with pytest.raises(StorageError, match="is missing"):
         store.select(b"k", b"l", revision=21)

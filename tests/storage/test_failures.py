@@ -1,0 +1,57 @@
+"""The classification of storage errors, and the latch that carries fatal ones to the member."""
+
+from __future__ import annotations
+
+import errno
+import os
+from pathlib import Path
+
+import pytest
+
+from dualmode.errors import CorruptionError, InUseError, NoSpaceError, StorageError
+from dualmode.storage.failures import CORRUPTION_MARKER, FailureLatch, classify
+
+
+@pytest.mark.parametrize(
+    ("error", "kind", "remedy"),
+    [
+        (Exception("IO error: While lock file: x/LOCK: Resource temporarily unavailable"), InUseError, "another"),
+        (Exception("IO error: No space left on device: while appending"), NoSpaceError, "free some space"),
+        (OSError(errno.EDQUOT, os.strerror(errno.EDQUOT)), NoSpaceError, "free some space"),
+        (Exception("IO error: Permission denied: x"), StorageError, "must be writable"),
+        (Exception("IO error: Read-only file system: x"), StorageError, "must be writable"),
+        (Exception("IO error: /Corruption/checksum/7.sst: Too many open files"), StorageError, "ulimit"),
+        (OSError(errno.EIO, os.strerror(errno.EIO)), StorageError, "check the disk"),
+        (Exception("Corruption: block checksum mismatch in 7.sst"), CorruptionError, "restore the newest backup"),
+        (Exception("IO error: No such file or directory: 7.blob"), CorruptionError, "restore the newest backup"),
+    ],
+)
+def test_an_error_has_a_kind_and_a_remedy(error: Exception, kind: type[StorageError], remedy: str) -> None:
+    failure = classify("read the store in", Path("/data"), error)
+    assert type(failure) is kind
+    assert remedy in str(failure)
+    assert "/data" in str(failure)
+
+
+def test_transient_errors_are_not_latched(tmp_path: Path) -> None:
+    latch = FailureLatch(tmp_path)
+    for text in ("IO error: Too many open files", "IO error: No space left on device"):
+        latch.record("read", Exception(text))
+    latch.check()
+    assert not list(tmp_path.iterdir())
+
+
+def test_an_unreadable_device_is_fatal(tmp_path: Path) -> None:
+    latch = FailureLatch(tmp_path)
+    latch.record("read", Exception("IO error: While pread: 7.sst: Input/output error"))
+    with pytest.raises(StorageError, match="check the disk"):
+        latch.check()
+
+
+def test_the_first_corruption_is_kept_and_written_down(tmp_path: Path) -> None:
+    latch = FailureLatch(tmp_path)
+    latch.report_corruption("first")
+    latch.report_corruption("second")
+    with pytest.raises(CorruptionError, match="first"):
+        latch.check()
+    assert "first" in (tmp_path / CORRUPTION_MARKER).read_text()

@@ -1,0 +1,148 @@
+"""The migration of stores that have records in the main column family, also when it is killed."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+
+import pytest
+from rocksdict import WriteBatch
+
+from dualmode.errors import CorruptionError, NoSpaceError, StorageError
+from dualmode.storage.backend import Backend
+from dualmode.storage.migration import FORMAT, needs_migration
+from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.store import Store
+from dualmode.storage.rocksdb import RECORDS_FROM, flush_atomically, open_families
+from tests.storage.killed_migration import STEPS
+
+Rows = dict[bytes, bytes]
+Writer = Callable[[Path, Rows], None]
+
+
+@pytest.fixture(scope="module")
+def content(tmp_path_factory: pytest.TempPathFactory) -> Rows:
+    """All rows of a store with small and large records, overwrites and deletions."""
+    store, random = Store(Backend.open(tmp_path_factory.mktemp("current") / "store")), Random(1)
+    for number in range(40):
+        store.begin_pass()
+        store.put(b"key%d" % (number % 7), random.randbytes(20_000 if number % 9 == 0 else 500))
+        if number % 5 == 0:
+            store.delete_range(b"key3")
+        store.end_pass(number + 1, 1)
+    found = dict(store.backend.scan(b"", b"\xff"))
+    store.backend.close()
+    return found
+
+
+def write_single_family(directory: Path, content: Rows, found_format: int = 2) -> None:
+    """Write the store as formats 1 and 2 did."""
+    main = open_families(directory, read_only=False).main
+    batch = WriteBatch(raw_mode=True)
+    for row, value in content.items():
+        batch.put(row, bytes([found_format]) + value[1:] if row == rows.STATE else value)
+    main.write(batch)
+    main.close()
+
+
+def write_mixed(directory: Path, content: Rows, boundary_place: int = 20) -> None:
+    """Write the store as the first release of format 3 left an upgraded one: 20 records stay in the main family."""
+    records = [row for row in content if row >= RECORDS_FROM]
+    families = open_families(directory, read_only=False)
+    families.create_missing()
+    for row, value in content.items():
+        (families.records if row >= records[20] else families.main).put(row, value)
+    families.marks.put(b"boundary", records[boundary_place])
+    flush_atomically(families.marks)
+
+
+def write_hidden(directory: Path, content: Rows) -> None:
+    """Write a store to which a format 2 release added records after the boundary had been chosen."""
+    write_mixed(directory, content, boundary_place=10)
+
+
+def assert_migrates_to(directory: Path, content: Rows) -> None:
+    backend = Backend.open(directory)
+    assert dict(backend.scan(b"", b"\xff")) == content
+    backend.close()
+    assert not needs_migration(open_families(directory, read_only=True))
+
+
+def format_of(directory: Path) -> int:
+    return int(open_families(directory, read_only=True).main.get(rows.STATE)[0])
+
+
+@pytest.mark.parametrize("write", [write_single_family, write_mixed, write_hidden])
+def test_all_records_move_to_their_family(tmp_path: Path, content: Rows, write: Writer) -> None:
+    write(tmp_path, content)
+    assert_migrates_to(tmp_path, content)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("write", [write_single_family, write_mixed])
+@pytest.mark.plain
+def test_a_killed_migration_starts_over(tmp_path: Path, content: Rows, write: Writer) -> None:
+    write(tmp_path / "old", content)
+    command = [sys.executable, "-m", "tests.storage.killed_migration"]
+    copies = [shutil.copytree(tmp_path / "old", tmp_path / str(step)) for step in range(STEPS)]
+    ended = subprocess.run([*command, *copies], capture_output=True, text=True, timeout=120, check=True).stdout.split()
+    assert ended.count(str(-signal.SIGKILL)) >= 6
+    assert ended[-1] == "0", "the last copy is past the last step"
+    for copy in copies:
+        if open_families(copy, read_only=True).records is not None:
+            assert format_of(copy) == FORMAT, "the format is recorded before anything is written in it"
+        assert_migrates_to(copy, content)
+
+
+def test_copies_of_records_that_were_compacted_in_the_meantime_do_not_return(tmp_path: Path, content: Rows) -> None:
+    write_mixed(tmp_path, content)
+    families = open_families(tmp_path, read_only=False)
+    families.records.put(rows.revision_row(1, 0), b"copied by an interrupted migration")
+    flush_atomically(families.marks)
+    families.release()
+    assert_migrates_to(tmp_path, content)
+
+
+def test_without_free_space_the_store_keeps_its_format(
+    tmp_path: Path, content: Rows, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_single_family(tmp_path, content)
+    with monkeypatch.context() as patched:
+        patched.setattr(os, "statvfs", lambda _: os.statvfs_result((1, 1, 10**9, 0, 1000, 0, 0, 0, 0, 255)))
+        with pytest.raises(NoSpaceError, match="bytes of free space are needed and 1000 are available"):
+            Backend.open(tmp_path)
+    assert format_of(tmp_path) == 2
+    assert_migrates_to(tmp_path, content)
+
+
+def test_a_damaged_record_stops_the_migration_before_anything_is_deleted(tmp_path: Path, content: Rows) -> None:
+    write_single_family(tmp_path, content)
+    (table,) = tmp_path.glob("*.sst")
+    data = bytearray(table.read_bytes())
+    data[data.index(content[rows.revision_row(16, 0)][-100:])] ^= 1
+    table.write_bytes(data)
+    with pytest.raises(CorruptionError, match=table.name):
+        Backend.open(tmp_path)
+    assert table.read_bytes() == data
+
+
+def test_an_unmigrated_store_does_not_look_empty_to_a_reader(tmp_path: Path, content: Rows) -> None:
+    write_single_family(tmp_path, content)
+    backend = Backend.open(tmp_path, read_only=True)
+    assert Store(backend).applied_index == 40
+    with pytest.raises(StorageError, match="start the member once"):
+        backend.rows(*rows.RECORDS)
+    backend.close()
+
+
+def test_a_newer_format_is_left_alone(tmp_path: Path, content: Rows) -> None:
+    write_single_family(tmp_path, content, FORMAT + 1)
+    with pytest.raises(StorageError, match="use the release that wrote it"):
+        Backend.open(tmp_path)
+    assert open_families(tmp_path, read_only=True).records is None
