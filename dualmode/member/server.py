@@ -74,7 +74,7 @@ from dualmode.rpc.long_work import LongWork
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit
-from dualmode.throttling.met_limits import MetLimits
+from dualmode.throttling.refusal_log import RefusalLog
 
 
 class MemberServer:
@@ -344,7 +344,7 @@ class MemberServer:
         self._make_lease_services()
         #: Asked by whoever reads ranges.
         self.range_limit = RangeLimit(
-            settings.max_range_keys, settings.max_range_bytes, MetLimits("a range was refused by a limit").tell
+            settings.max_range_keys, settings.max_range_bytes, RefusalLog("a range was refused by a limit").tell
         )
         self.kv = KvService(
             replica,

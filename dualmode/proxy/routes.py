@@ -24,15 +24,15 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
-from dualmode.proxy.guards.loop_guard import ChainGuard
+from dualmode.proxy.guards.loop_guard import LoopGuard
 from dualmode.proxy.guards.read_only import ReadOnlyGuard
 from dualmode.proxy.identity.guard import IdentityGuard
+from dualmode.proxy.identity.limit_keys import LimitKeys
 from dualmode.proxy.identity.logins import Logins
-from dualmode.proxy.identity.share_names import ShareNames
+from dualmode.proxy.local_pages import local_pages
 from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.routes import NamespaceRoutes
-from dualmode.proxy.own_pages import own_pages
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
@@ -75,7 +75,7 @@ class Parts:
     logins: Logins | None = None
     registration: RegistrationService | None = None
     #: Numbers of the listeners, for the metrics.
-    of_listeners: Bindings | None = None
+    extra_metrics: Bindings | None = None
     client_limits: ClientLimits | None = None
 
     def own_methods(self) -> list[Method]:
@@ -105,7 +105,9 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     kept = None if cached is None else cached.cache
     monitoring = MuxBuilder()
     add_member_pages(monitoring, MONITORING, forward_http)
-    for path, page in own_pages(parts.upstreams, parts.watches, kept, parts.registration, parts.of_listeners).items():
+    for path, page in local_pages(
+        parts.upstreams, parts.watches, kept, parts.registration, parts.extra_metrics
+    ).items():
         builder.path(path, page)
         monitoring.path(path, page)
     builder.path(b"/", _first_page(settings, forward_http))
@@ -167,7 +169,7 @@ def _add_guards(builder: MuxBuilder, settings: ProxySettings, parts: Parts, txn:
         builder.guard(ReadOnlyGuard(txn, _receive_limit_bytes(settings)))
     if parts.logins is not None:
         builder.guard(IdentityGuard(parts.logins, lets_unknown_pass=settings.lets_unknown_users_pass))
-    builder.guard(ChainGuard(parts.mark))
+    builder.guard(LoopGuard(parts.mark))
     if parts.client_limits is not None:
         builder.guard(parts.client_limits)
     # WebSockets are forwarded like the rest; the guard looks at the pages that they come from.
@@ -180,5 +182,5 @@ def client_limits(rates: RateSettings, users: TokenUsers, logins: Logins | None)
     if not rates.is_on:
         return None
     clients = Clients(rates.unlimited_clients)
-    names = ShareNames(clients, lambda metadata: users.user_of(identity_in(metadata)), logins)
+    names = LimitKeys(clients, lambda metadata: users.user_of(identity_in(metadata)), logins)
     return ClientLimits(rates, names, time.monotonic)

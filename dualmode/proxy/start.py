@@ -22,30 +22,29 @@ from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
 from dualmode.peer.client import PeerClient
 from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
-from dualmode.proxy.endpoints.balancing_policies import POLICIES
 from dualmode.proxy.endpoints.cluster_file import ClusterFile
-from dualmode.proxy.endpoints.connecting import EndpointDoor, HttpTransports
+from dualmode.proxy.endpoints.connecting import EndpointConnector, HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.health_checks import HealthWatch
-from dualmode.proxy.endpoints.load_balancing import Spread
-from dualmode.proxy.endpoints.member_discovery import MemberFinder
-from dualmode.proxy.endpoints.own_calls import EndpointCalls
+from dualmode.proxy.endpoints.health_checks import HealthChecker
+from dualmode.proxy.endpoints.internal_calls import EndpointCalls
+from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
+from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
-from dualmode.proxy.forwarding.read_timeout import TimelyMux
+from dualmode.proxy.forwarding.read_timeout import ReadTimeoutMux
 from dualmode.proxy.identity.logins import Logins
-from dualmode.proxy.identity.own_user import OwnUser
+from dualmode.proxy.identity.proxy_user import ProxyUser
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
+from dualmode.proxy.observability.access_log import write_line
+from dualmode.proxy.observability.call_metrics import CallMetrics
+from dualmode.proxy.observability.observed_calls import ObservedMux, Observer
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.routes import Parts, client_limits, muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.proxy.telling.access_log import write_line
-from dualmode.proxy.telling.call_metrics import CallMetrics
-from dualmode.proxy.telling.ended_calls import ObservedMux, Observer
 from dualmode.rpc.lasting_streams import LastingStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
@@ -72,7 +71,7 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     own = settings.serving
     flusher, mark = Flusher(), secrets.token_hex(8).encode()
     rule = EndpointRule(follows_new_cluster=settings.follows_new_cluster)
-    door = EndpointDoor(
+    connector = EndpointConnector(
         rule,
         settings.upstream_tls,
         client_engine(settings),
@@ -84,13 +83,13 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     peer_tls = EndpointTls(settings.peer_tls or settings.upstream_tls, ("http/1.1",), is_nameless=False)
     peers = PeerClient(peer_tls)
     cluster_file = ClusterFile(settings.proxy_dir, is_enabled=settings.keeps_cluster_file)
-    finder = MemberFinder(settings, cluster_file, peers, rule=rule, mark=mark)
+    discovery = MemberDiscovery(settings, cluster_file, peers, rule=rule, mark=mark)
     if any(url.is_tls for url in settings.member_peer_urls):
         peer_tls.load()
-    targets = await finder.start()
+    targets = await discovery.start()
     await refuse_loops(rule.named, own.client_urls + own.client_http_urls + own.metrics_urls)
     if any(url.is_tls for url in targets):
-        door.tls.load()
+        connector.tls.load()
     serving = Serving(
         settings.serving, settings.data_dir, flusher, other_certificates=(settings.upstream_tls.cert_file,)
     )
@@ -100,16 +99,18 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     except BaseException:
         serving.abandon()
         raise
-    finder.remember()  # there is a place for it only now
-    wait_seconds, spread = settings.failure_wait_seconds, None
+    discovery.remember()  # there is a place for it only now
+    wait_seconds, balancer = settings.failure_wait_seconds, None
     if settings.endpoint_policy != "stay":
-        spread = Spread(POLICIES[settings.endpoint_policy], wait_seconds)
-    upstreams = Upstreams(targets, door.open, flusher, spread, failure_wait_seconds=wait_seconds)
-    upstreams.on_change = finder.look_now
-    upstreams.on_all_failed = door.adopt_new_cluster
-    door.on_cluster = finder.remember
+        balancer = LoadBalancer(POLICIES[settings.endpoint_policy], wait_seconds)
+    upstreams = Upstreams(targets, connector.open, flusher, balancer, failure_wait_seconds=wait_seconds)
+    upstreams.on_change = discovery.refresh_now
+    upstreams.on_all_failed = connector.adopt_new_cluster
+    connector.on_cluster = discovery.remember
     try:
-        await until_cancelled(lambda stopping: _live(settings, serving, upstreams, finder, door, ready, stopping))
+        await until_cancelled(
+            lambda stopping: _live(settings, serving, upstreams, discovery, connector, ready, stopping)
+        )
     finally:
         await peers.close()
 
@@ -118,8 +119,8 @@ async def _live(
     settings: ProxySettings,
     serving: Serving,
     upstreams: Upstreams,
-    finder: MemberFinder,
-    door: EndpointDoor,
+    discovery: MemberDiscovery,
+    connector: EndpointConnector,
     ready: Callable[[], None],
     stopping: trio.Event,
 ) -> None:
@@ -128,22 +129,22 @@ async def _live(
         EndpointTls(settings.upstream_tls), settings.dial_timeout_seconds, settings.write_timeout_seconds
     )
     async with transports, trio.open_nursery() as nursery:
-        itself = OwnUser(EndpointCalls(upstreams), *(settings.own_user or ()))
+        itself = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
         observers, numbers = _observers(settings)
-        parts = _parts(settings, upstreams, transports, finder, door, itself, serving.bindings() | numbers)
+        parts = _parts(settings, upstreams, transports, discovery, connector, itself, serving.bindings() | numbers)
 
         nursery.start_soon(upstreams.run)
-        nursery.start_soon(HealthWatch(upstreams, door.ask).run)
+        nursery.start_soon(HealthChecker(upstreams, connector.ask).run)
         if settings.refresh_seconds:
-            nursery.start_soon(finder.run, upstreams, itself)
+            nursery.start_soon(discovery.run, upstreams, itself)
         nursery.start_soon(serving.certificates.run)
-        nursery.start_soon(_look_at_deadlines, parts.deadlines)
+        nursery.start_soon(_expire_deadlines, parts.deadlines)
         nursery.start_soon(parts.departed_clients.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:
                 await nursery.start(part.run)
         served = [
-            _watched_over(mux, settings.read_timeout_seconds, observers, nursery) for mux in muxes(settings, parts)
+            _with_outer_stages(mux, settings.read_timeout_seconds, observers, nursery) for mux in muxes(settings, parts)
         ]
         await nursery.start(serving.run, *served, ())
         if parts.registration is not None:
@@ -164,14 +165,14 @@ def _parts(
     settings: ProxySettings,
     upstreams: Upstreams,
     transports: HttpTransports,
-    finder: MemberFinder,
-    door: EndpointDoor,
-    itself: OwnUser,
+    discovery: MemberDiscovery,
+    connector: EndpointConnector,
+    itself: ProxyUser,
     numbers: Bindings,
 ) -> Parts:
     """What answers clients, as the settings have it; nothing runs yet."""
     inside = NamespacedWatches(KeySpace(settings.namespace)) if settings.namespace else None
-    users, logins = TokenUsers(upstreams, finder.client_logged_in), None
+    users, logins = TokenUsers(upstreams, discovery.client_logged_in), None
     if settings.credentials_file is not None:
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users.note)
     limits = client_limits(settings.serving.rates, users, logins)
@@ -179,7 +180,7 @@ def _parts(
         upstreams=upstreams,
         transports=transports,
         deadlines=Deadlines(),
-        mark=door.mark,
+        mark=connector.mark,
         users=users,
         watches=SharedWatchService(upstreams, users, inside, shares=settings.shares_watches),
         keep_alives=KeepAliveService(upstreams),
@@ -187,21 +188,21 @@ def _parts(
         departed_clients=DepartedClients(),
         logins=logins,
         registration=RegistrationService(settings, itself) if settings.advertise_client_urls else None,
-        of_listeners=numbers if limits is None else numbers | refusal_bindings(limits.buckets.refusals),
+        extra_metrics=numbers if limits is None else numbers | refusal_bindings(limits.buckets.refusals),
         client_limits=limits,
     )
 
 
-def _watched_over(mux: Mux, read_timeout_seconds: float, observers: list[Observer], nursery: trio.Nursery) -> Mux:
+def _with_outer_stages(mux: Mux, read_timeout_seconds: float, observers: list[Observer], nursery: trio.Nursery) -> Mux:
     """The same, with a bound on the time of each answer (0: none), and with word of each call that has ended."""
     if read_timeout_seconds:
-        timely = TimelyMux(mux, read_timeout_seconds)
+        timely = ReadTimeoutMux(mux, read_timeout_seconds)
         nursery.start_soon(timely.run)
         mux = timely
     return ObservedMux(mux, trio.current_time, observers) if observers else mux
 
 
-async def _look_at_deadlines(deadlines: Deadlines) -> None:
+async def _expire_deadlines(deadlines: Deadlines) -> None:
     while True:
         deadlines.tick(trio.current_time())
         await trio.sleep(PROXY_DEADLINE_TICK_SECONDS)

@@ -20,7 +20,7 @@ from dualmode.rpc.metadata import metadata_of
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.throttling.counted_calls import brings_events, is_counted
-from dualmode.throttling.met_limits import MetLimits
+from dualmode.throttling.refusal_log import RefusalLog
 from dualmode.throttling.token_buckets import TokenBuckets
 
 #: Under which name a call is counted; None: its client has no limit.
@@ -34,7 +34,7 @@ class ClientLimits:
         self.buckets = TokenBuckets(rates.requests_per_second, rates.bytes_per_second)
         self.name_of = name_of
         self.now = now
-        self._met = MetLimits("a client has met its limit", now)
+        self._met = RefusalLog("a client has met its limit", now)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """The route itself for what does not count."""

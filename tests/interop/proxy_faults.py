@@ -28,7 +28,7 @@ import grpc
 import trio
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.proxy.endpoints.balancing_policies import POLICIES
+from dualmode.proxy.endpoints.load_balancing import POLICIES
 from tests.interop import proxy_crowd
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client, stream_call

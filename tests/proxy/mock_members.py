@@ -16,10 +16,10 @@ from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.server import Server
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import Introduction
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.connecting import HttpTransports, Opened
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.load_balancing import Spread
+from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.rpc.timeouts import Deadlines
@@ -37,15 +37,15 @@ def upstreams_to(
     targets: list[Url],
     make_http: Callable[[], HttpClientConnection] = ClientConnection,
     timeout_seconds: float = 1.0,
-    spread: Spread | None = None,
+    balancer: LoadBalancer | None = None,
     **bounds: float,
 ) -> Upstreams:
     flusher = Flusher()
 
     async def open_plainly(target: Url, start_task: Callable[..., Any]) -> Opened:
-        return Opened(await connect(target, None, make_http, flusher, start_task, timeout_seconds), Introduction())
+        return Opened(await connect(target, None, make_http, flusher, start_task, timeout_seconds), EndpointInfo())
 
-    return Upstreams(targets, open_plainly, flusher, spread, **bounds)
+    return Upstreams(targets, open_plainly, flusher, balancer, **bounds)
 
 
 @asynccontextmanager

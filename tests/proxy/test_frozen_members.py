@@ -14,8 +14,8 @@ from dualmode.client.channel import Channel, open_channel
 from dualmode.client.status import CallError
 from dualmode.edge.mux import MuxBuilder
 from dualmode.errors import Code
-from dualmode.proxy.endpoints.health_checks import HealthWatch
-from dualmode.proxy.endpoints.member_identity import introduce
+from dualmode.proxy.endpoints.health_checks import HealthChecker
+from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
@@ -50,7 +50,7 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
         port = listener.socket.getsockname()[1]
         upstreams = upstreams_to([parse_address(f"127.0.0.1:{port}")])
         nursery.start_soon(upstreams.run)
-        nursery.start_soon(HealthWatch(upstreams, lambda connection: introduce(connection, b"mark")).run)
+        nursery.start_soon(HealthChecker(upstreams, lambda connection: probe_endpoint(connection, b"mark")).run)
         clients = await stack.enter_async_context(transports())
         builder = MuxBuilder().grpc_fallback(GrpcForwardRoute(upstreams, Deadlines()))
         mux = builder.fallback(HttpForwardRoute(upstreams, clients, DepartedClients())).build()

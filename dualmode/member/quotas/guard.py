@@ -18,7 +18,7 @@ from dualmode.member.quotas.usage import Usage, Usages
 from dualmode.rpc.calls import Reply
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
-from dualmode.throttling.met_limits import MetLimits
+from dualmode.throttling.refusal_log import RefusalLog
 
 #: Between two steps of a count, which take a millisecond each: the rest of the loop's time is everybody else's.
 COUNT_PAUSE_SECONDS: Final = 0.002
@@ -35,7 +35,7 @@ class PrefixQuotas:
         self._uncounted.set()
         #: Writes that were refused, by the option that has the limit.
         self.refusals = {"max-prefix-keys": 0, "max-prefix-bytes": 0}
-        self._met = MetLimits("a prefix has met its limit")
+        self._met = RefusalLog("a prefix has met its limit")
 
     @property
     def usages(self) -> list[Usage]:

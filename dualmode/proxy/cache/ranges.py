@@ -24,7 +24,7 @@ PROXY_CACHED_ANSWER_BYTES: Final = 1024 * 1024
 Identity = Hashable
 
 
-class Kept:
+class CacheEntry:
     """One answer."""
 
     __slots__ = ("answer", "expires_at", "key", "watch_id")
@@ -44,13 +44,13 @@ class Kept:
 class RangeCache:
     """The kept answers. `on_drop` hears of each that ends, so that its watch may end."""
 
-    def __init__(self, size_limit_bytes: int, on_drop: Callable[[Kept], None]) -> None:
+    def __init__(self, size_limit_bytes: int, on_drop: Callable[[CacheEntry], None]) -> None:
         self._size_limit_bytes = size_limit_bytes
         #: The greatest answer that is worth keeping.
         self.answer_limit_bytes = min(size_limit_bytes, PROXY_CACHED_ANSWER_BYTES)
         self._on_drop = on_drop
-        self._kept: OrderedDict[tuple[Identity, bytes], Kept] = OrderedDict()
-        self._by_watch: dict[tuple[Identity, int], Kept] = {}
+        self._kept: OrderedDict[tuple[Identity, bytes], CacheEntry] = OrderedDict()
+        self._by_watch: dict[tuple[Identity, int], CacheEntry] = {}
         self._next_watch_id = 1
         self.size_bytes = 0
         #: Plain counts for the metrics.
@@ -73,10 +73,12 @@ class RangeCache:
         self._kept.move_to_end(key)
         return kept.answer
 
-    def put(self, identity: Identity, request: bytes, answer: bytes, now: float, keep_seconds: float) -> Kept | None:
+    def put(
+        self, identity: Identity, request: bytes, answer: bytes, now: float, keep_seconds: float
+    ) -> CacheEntry | None:
         """Keeps an answer; the caller makes the watch of the number in it. None when it is not worth it."""
         key = identity, request
-        kept = Kept(key, answer, self._next_watch_id, now + keep_seconds)
+        kept = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
         if kept.size_bytes > self.answer_limit_bytes:
             return None
         self._next_watch_id += 1
@@ -100,7 +102,7 @@ class RangeCache:
         for kept in [kept for key, kept in self._kept.items() if key[0] == identity]:
             self._drop(kept)
 
-    def _drop(self, kept: Kept) -> None:
+    def _drop(self, kept: CacheEntry) -> None:
         del self._kept[kept.key]
         del self._by_watch[kept.key[0], kept.watch_id]
         self.size_bytes -= kept.size_bytes

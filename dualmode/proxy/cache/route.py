@@ -5,6 +5,7 @@ A range that must be linearizable is forwarded as it came, at the price of one l
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 
 import trio
@@ -13,10 +14,9 @@ from google.protobuf.message import DecodeError
 from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Route, Sink
-from dualmode.proxy.cache.overheard import OverheardLink
-from dualmode.proxy.cache.ranges import Kept, RangeCache, is_cacheable, watch_of
+from dualmode.http.interface import Fields, RequestHead
+from dualmode.http.routing import Link, LinkAround, Route, Sink
+from dualmode.proxy.cache.ranges import CacheEntry, RangeCache, is_cacheable, watch_of
 from dualmode.proxy.forwarding.buffered_body import pass_on
 from dualmode.proxy.sharing.identities import Identity, identity_of
 from dualmode.proxy.sharing.responses import NO_WATCH
@@ -66,8 +66,8 @@ class CachedRangeRoute:
             link.respond(stream_id, HEAD, answer, OK_TRAILERS)
             return None
         limit_bytes = self.cache.answer_limit_bytes
-        overheard = OverheardLink(link, limit_bytes, lambda answer: self._keep(identity, request, body, answer))
-        return pass_on(self._forward, overheard, stream_id, head, body)
+        capturing = ResponseCapturingLink(link, limit_bytes, lambda answer: self._keep(identity, request, body, answer))
+        return pass_on(self._forward, capturing, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         link.respond(stream_id, error_only(refusal_of_size(start, self._max_request_bytes)), b"")
@@ -100,7 +100,7 @@ class CachedRangeRoute:
         listener = self._listeners[identity] = _Listener(self, identity, shared)
         return listener
 
-    def _on_drop(self, kept: Kept) -> None:
+    def _on_drop(self, kept: CacheEntry) -> None:
         identity: Any = kept.key[0]
         listener = self._listeners.get(identity)
         if listener is not None:
@@ -176,3 +176,41 @@ def _message(kind: Any, framed: bytes) -> Any | None:
         return kind.FromString(framed[_PREFIX_BYTES:])
     except DecodeError:
         return None
+
+
+class ResponseCapturingLink(LinkAround):
+    """The link of one call. `show` is called with the body of an answer whose status is OK, unless it is greater than
+    `limit_bytes`; no more than that is held."""
+
+    __slots__ = ("_limit_bytes", "_pieces", "_show", "_size_bytes")
+
+    def __init__(self, link: Link, limit_bytes: int, show: Callable[[bytes], None]) -> None:
+        super().__init__(link)
+        self._limit_bytes = limit_bytes
+        self._show = show
+        self._pieces: list[bytes] = []
+        self._size_bytes = 0
+
+    def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
+        self._link.respond(stream_id, head, body, trailers)
+        self._note(body)
+        self._finish(trailers)
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        self._link.send_data(stream_id, data, end)
+        self._note(data)
+
+    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
+        self._link.end_stream(stream_id, trailers)
+        self._finish(trailers)
+
+    def _note(self, data: bytes) -> None:
+        self._size_bytes += len(data)
+        if self._size_bytes <= self._limit_bytes:
+            self._pieces.append(data)
+        else:
+            self._pieces.clear()
+
+    def _finish(self, trailers: Fields | None) -> None:
+        if self._size_bytes <= self._limit_bytes and trailers is not None and trailers.get(b"grpc-status") == b"0":
+            self._show(b"".join(self._pieces))

@@ -26,7 +26,7 @@ A_LEARNER: Final = "it is a learner"
 
 
 @dataclass(frozen=True, slots=True)
-class Introduction:
+class EndpointInfo:
     """What is known of who answers at an endpoint."""
 
     #: 0: it did not say.
@@ -76,30 +76,30 @@ class EndpointRule:
     def _may_be_learned(self, url: Url) -> bool:
         return url.is_tls or not self._is_tls_only
 
-    def refuses(self, target: Url, introduction: Introduction) -> str:
+    def refuses(self, target: Url, info: EndpointInfo) -> str:
         """Why nobody may be sent there, whoever else is left; empty when there is no reason."""
-        if introduction.is_loop:
+        if info.is_loop:
             return "it leads back to this proxy"
-        if not introduction.cluster_id:
+        if not info.cluster_id:
             return "" if target in self.named or not self.cluster_id else "it does not say which cluster it belongs to"
-        if self.cluster_id and introduction.cluster_id != self.cluster_id:
+        if self.cluster_id and info.cluster_id != self.cluster_id:
             if target in self.named:
-                self._other_clusters[target] = introduction.cluster_id
+                self._other_clusters[target] = info.cluster_id
             return (
-                f"it belongs to cluster {introduction.cluster_id:x}, and this proxy serves {self.cluster_id:x}; "
+                f"it belongs to cluster {info.cluster_id:x}, and this proxy serves {self.cluster_id:x}; "
                 "if the cluster was restored or replaced, restart the proxy with the new cluster's endpoints"
             )
         return ""
 
-    def accept(self, introduction: Introduction) -> bool:
+    def accept(self, info: EndpointInfo) -> bool:
         """The first one that says so decides which cluster it is. Whether that is news."""
-        if not introduction.cluster_id:
+        if not info.cluster_id:
             return False
         self._is_confirmed = True
         self._other_clusters.clear()
         if self.cluster_id:
             return False
-        self.cluster_id = introduction.cluster_id
+        self.cluster_id = info.cluster_id
         return True
 
     def adopt_new_cluster(self) -> bool:

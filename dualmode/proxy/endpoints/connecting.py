@@ -25,12 +25,15 @@ from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.interface import HttpClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import EndpointRule, Introduction
-from dualmode.proxy.endpoints.member_identity import introduce
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
-from dualmode.proxy.endpoints.write_timeout import end_stalls
 from dualmode.runtime import log
 from dualmode.urls import Url
+
+#: In the time of one timeout.
+_LOOKS: Final = 4
+
 
 #: Idle HTTP/1.1 connections kept per endpoint for plain requests.
 PROXY_IDLE_HTTP_CONNECTIONS: Final = 16
@@ -41,15 +44,41 @@ _log = log.get("proxy")
 _LONGEST_DIAL_SECONDS: Final = 130.0
 
 
+class Stall:
+    """Decides, from looks at one connection, for how long it has been at a standstill."""
+
+    def __init__(self) -> None:
+        self._since_seconds = 0.0
+        self._heard_at = self._waiting_bytes = 0.0
+
+    def lasts_seconds(self, now: float, waiting_bytes: int, heard_at: float) -> float:
+        """`heard_at` is when the member has last said anything: who makes room for more says so in HTTP/2."""
+        if not waiting_bytes or waiting_bytes < self._waiting_bytes or heard_at > self._heard_at:
+            self._since_seconds = now
+        self._waiting_bytes, self._heard_at = waiting_bytes, heard_at
+        return now - self._since_seconds
+
+
+async def end_stalls(connection: UpstreamConnection, timeout_seconds: float) -> None:
+    """The task of one connection, until that is over."""
+    stall = Stall()
+    while not connection.ended.is_set():
+        with trio.move_on_after(timeout_seconds / _LOOKS):
+            await connection.ended.wait()
+        lasts_seconds = stall.lasts_seconds(trio.current_time(), connection.waiting_bytes, connection.heard_at)
+        if lasts_seconds >= timeout_seconds:
+            connection.cut(f"it has taken nothing for {timeout_seconds:g} s")
+
+
 @dataclass(frozen=True, slots=True)
 class Opened:
     """A connection that may be used, and what the endpoint has said of itself."""
 
     connection: UpstreamConnection
-    introduction: Introduction
+    info: EndpointInfo
 
 
-class EndpointDoor:
+class EndpointConnector:
     """Of one proxy. `mark` is what it knows itself by."""
 
     def __init__(
@@ -78,7 +107,7 @@ class EndpointDoor:
         timeout_seconds = self._dial_timeout_seconds
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
         try:
-            introduction = await self.ask(connection)
+            info = await self.ask(connection)
         except BaseException:
             connection.cut()
             raise
@@ -86,22 +115,22 @@ class EndpointDoor:
             raise PeerError(f"{target}: {connection.reason}")
         if self._write_timeout_seconds:
             start_task(end_stalls, connection, self._write_timeout_seconds)
-        return Opened(connection, introduction)
+        return Opened(connection, info)
 
-    async def ask(self, connection: UpstreamConnection) -> Introduction:
+    async def ask(self, connection: UpstreamConnection) -> EndpointInfo:
         """Who is there now. Raises PeerError when the rule refuses them."""
-        introduction = await introduce(connection, self.mark)
+        info = await probe_endpoint(connection, self.mark)
         target = connection.target
-        refusal = self.rule.refuses(target, introduction)
+        refusal = self.rule.refuses(target, info)
         if refusal:
             if self._refused.get(target) != refusal:
                 self._refused[target] = refusal
                 _log.error("an endpoint is not used", endpoint=str(target), reason=refusal)
             raise PeerError(f"{target}: {refusal}")
         self._refused.pop(target, None)
-        if self.rule.accept(introduction):
+        if self.rule.accept(info):
             self.on_cluster()
-        return introduction
+        return info
 
     def adopt_new_cluster(self) -> bool:
         """Switch to a cluster that has replaced the current one if the rule allows it; return whether it did."""

@@ -22,10 +22,10 @@ from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.allowed_addresses import Introduction
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.connecting import Opened
-from dualmode.proxy.endpoints.connection_count import MoreStreams
-from dualmode.proxy.endpoints.load_balancing import Spread
+from dualmode.proxy.endpoints.extra_connections import ExtraConnections
+from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.order import EndpointOrder
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
@@ -47,7 +47,7 @@ class Upstreams:
         targets: Sequence[Url],
         open_: Open,
         flusher: Flusher,
-        spread: Spread | None = None,
+        balancer: LoadBalancer | None = None,
         round_pause_seconds: float = limits.PROXY_ROUND_PAUSE_SECONDS,
         failure_wait_seconds: float = 0.0,
     ) -> None:
@@ -55,12 +55,12 @@ class Upstreams:
         self._open = open_
         self._flusher = flusher
         self._round_pause_seconds = round_pause_seconds
-        self.spread = spread
+        self.balancer = balancer
         self._nursery: trio.Nursery | None = None
         self._current: UpstreamConnection | None = None
         #: Takes the place of the current one when that is left.
         self._next: UpstreamConnection | None = None
-        self._more = MoreStreams(self._connect_again)
+        self._more = ExtraConnections(self._connect_again)
         self._waiting: list[WhenReady] = []
         self._wanted = WakeUp()
         #: Called when an endpoint was lost or found, or none could be.
@@ -103,13 +103,13 @@ class Upstreams:
             else:
                 current.close()
         self._wanted.set()
-        self._spread_out()
+        self._update_balancer()
 
     def connections(self) -> list[UpstreamConnection]:
         """All that calls may go to, the one in use first."""
         ready = self.ready
         used = [] if ready is None else [ready]
-        return used if self.spread is None else [*used, *self.spread.connections()]
+        return used if self.balancer is None else [*used, *self.balancer.connections()]
 
     def count(self, attempt: int) -> None:
         """A call is sent: for the first time, or once more."""
@@ -120,7 +120,7 @@ class Upstreams:
 
     def states(self) -> dict[Url, bool]:
         """Which endpoints take calls now."""
-        taking = [self.ready] if self.spread is None else self.spread.candidates(self.ready)
+        taking = [self.ready] if self.balancer is None else self.balancer.candidates(self.ready)
         up = {connection.target for connection in taking if connection is not None}
         return {target: target in up for target in self._order}
 
@@ -130,7 +130,7 @@ class Upstreams:
 
     def for_call(self, path: bytes) -> UpstreamConnection | None:
         """The connection that a call to this path goes to, if there is one."""
-        return self.ready if self.spread is None else self.spread.pick(path, self.ready)
+        return self.ready if self.balancer is None else self.balancer.pick(path, self.ready)
 
     def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Another connection to the endpoint of one that takes no more streams. None while there is none: `when_room`
@@ -158,7 +158,7 @@ class Upstreams:
                 if self._current is None and self.on_all_failed():
                     self.cluster_generation += 1
                     self._current = await self._round()
-                self._spread_out()
+                self._update_balancer()
                 self._tell()
                 self.on_change()
                 if self._current is not None:
@@ -180,7 +180,7 @@ class Upstreams:
             except PeerError as error:
                 _log.debug("no way to leave an endpoint", endpoint=str(target), error=str(error))
                 continue
-            if opened.introduction.fault or left is not self._current or self._next is not None:
+            if opened.info.fault or left is not self._current or self._next is not None:
                 opened.connection.close()
                 continue
             _log.warning("leaving an endpoint", endpoint=str(left.target), reason=fault, to=str(target))
@@ -189,14 +189,14 @@ class Upstreams:
             self.leave(left, is_silent=is_silent)
             return
 
-    async def probe(self, target: Url) -> Introduction:
+    async def probe(self, target: Url) -> EndpointInfo:
         """Who answers at an endpoint, by a connection that is of no other use."""
         try:
             opened = await self._connect(target)
         except PeerError as error:
-            return Introduction(fault=str(error), is_silent=True)
+            return EndpointInfo(fault=str(error), is_silent=True)
         opened.connection.close()
-        return opened.introduction
+        return opened.info
 
     def leave(self, connection: UpstreamConnection, *, is_silent: bool, reason: str = "") -> None:
         """No more calls there; nothing is waited for from a silent one: what waits is told the reason."""
@@ -216,10 +216,10 @@ class Upstreams:
         if self._next is not None:
             self._order.put_first(self._next.target)
 
-    def _spread_out(self) -> None:
-        if self.spread is not None and self._nursery is not None:
+    def _update_balancer(self) -> None:
+        if self.balancer is not None and self._nursery is not None:
             used = self._current.target if self._current is not None and self._current.is_open else None
-            self.spread.keep(self.order(), used, self._nursery, self._connect)
+            self.balancer.keep(self.order(), used, self._nursery, self._connect)
 
     async def _connect(self, target: Url) -> Opened:
         assert self._nursery is not None, "it runs"
@@ -228,7 +228,7 @@ class Upstreams:
         except PeerError as error:
             self._order.failed(target, str(error), trio.current_time())
             raise
-        self._order.note(target, opened.introduction.fault)
+        self._order.note(target, opened.info.fault)
         return opened
 
     def _connect_again(self, target: Url, then: Callable[[UpstreamConnection | None], None]) -> None:
@@ -255,7 +255,7 @@ class Upstreams:
             except PeerError as error:
                 faults.append(str(error))
             else:
-                if not opened.introduction.fault:
+                if not opened.info.fault:
                     if unfit is not None:
                         unfit.connection.close()
                     return self._found(opened)
@@ -273,7 +273,7 @@ class Upstreams:
 
     def _found(self, opened: Opened) -> UpstreamConnection:
         self._order.put_first(opened.connection.target)
-        target, fault = str(opened.connection.target), opened.introduction.fault
+        target, fault = str(opened.connection.target), opened.info.fault
         if fault:
             _log.warning("connected to an endpoint, for want of a better one", endpoint=target, fault=fault)
         else:

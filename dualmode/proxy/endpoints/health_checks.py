@@ -18,7 +18,7 @@ import trio
 
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.allowed_addresses import Introduction
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.status.answers import TEXT, Answer
 
@@ -28,7 +28,7 @@ PROXY_HEALTH_SECONDS: Final = 2.0
 SILENCE_SECONDS: Final = 10.0
 
 #: Who is there now. Raises PeerError for somebody who must not be used.
-Ask = Callable[[UpstreamConnection], Awaitable[Introduction]]
+Ask = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
 
 
 def health(upstreams: Upstreams) -> Answer:
@@ -41,7 +41,7 @@ def health(upstreams: Upstreams) -> Answer:
     return Answer(503 if reason else 200, body.encode(), TEXT)
 
 
-class HealthWatch:
+class HealthChecker:
     """Of one proxy; `run` is its task."""
 
     def __init__(self, upstreams: Upstreams, ask: Ask) -> None:
@@ -61,20 +61,20 @@ class HealthWatch:
         # Over another connection where this one has no room for a question.
         asked = connection if connection.can_open_stream else upstreams.with_room(connection)
         try:
-            introduction = await (upstreams.probe(connection.target) if asked is None else self._ask(asked))
+            info = await (upstreams.probe(connection.target) if asked is None else self._ask(asked))
         except PeerError:
             upstreams.leave(connection, is_silent=True)
             return
-        fault = introduction.fault
-        if upstreams.spread is not None:
-            upstreams.spread.judge(connection, fault, introduction.is_leader)
-            if introduction.is_silent and connection is not upstreams.ready:
+        fault = info.fault
+        if upstreams.balancer is not None:
+            upstreams.balancer.judge(connection, fault, info.is_leader)
+            if info.is_silent and connection is not upstreams.ready:
                 connection.cut()
         if connection is upstreams.ready:
             upstreams.degradation = fault
             if fault:
-                await upstreams.find_another(connection, fault, is_silent=introduction.is_silent)
-        if introduction.is_silent and asked is not None and connection is upstreams.ready:
+                await upstreams.find_another(connection, fault, is_silent=info.is_silent)
+        if info.is_silent and asked is not None and connection is upstreams.ready:
             silence_seconds = trio.current_time() - asked.heard_at
             if silence_seconds >= SILENCE_SECONDS:
                 upstreams.leave(connection, is_silent=True, reason=f"it has said nothing for {silence_seconds:.0f} s")

@@ -7,16 +7,17 @@ that grow. What the health watch finds unfit (silent, or without a leader) gets 
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Protocol
 
 import trio
 
 from dualmode import limits
+from dualmode.api.methods import READING
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.balancing_policies import Choice, Policy
 from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -28,7 +29,61 @@ _log = log.get("proxy")
 Connect = Callable[[Url], Awaitable[Opened]]
 
 
-class Spread:
+class Candidate(Protocol):
+    """A connection to an endpoint (`UpstreamConnection`, as far as it is needed)."""
+
+    @property
+    def open_streams(self) -> int: ...
+
+
+class Choice:
+    """What a policy remembers between two calls."""
+
+    def __init__(self) -> None:
+        self.turn = 0
+
+
+#: Gives the index of the one to take. `leader`: the index of the leader's, None if it is not among them. The first
+#: candidate is the endpoint in use. Called with one candidate at least.
+Policy = Callable[[Choice, bytes, Sequence[Candidate], int | None], int]
+
+
+def _stay(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+    return 0
+
+
+def _round_robin(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+    choice.turn += 1
+    return choice.turn % len(candidates)
+
+
+def _least_in_flight(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+    """Of those that have equally few, each in turn."""
+    choice.turn += 1
+    count = len(candidates)
+    turns = [(choice.turn + number) % count for number in range(count)]
+    return min(turns, key=lambda index: candidates[index].open_streams)
+
+
+def _leader_first(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
+    return leader if leader is not None and may_write(path) else 0
+
+
+POLICIES: dict[str, Policy] = {
+    "stay": _stay,
+    "round-robin": _round_robin,
+    "least-in-flight": _least_in_flight,
+    "leader-first": _leader_first,
+}
+
+
+def may_write(path: bytes) -> bool:
+    """Whether a gRPC call, or a request to the gateway, is not known to read only."""
+    path = path.partition(b"?")[0]
+    return path not in READING and not is_reading_post(path)
+
+
+class LoadBalancer:
     """Of one `Upstreams`, which owns its tasks."""
 
     def __init__(self, policy: Policy, failure_wait_seconds: float = 0.0) -> None:
@@ -100,7 +155,7 @@ class Spread:
                 else:
                     pause_seconds = limits.PROXY_RETRY_SECONDS
                     connection = opened.connection
-                    self.judge(connection, opened.introduction.fault, opened.introduction.is_leader)
+                    self.judge(connection, opened.info.fault, opened.info.is_leader)
                     self._connections[target] = connection
                     await connection.leaving.wait()
                     if self._connections.get(target) is connection:

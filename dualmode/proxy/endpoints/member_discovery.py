@@ -12,8 +12,10 @@ dialled.)
 
 from __future__ import annotations
 
+import math
 import random
 from collections.abc import Iterable
+from typing import Final
 
 import trio
 
@@ -21,24 +23,78 @@ from dualmode import limits
 from dualmode.client.discovery_url import AskRegistry, registered_peers
 from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
-from dualmode.errors import StartError, StorageError
+from dualmode.errors import PeerError, StartError, StorageError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
-from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule
 from dualmode.proxy.endpoints.cluster_file import ClusterFile, KnownCluster
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.member_list import Asker, MemberList, dialable
-from dualmode.proxy.endpoints.peer_discovery import PeerSearch
-from dualmode.proxy.endpoints.srv_records import by_records
-from dualmode.proxy.endpoints.srv_selection import in_order
+from dualmode.proxy.endpoints.srv import by_records, in_order
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url, parse_address
 
+#: Between two questions to a discovery URL, which is mostly somebody else's server.
+PROXY_REGISTRY_PAUSE_SECONDS: Final = 5.0
+
+
 _log = log.get("proxy")
 
 
-class MemberFinder:
+class PeerDiscovery:
+    """Of one proxy. `urls` are the peers that were heard of last."""
+
+    def __init__(
+        self,
+        settings: ProxySettings,
+        client: PeerClient,
+        rule: EndpointRule,
+        ask_registry: AskRegistry = registered_peers,
+    ) -> None:
+        self._client = client
+        self._rule = rule
+        self._ask_registry = ask_registry
+        self._discovery_url = settings.discovery_url
+        self._asked_registry_at = -math.inf
+        self._named = settings.member_peer_urls
+        self.urls: tuple[Url, ...] = ()
+        #: Of peers that did not answer when they were asked last.
+        self._faults: dict[Url, str] = {}
+
+    async def look_up(self) -> None:
+        """Asks the discovery URL, if there is one. Raises StartError."""
+        now = trio.current_time()
+        if not self._discovery_url or now < self._asked_registry_at + PROXY_REGISTRY_PAUSE_SECONDS:
+            return
+        self._asked_registry_at = now
+        try:
+            self._named = tuple(await self._ask_registry(self._discovery_url))
+        except PeerError as error:
+            raise StartError(f"cannot ask the discovery URL {self._discovery_url}: {error}") from None
+
+    async def members(self) -> list[Member]:
+        """As the first peer knows them that answers, and may be believed; nobody when there is none."""
+        for url in dict.fromkeys((*self.urls, *self._named)):
+            try:
+                cluster_id, members = await self._client.members(str(url))
+            except PeerError as error:
+                if self._faults.get(url) != str(error):  # said once: this is asked every second while nobody serves
+                    _log.warning("could not get cluster response", url=str(url), error=str(error))
+                self._faults[url] = str(error)
+                continue
+            self._faults.pop(url, None)
+            info = EndpointInfo(cluster_id)
+            refusal = self._rule.refuses(url, info)
+            if refusal:
+                _log.error("a peer is not asked", url=str(url), reason=refusal)
+                continue
+            self._rule.accept(info)
+            return members
+        return []
+
+
+class MemberDiscovery:
     """Of one proxy. `start` gives the first endpoints, `run` is its task. `rule` is what it fills."""
 
     def __init__(
@@ -55,7 +111,7 @@ class MemberFinder:
         self._file = file
         self._lookup = lookup
         self.rule = rule or EndpointRule()
-        self._peers = PeerSearch(settings, client, self.rule, ask_registry)
+        self._peers = PeerDiscovery(settings, client, self.rule, ask_registry)
         self._list = MemberList(mark)
         self._source = _source(settings)
         self._wake = WakeUp()
@@ -106,7 +162,7 @@ class MemberFinder:
 
     # --- From then on ----------------------------------------------------------------------------------------
 
-    def look_now(self) -> None:
+    def refresh_now(self) -> None:
         """An endpoint was lost, or found, or none can be: the members may be others."""
         self._wake.set()
 
@@ -143,13 +199,13 @@ class MemberFinder:
         if upstreams.ready is not None:
             await self._ask_endpoint(upstreams, itself)
         else:
-            await self._ask_anew()
+            await self._rediscover()
         targets = self.rule.addresses()
         if set(targets) != set(before):
             _log.info("endpoints found", endpoints=[str(url) for url in targets])
             upstreams.set_targets(targets)
 
-    async def _ask_anew(self) -> None:
+    async def _rediscover(self) -> None:
         """No endpoint can be reached: whoever said where they are may know better by now."""
         try:
             if self._settings.srv_domain:

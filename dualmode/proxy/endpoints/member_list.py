@@ -19,8 +19,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.allowed_addresses import counts
-from dualmode.proxy.endpoints.member_identity import request_head
-from dualmode.proxy.endpoints.proxy_loops import MARK, marks
+from dualmode.proxy.endpoints.probing import MARK, marks, request_head
 from dualmode.proxy.endpoints.same_address import addresses_of
 from dualmode.runtime import log
 from dualmode.urls import Url, parse_url

@@ -17,13 +17,13 @@ from dualmode.edge.mux import plain
 from dualmode.rpc.gateway.json_paths import with_aliases
 from dualmode.runtime.waking import WakeUp
 
-_IN_TURN: Final = ("v3lockpb.Lock/Lock", "v3electionpb.Election/Campaign")
-_PATHS: Final = frozenset(f"/{name}".encode() for name in _IN_TURN) | {
-    alias.encode() for name in _IN_TURN for path in METHODS[name].json_paths for alias in with_aliases(path)
+_LOCKING_METHODS: Final = ("v3lockpb.Lock/Lock", "v3electionpb.Election/Campaign")
+_PATHS: Final = frozenset(f"/{name}".encode() for name in _LOCKING_METHODS) | {
+    alias.encode() for name in _LOCKING_METHODS for path in METHODS[name].json_paths for alias in with_aliases(path)
 }
 
 
-def waits_for_turn(path: bytes) -> bool:
+def waits_for_lock(path: bytes) -> bool:
     """Whether a call, or a request to the gateway, is answered when others have left."""
     return plain(path.partition(b"?")[0]) in _PATHS
 

@@ -16,11 +16,11 @@ from dualmode.client.status import CallError
 from dualmode.errors import LimitReached, RpcError
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.member_identity import request_head
-from dualmode.proxy.endpoints.own_calls import ready_connection
+from dualmode.proxy.endpoints.internal_calls import ready_connection
+from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
-from dualmode.proxy.telling.ended_calls import note_endpoint
+from dualmode.proxy.observability.observed_calls import note_endpoint
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES
 from dualmode.rpc.retry_hints import RETRY_PUSHBACK
@@ -36,7 +36,7 @@ class _MemberLimit(LimitReached):
         self.retry_after_seconds = error.retry_after_seconds
 
 
-def _said(error: CallError) -> RpcError:
+def _client_error(error: CallError) -> RpcError:
     """What a member has answered, for a client to hear."""
     has_hint = any(name == RETRY_PUSHBACK for name, _ in error.trailers)
     return _MemberLimit(error) if has_hint else error
@@ -64,7 +64,7 @@ class MessageForward:
                 return await call.long_result()
             except CallError as error:
                 if call.http_status != 0:
-                    raise _said(error) from None
+                    raise _client_error(error) from None
                 self._on_endpoint(None)
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):

@@ -17,14 +17,14 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.routing import Link
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.connection_events import ClientSide, MemberSide
 from dualmode.proxy.forwarding.headers import ForwardedHead
-from dualmode.proxy.forwarding.retained_request import RetainedRequest
+from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.rpc.grpc.status import error_only, error_trailers
 from dualmode.rpc.timeouts import Deadlines, error_when_late
+from dualmode.urls import Url
 
 
-class Call:
+class StreamedCall:
     """One forwarded call: what both halves share, and how it ends."""
 
     __slots__ = (
@@ -247,3 +247,97 @@ class Call:
         self._is_over = True
         if self.deadline_seconds:
             self._deadlines.forget(self)
+
+
+class ClientSide:
+    """The call as the client's connection sees it: a routing.Sink."""
+
+    __slots__ = ("_call",)
+
+    def __init__(self, call: StreamedCall) -> None:
+        self._call = call
+
+    @property
+    def endpoint(self) -> Url | None:
+        """Where the call is, or was answered, for the access log."""
+        connection = self._call.connection
+        return connection.target if connection is not None else None
+
+    def on_data(self, data: bytes, flow_bytes: int) -> None:
+        self._call.on_client_data(data, flow_bytes)
+
+    def on_end(self, trailers: Pairs) -> None:
+        """See routing.Sink. gRPC knows no trailers of requests."""
+        self._call.on_client_end()
+
+    def on_reset(self, error_code: int) -> None:
+        self._call.on_client_reset()
+
+    def on_drained(self) -> None:
+        self._call.credit_server(0)
+
+
+class MemberSide:
+    """The call as the member's connection sees it: a ResponseSink."""
+
+    __slots__ = ("_call",)
+
+    def __init__(self, call: StreamedCall) -> None:
+        self._call = call
+
+    def on_head(self, status: int, fields: Pairs) -> None:
+        self._call.on_server_head(status, fields)
+
+    def on_data(self, data: bytes, flow_bytes: int) -> None:
+        self._call.on_server_data(data, flow_bytes)
+
+    def on_end(self, trailers: Pairs) -> None:
+        self._call.on_server_end(trailers)
+
+    def on_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
+        self._call.on_server_response(status, fields, data, trailers)
+
+    def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
+        self._call.on_server_reset(error_code, may_have_left, reason)
+
+    def on_drained(self) -> None:
+        self._call.credit_client(0)
+
+
+class RetainedRequest:
+    """Of one call whose request comes in pieces."""
+
+    __slots__ = ("_path", "_pieces", "_size_bytes", "attempts")
+
+    def __init__(self, path: bytes) -> None:
+        self._path = path
+        #: None when it is not to be sent any more.
+        self._pieces: list[bytes] | None = []
+        self._size_bytes = 0
+        #: How many members it was sent to.
+        self.attempts = 0
+
+    def add(self, data: bytes) -> None:
+        """What has come from the client. Before it was sent anywhere the client's window bounds what is here."""
+        if self._pieces is None:
+            return
+        self._pieces.append(data)
+        self._size_bytes += len(data)
+        if self._size_bytes > limits.PROXY_RETAINED_BYTES and self.attempts:
+            self._pieces = None
+
+    def drop(self) -> None:
+        """It has arrived."""
+        self._pieces = None
+
+    def take(self) -> bytes:
+        """All that is here, to be sent now."""
+        assert self._pieces is not None, "only what is kept is sent"
+        self.attempts += 1
+        return b"".join(self._pieces)
+
+    def may_go_elsewhere(self, may_have_left: bool) -> bool:
+        """Whether another member may get it, now that one was lost."""
+        return self._pieces is not None and may_send_again(
+            reads=call_reads(self._path), attempts=self.attempts, may_have_left=may_have_left
+        )

@@ -23,10 +23,10 @@ from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
-from dualmode.proxy.endpoints.member_identity import introduce
-from dualmode.proxy.endpoints.own_calls import ready_connection
+from dualmode.proxy.endpoints.internal_calls import ready_connection
+from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_turn
+from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.http_exchange import SWITCHED, Exchange
 from dualmode.proxy.forwarding.retry_rule import may_send_again
 from dualmode.rpc.tasks import scope_for
@@ -65,7 +65,7 @@ class HttpForwardRoute:
         patience = scope_for(headers.timeout_of(exchange.head))
         with exchange.scope, patience:
             try:
-                if waits_for_turn(exchange.head.path):
+                if waits_for_lock(exchange.head.path):
                     await self._departed_clients.while_awaited(exchange.is_awaited, self._pass_on, exchange)
                 else:
                     await self._pass_on(exchange)
@@ -108,7 +108,7 @@ class HttpForwardRoute:
 
     async def _speaks_only_grpc(self, connection: UpstreamConnection) -> bool:
         """Return whether an endpoint that failed an HTTP request serves gRPC, as etcd does with separate HTTP URLs."""
-        return connection.can_open_stream and not (await introduce(connection, _PROBE_MARK)).is_silent
+        return connection.can_open_stream and not (await probe_endpoint(connection, _PROBE_MARK)).is_silent
 
     async def _attempt(self, exchange: Exchange, connection: UpstreamConnection) -> None:
         """Raises what the transport does when there is no answer, or the endpoint is lost before there is one."""

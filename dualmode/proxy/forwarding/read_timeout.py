@@ -17,17 +17,17 @@ from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.rpc.timeouts import error_when_late
 
 
-class TimelyMux:
+class ReadTimeoutMux:
     """A mux whose requests are answered within a time, by the proxy if by nobody else. `run` is its task."""
 
     def __init__(self, mux: Mux, timeout_seconds: float) -> None:
         self._mux = mux
         self.timeout_seconds = timeout_seconds
         #: Requests that wait for an answer and until when, the first due first.
-        self.waiting: dict[TimelyCall, float] = {}
+        self.waiting: dict[ReadTimeoutCall, float] = {}
 
     def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route:
-        return _TimelyRoute(self._mux.resolve(head, peer), self)
+        return _ReadTimeoutRoute(self._mux.resolve(head, peer), self)
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -38,16 +38,16 @@ class TimelyMux:
                 call.expire()
 
 
-class _TimelyRoute:
+class _ReadTimeoutRoute:
     """The route that was found, with an eye on the clock."""
 
-    def __init__(self, route: Route, mux: TimelyMux) -> None:
+    def __init__(self, route: Route, mux: ReadTimeoutMux) -> None:
         self._route = route
         self._mux = mux
         self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        call = TimelyCall(link, stream_id, head, self._mux)
+        call = ReadTimeoutCall(link, stream_id, head, self._mux)
         if bool(body) if self.body_limit == WHOLE_OR_STREAMED else self.body_limit != STREAMED:
             call.await_answer()
         call.sink = self._route.serve(call, stream_id, head, body)
@@ -57,10 +57,10 @@ class _TimelyRoute:
         self._route.refuse_body(link, stream_id, head, start)
 
 
-class TimelyCall(LinkAround):
+class ReadTimeoutCall(LinkAround):
     """One request: the Link that its route answers on, and the Sink that its connection feeds."""
 
-    def __init__(self, link: Link, stream_id: int, head: RequestHead, mux: TimelyMux) -> None:
+    def __init__(self, link: Link, stream_id: int, head: RequestHead, mux: ReadTimeoutMux) -> None:
         super().__init__(link)
         self._stream_id = stream_id
         self._head = head

@@ -17,7 +17,7 @@ from dualmode.rpc.gateway.json_paths import is_reading_post
 #: How many members get one request.
 ATTEMPTS: Final = 3
 #: What a member that is going away says, or what its connection makes of it. `UNKNOWN`: etcd's "raft: stopped".
-SAID_AT_A_LOSS: Final = frozenset({Code.UNAVAILABLE, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN})
+ENDPOINT_LOSS_CODES: Final = frozenset({Code.UNAVAILABLE, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN})
 
 
 def may_send_again(*, reads: bool, attempts: int, may_have_left: bool) -> bool:

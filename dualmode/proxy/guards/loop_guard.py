@@ -7,13 +7,13 @@ from typing import Final
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
-from dualmode.proxy.endpoints.proxy_loops import MARK
+from dualmode.proxy.endpoints.probing import MARK
 from dualmode.proxy.forwarding.refusals import refuse
 
 A_LOOP: Final = RpcError(Code.FAILED_PRECONDITION, "dualmode: this proxy is an endpoint of its own")
 
 
-class ChainGuard:
+class LoopGuard:
     """An `edge.mux.Guard`. `mark` is this proxy's."""
 
     def __init__(self, mark: bytes) -> None:

@@ -39,7 +39,7 @@ class IdentityGuard:
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """The route itself for who names nobody, or says who they are; else one that goes with a token."""
         user = peer.common_name
-        if not user or not _is_for_somebody(head) or any(head.get(name) is not None for name in _OWN):
+        if not user or not _needs_user(head) or any(head.get(name) is not None for name in _OWN):
             return route
         return NamedRoute(route, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
 
@@ -223,7 +223,7 @@ class LoggedInCall(LinkAround):
         self._pieces = None
 
 
-def _is_for_somebody(head: RequestHead) -> bool:
+def _needs_user(head: RequestHead) -> bool:
     """Calls and the gateway's paths; pages of health and metrics ask nobody who they are."""
     return is_grpc(head) or resolved(head.path).startswith(_GATEWAY)
 

@@ -8,7 +8,7 @@ password.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,10 +18,13 @@ import trio
 from dualmode.client.status import CallError
 from dualmode.config.file_text import decode
 from dualmode.errors import Code, RpcError, StartError
-from dualmode.proxy.endpoints.own_calls import EndpointCalls
-from dualmode.proxy.identity.credentials import parse_credentials
-from dualmode.proxy.identity.own_user import PROXY_TOKEN_SECONDS, log_in
+from dualmode.proxy.endpoints.internal_calls import EndpointCalls
+from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, log_in
 from dualmode.runtime import log
+
+#: Users in a proxy's credentials file: each may have a token and a login under way.
+PROXY_USERS: Final = 10_000
+
 
 #: How long it is remembered that a login failed, or that members ask nobody who they are.
 PROXY_LOGIN_FAILURE_SECONDS: Final = 1.0
@@ -30,6 +33,23 @@ PROXY_USERS_LOOK_SECONDS: Final = 1.0
 
 _log = log.get("proxy")
 _NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
+
+
+def parse_credentials(text: str, file: str) -> Mapping[str, str]:
+    """User -> password. Raises StartError naming the line, never what is in it."""
+    found: dict[str, str] = {}
+    for number, line in enumerate(text.splitlines(), 1):
+        if not line.strip() or line.startswith("#"):
+            continue
+        name, colon, password = line.partition(":")
+        if not colon or not name or not password:
+            raise StartError(f"{file}, line {number}: not NAME:PASSWORD")
+        if name in found:
+            raise StartError(f"{file}, line {number}: a name that stands above already")
+        found[name] = password
+        if len(found) > PROXY_USERS:
+            raise StartError(f"{file}: more than {PROXY_USERS} users")
+    return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,9 +112,9 @@ class Logins:
             task_status.started()
             while True:
                 await trio.sleep(PROXY_USERS_LOOK_SECONDS)
-                self._look_at_file()
+                self._reload_if_changed()
 
-    def _look_at_file(self) -> None:
+    def _reload_if_changed(self) -> None:
         stamp = _stamp(self._file)
         if stamp == self._stamp:
             return

@@ -15,11 +15,11 @@ from dualmode.api.descriptors import POOL
 from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
-from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_turn
+from dualmode.proxy.forwarding.departed_clients import DepartedClients, waits_for_lock
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
-from dualmode.proxy.namespace import long_answers, rewriting
+from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
-from dualmode.proxy.namespace.long_answers import LongAnswer, Shape
+from dualmode.proxy.namespace.large_responses import LargeResponse, Shape
 from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS, Rewrite
 from dualmode.proxy.sharing.observe_service import PATH as OBSERVE
 from dualmode.proxy.sharing.observe_service import ObserveService, Pass
@@ -36,9 +36,9 @@ _KINDS: Final = {
 
 #: Whose answers may be long.
 _LONG: Final[dict[str, Shape]] = {
-    "etcdserverpb.KV/Range": long_answers.RANGE,
-    "etcdserverpb.KV/DeleteRange": long_answers.DELETE_RANGE,
-    "etcdserverpb.KV/Txn": long_answers.TXN,
+    "etcdserverpb.KV/Range": large_responses.RANGE,
+    "etcdserverpb.KV/DeleteRange": large_responses.DELETE_RANGE,
+    "etcdserverpb.KV/Txn": large_responses.TXN,
 }
 
 
@@ -76,8 +76,8 @@ class NamespaceService:
         inward = _rewriter(self._space, rule.request, lambda data: decode(request, data))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_answer(response, data))
         shape = _LONG.get(full_name)
-        long = None if shape is None else partial(LongAnswer, self._space, shape)
-        departed_clients = self._departed_clients if waits_for_turn(path) else None
+        long = None if shape is None else partial(LargeResponse, self._space, shape)
+        departed_clients = self._departed_clients if waits_for_lock(path) else None
         return _Forwarded(self._forward, path, inward, outward, long, departed_clients)
 
 
@@ -90,7 +90,7 @@ class _Forwarded:
     inward: Pass
     outward: Pass
     #: The same as `outward` for an answer that is long, if it may be.
-    long: Callable[[bytes | bytearray], LongAnswer] | None = None
+    long: Callable[[bytes | bytearray], LargeResponse] | None = None
     #: Where it waits for others to leave.
     departed_clients: DepartedClients | None = None
 

@@ -2,18 +2,66 @@
 
 from __future__ import annotations
 
+import random
 import socket
+from collections.abc import Callable
 
 import trio
 
+from dualmode import limits
 from dualmode.api import etcdserverpb
-from dualmode.client.etcd import Calls
+from dualmode.api.key_range import prefix_end
+from dualmode.client.etcd import Calls, EtcdClient
+from dualmode.client.status import CallError
 from dualmode.config.settings import ProxySettings
-from dualmode.proxy.registration.announcements import announcement, member_list
-from dualmode.proxy.registration.announcing import Announcing
-from dualmode.proxy.registration.following import Following
+from dualmode.proxy.registration.announcements import Announcements, announcement, member_list
+from dualmode.proxy.registration.announcer import Announcer, pause_seconds
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
+from dualmode.runtime import log
+
+_log = log.get("proxy")
+
+
+class AnnouncementWatcher:
+    """Of one proxy. `run` is its task; `announcements` has what it knows."""
+
+    def __init__(self, calls: Calls, prefix: bytes, *, draw: Callable[[], float] = random.random) -> None:
+        self._client = EtcdClient(calls, timeout=limits.PROXY_LOOK_SECONDS)
+        # A member that is cut off from its leader would keep the watch open and say nothing.
+        self._watching = EtcdClient(calls, metadata=[("hasleader", "true")])
+        self._prefix = prefix
+        self._draw = draw
+        self.announcements = Announcements()
+
+    async def run(self) -> None:
+        """Works until cancelled."""
+        failures = 0
+        while True:
+            try:
+                revision = await self._read()
+                failures = 0
+                await self._watch(revision + 1)
+            except CallError as error:
+                failures += 1
+                _log.debug("the announcements of proxies cannot be followed", error=str(error))
+            await trio.sleep(pause_seconds(max(failures, 1), self._draw()))
+
+    async def _read(self) -> int:
+        """The revision at which it was read. Raises CallError."""
+        answer = await self._client.range(self._prefix, prefix_end(self._prefix), limit=limits.PROXY_ANNOUNCEMENTS)
+        self.announcements.fill(answer.kvs)
+        return int(answer.header.revision)
+
+    async def _watch(self, revision: int) -> None:
+        """Until the watch is over, however that comes. Raises CallError."""
+        with await self._watching.watch(self._prefix, prefix_end(self._prefix), start_revision=revision) as watch:
+            if watch.created.canceled:
+                return
+            async for response in watch:
+                self.announcements.apply(response.events)
+                if response.canceled:
+                    return
 
 
 class RegistrationService:
@@ -22,14 +70,14 @@ class RegistrationService:
     def __init__(self, settings: ProxySettings, calls: Calls) -> None:
         self._addresses = settings.advertise_client_urls
         self._hostname = socket.gethostname()
-        self._announcing: Announcing | None = None
-        self._following: Following | None = None
+        self._announcer: Announcer | None = None
+        self._watcher: AnnouncementWatcher | None = None
         if settings.resolver_prefix:
             # As with etcd, the announcement lies in the namespace that the proxy's clients see.
             prefix = settings.namespace + settings.resolver_prefix.encode()
             keys = [announcement(prefix, address, self._hostname) for address in self._addresses]
-            self._announcing = Announcing(calls, keys, settings.resolver_ttl_seconds)
-            self._following = Following(calls, prefix)
+            self._announcer = Announcer(calls, keys, settings.resolver_ttl_seconds)
+            self._watcher = AnnouncementWatcher(calls, prefix)
 
     def methods(self) -> list[Method]:
         """What the method table takes."""
@@ -40,28 +88,28 @@ class RegistrationService:
     @property
     def is_registered(self) -> bool:
         """Whether this proxy is announced, as far as it knows."""
-        return self._announcing is not None and self._announcing.is_registered
+        return self._announcer is not None and self._announcer.is_registered
 
     @property
     def announced_proxies(self) -> int:
         """How many are known under the prefix, with this one."""
-        return len(self._following.announcements) if self._following is not None else 0
+        return len(self._watcher.announcements) if self._watcher is not None else 0
 
     async def run(self) -> None:
         """Works until cancelled."""
-        if self._announcing is None or self._following is None:
+        if self._announcer is None or self._watcher is None:
             return
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._announcing.run)
-            nursery.start_soon(self._following.run)
+            nursery.start_soon(self._announcer.run)
+            nursery.start_soon(self._watcher.run)
 
     async def withdraw(self) -> None:
         """At the end, while there is still a way to the members: no client is to find this proxy any more."""
-        if self._announcing is not None:
-            await self._announcing.withdraw()
+        if self._announcer is not None:
+            await self._announcer.withdraw()
 
     def member_list(self, call: UnaryCall, message: bytes) -> None:
         """The handler: from what is known, without asking anybody. Raises RpcError."""
         decode(etcdserverpb.MemberListRequest, message)
-        others = self._following.announcements.members() if self._following is not None else []
+        others = self._watcher.announcements.members() if self._watcher is not None else []
         call.reply(member_list(others, self._addresses, self._hostname).SerializeToString())

@@ -10,7 +10,7 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.proxy.sharing.responses import Response
-from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, Ride
+from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
 
 #: At most, with the frame around its message.
@@ -25,10 +25,10 @@ class Delivery:
         #: Clients that the response at hand has something for.
         self._addressed: list[ClientStream] = []
 
-    def hand_to_all(self, ride: Ride, response: Response) -> bool:
+    def deliver_to_all(self, batch: WatchBatch, response: Response) -> bool:
         """The hot path: to all watches of one client in one piece. False, with nothing done, where one of them is a
         case of its own."""
-        stream, watches = ride.stream, ride.watches
+        stream, watches = batch.stream, batch.watches
         oldest, newest = response.oldest, response.newest
         shared = response.shared
         size_bytes = (len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)) * len(watches)
@@ -37,7 +37,7 @@ class Delivery:
         stream.room = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
         if size_bytes > stream.room:
             return False
-        stream.outgoing.append(shared.frames_for(ride.ids))
+        stream.outgoing.append(shared.frames_for(batch.ids))
         stream.outgoing_count = len(watches)
         stream.room -= size_bytes
         self._addressed.append(stream)

@@ -12,10 +12,10 @@ from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.own_calls import ready_connection
+from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.sharing.identities import Identity, identity_in, metadata_of
 from dualmode.proxy.sharing.keep_alives import KeepAlives
-from dualmode.proxy.sharing.resumed_stream import LastingCall
+from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal
@@ -71,9 +71,9 @@ class KeepAliveService:
             self._nursery.start_soon(shared.call.run)
         return shared
 
-    def open_stream(self, identity: Identity, connection: UpstreamConnection, owner: _SharedStream) -> LastingCall:
+    def open_stream(self, identity: Identity, connection: UpstreamConnection, owner: _SharedStream) -> ResumableCall:
         """At the members."""
-        return LastingCall(self._upstreams, _PATH, metadata_of(identity), connection, owner)
+        return ResumableCall(self._upstreams, _PATH, metadata_of(identity), connection, owner)
 
     def forget(self, identity: Identity) -> None:
         """Its stream is over."""
@@ -108,7 +108,7 @@ class _SharedStream:
     def on_loss(self, error: RpcError) -> None:
         """See resumed_stream.Owner. Clients wait for answers as long as their leases live."""
 
-    def on_another(self) -> None:
+    def on_reconnect(self) -> None:
         self.keep_alives.begin_again()
 
     def on_end(self, error: RpcError) -> None:

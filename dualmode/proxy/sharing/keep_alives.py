@@ -19,7 +19,7 @@ class Client(Protocol):
     def send_now(self, message: bytes) -> None: ...
 
 
-class _Asked:
+class _Renewal:
     """One request of a client."""
 
     __slots__ = ("answer", "client")
@@ -35,13 +35,13 @@ class KeepAlives:
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
         #: By lease: the requests that its next answer is for.
-        self._waiting: dict[int, list[_Asked]] = {}
+        self._waiting: dict[int, list[_Renewal]] = {}
         #: By client, oldest first: answers leave in the order of the requests, as members have it.
-        self._asked: dict[Client, deque[_Asked]] = {}
+        self._asked: dict[Client, deque[_Renewal]] = {}
 
     def ask(self, client: Client, lease_id: int) -> None:
         """A client keeps a lease alive."""
-        asked = _Asked(client)
+        asked = _Renewal(client)
         self._asked.setdefault(client, deque()).append(asked)
         waiting = self._waiting.get(lease_id)
         if waiting is None:

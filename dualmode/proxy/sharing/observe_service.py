@@ -15,9 +15,9 @@ from google.protobuf.message import DecodeError
 from dualmode.api import v3electionpb
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.own_calls import ready_connection
+from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.forwarding import headers
-from dualmode.proxy.sharing.resumed_stream import LastingCall
+from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.rpc.calls import Kind, Method, ServerStream
 
 PATH: Final = b"/v3electionpb.Election/Observe"
@@ -53,8 +53,8 @@ class ObserveService:
         observer = _Observer(stream, self._inward(request or b""), self._outward)
         metadata = headers.metadata(stream.metadata.pairs, stream.metadata.is_gateway)
         connection = await ready_connection(self._upstreams)
-        observer.call = LastingCall(self._upstreams, PATH, metadata, connection, observer, has_one_request=True)
-        observer.on_another()
+        observer.call = ResumableCall(self._upstreams, PATH, metadata, connection, observer, has_one_request=True)
+        observer.on_reconnect()
         await observer.call.run()
         if observer.error is not None:
             raise observer.error
@@ -63,7 +63,7 @@ class ObserveService:
 class _Observer:
     """One client: a `resumed_stream.Owner`."""
 
-    call: LastingCall
+    call: ResumableCall
 
     def __init__(self, stream: ServerStream, request: bytes, outward: Pass) -> None:
         self._stream = stream
@@ -86,7 +86,7 @@ class _Observer:
     def on_loss(self, error: RpcError) -> None:
         """See resumed_stream.Owner."""
 
-    def on_another(self) -> None:
+    def on_reconnect(self) -> None:
         self.call.send(self._request)
 
     def on_end(self, error: RpcError) -> None:

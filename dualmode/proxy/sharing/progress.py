@@ -38,7 +38,7 @@ class Progress:
         self._ask()
         stream.questions.append(self._questions)
 
-    def ask_anew(self, stream: ClientStream) -> None:
+    def repeat_requests(self, stream: ClientStream) -> None:
         """Its watches have begun again, here or on another stream: an answer to what was asked before would come before
         what they still bring."""
         if stream.questions or stream.is_progress_asked:

@@ -11,7 +11,7 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.sharing.identities import Identity, metadata_of
-from dualmode.proxy.sharing.resumed_stream import LastingCall
+from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.watches import ClientStream
 
@@ -33,7 +33,7 @@ class SharedStream:
         self.identity = self._next_identity = identity
         #: Under which those who join it look for it; None: nobody does.
         self.key: Identity | None = None
-        self.call = LastingCall(upstreams, _PATH, metadata_of(identity), connection, self)
+        self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self)
         self._on_end = on_end
         self.watches = SharedWatches(self.call.send, on_message)
 
@@ -61,7 +61,7 @@ class SharedStream:
     def on_loss(self, error: RpcError) -> None:
         self.watches.interrupt(error)
 
-    def on_another(self) -> None:
+    def on_reconnect(self) -> None:
         self.identity = self._next_identity
         self.watches.begin_again()
 

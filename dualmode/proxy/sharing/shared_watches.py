@@ -33,9 +33,9 @@ from typing import Any, Final
 
 from dualmode import limits
 from dualmode.errors import RpcError
-from dualmode.proxy.sharing.member_answers import MemberAnswers
 from dualmode.proxy.sharing.responses import refused
-from dualmode.proxy.sharing.subscriptions import Riding
+from dualmode.proxy.sharing.subscriptions import Subscriptions
+from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
 from dualmode.proxy.sharing.upstream_table import kind_of
 from dualmode.proxy.sharing.watches import ClientStream, ClientWatch
 
@@ -48,60 +48,60 @@ class SharedWatches:
     WatchResponse before anybody sees it."""
 
     def __init__(self, send: Callable[[bytes], None], on_message: Callable[[Any], None] | None = None) -> None:
-        self._riding = Riding(send)
-        self.answers = MemberAnswers(self._riding, on_message)
+        self._subscriptions = Subscriptions(send)
+        self.answers = UpstreamResponses(self._subscriptions, on_message)
         #: A client's stream is opened, closed, moved; the member is lost, and there is another one.
-        self.open, self.close = self._riding.open, self._riding.close
-        self.interrupt, self.begin_again = self._riding.interrupt, self._riding.begin_again
-        self.note_progress = self._riding.note_progress
+        self.open, self.close = self._subscriptions.open, self._subscriptions.close
+        self.interrupt, self.begin_again = self._subscriptions.interrupt, self._subscriptions.begin_again
+        self.note_progress = self._subscriptions.note_progress
         self.on_response = self.answers.on_response
 
     @property
     def upstream_watches(self) -> int:
         """How many the member has for us."""
-        return len(self._riding.upstream.by_id)
+        return len(self._subscriptions.upstream.by_id)
 
     @property
     def client_watches(self) -> int:
         """How many the clients have."""
         return sum(
             watch.upstream is not None or watch in stream.paused
-            for stream in self._riding.streams
+            for stream in self._subscriptions.streams
             for watch in stream.watches.values()
         )
 
     @property
     def is_empty(self) -> bool:
         """Whether no client is left."""
-        return not self._riding.streams
+        return not self._subscriptions.streams
 
     @property
     def has_one_client(self) -> bool:
         """Whether nobody shares anything here."""
-        return len(self._riding.streams) == 1
+        return len(self._subscriptions.streams) == 1
 
     def take_over(self, other: SharedWatches, stream: ClientStream) -> None:
         """A client goes on here, with its watches and all that it waits for."""
-        other._riding.release(stream)
-        self._riding.take_over_answers(other._riding, stream)
-        self._riding.adopt(stream)
+        other._subscriptions.release(stream)
+        self._subscriptions.take_over_answers(other._subscriptions, stream)
+        self._subscriptions.adopt(stream)
 
     def create(self, stream: ClientStream, request: Any) -> None:
         """Does a WatchCreateRequest."""
         if request.watch_id and request.watch_id in stream.watches:
-            self._riding.answer(stream, request, lambda head: refused(head, _DUPLICATE_ID))
+            self._subscriptions.answer(stream, request, lambda head: refused(head, _DUPLICATE_ID))
             return
         if len(stream.watches) >= limits.WATCHERS_PER_STREAM:
-            self._riding.answer(stream, request, lambda head: refused(head, _TOO_MANY))
+            self._subscriptions.answer(stream, request, lambda head: refused(head, _TOO_MANY))
             return
         watch_id = request.watch_id or stream.free_id()
         watch = ClientWatch(stream, watch_id, kind_of(request), request)
         stream.watches[watch_id] = watch
-        self._riding.begin(watch, request.start_revision)
+        self._subscriptions.begin(watch, request.start_revision)
 
     def refuse(self, stream: ClientStream, request: Any, error: RpcError) -> None:
         """Answers a WatchCreateRequest as a member does that refuses the caller."""
-        self._riding.answer(stream, request, lambda head: refused(head, str(error)))
+        self._subscriptions.answer(stream, request, lambda head: refused(head, str(error)))
 
     def cancel(self, stream: ClientStream, watch_id: int) -> None:
         """Does a WatchCancelRequest; one for an unknown id is not answered."""
@@ -109,31 +109,31 @@ class SharedWatches:
         if watch is None:
             return
         if watch.upstream is not None and not watch.upstream.is_created and not watch.is_silent:
-            self._riding.cancel_unconfirmed(watch)
+            self._subscriptions.cancel_unconfirmed(watch)
             return
         upstream = watch.upstream
         if upstream is not None and upstream.is_created and len(upstream.members) == 1:
             upstream.canceled_for = stream, watch_id
         else:
-            self._riding.tell_canceled(stream, watch_id, watch.request)
-        self._riding.drop(watch)
+            self._subscriptions.send_canceled(stream, watch_id, watch.request)
+        self._subscriptions.drop(watch)
 
     def forget(self, stream: ClientStream, watch_id: int) -> None:
         """Ends a watch whose client wants no answer to that."""
         watch = stream.watches.get(watch_id)
         if watch is not None:
-            self._riding.drop(watch)
+            self._subscriptions.drop(watch)
 
     def request_progress(self, stream: ClientStream) -> None:
         """Does a WatchProgressRequest: answered when the member says how far everything is; a stream without watches is
         not answered."""
         if stream.watches and len(stream.questions) < limits.PROXY_WATCH_REQUESTS:
-            self._riding.progress.ask(stream)
+            self._subscriptions.progress.ask(stream)
 
     def ask_again(self) -> list[ClientStream]:
         """To be called every second: a member may have dropped a question of progress. Gives those who have waited for
         an answer since the last time."""
-        return self._riding.progress.ask_again(self._riding.streams)
+        return self._subscriptions.progress.ask_again(self._subscriptions.streams)
 
     def drained(self, stream: ClientStream) -> None:
         """A client reads on: its paused watches begin again behind what it was sent."""
@@ -141,13 +141,13 @@ class SharedWatches:
             return
         paused, stream.paused = stream.paused, {}
         for watch in paused:
-            self._riding.go_on(watch)
+            self._subscriptions.go_on(watch)
         if paused or stream.is_progress_asked:  # what was paused may have been cancelled since
-            self._riding.progress.ask_anew(stream)
+            self._subscriptions.progress.repeat_requests(stream)
 
     def lost(self, error: RpcError) -> None:
         """The upstream stream is over for good: so are the clients', who begin again wherever they get a connection."""
-        streams, self._riding.streams = self._riding.streams, {}
+        streams, self._subscriptions.streams = self._subscriptions.streams, {}
         for stream in streams:
             stream.is_gone = True
             stream.watches.clear()

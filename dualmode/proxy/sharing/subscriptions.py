@@ -11,14 +11,14 @@ from typing import Any, Final
 from dualmode.errors import RpcError
 from dualmode.proxy.sharing.progress import Progress
 from dualmode.proxy.sharing.responses import CANCELED, id_field
-from dualmode.proxy.sharing.upstream_table import UpstreamTable, start_behind
+from dualmode.proxy.sharing.upstream_table import UpstreamTable, resume_revision
 from dualmode.proxy.sharing.watches import Client, ClientStream, ClientWatch, UpstreamWatch
 
 #: Of a watch that nobody can join.
 _NO_KIND: Final = b""
 
 
-class Riding:
+class Subscriptions:
     """The clients, and the watches at the member. `send` takes WatchRequests for the upstream stream."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
@@ -63,7 +63,7 @@ class Riding:
                 self.go_on(watch)
             elif not watch.is_ended:
                 self.begin(watch, watch.request.start_revision)
-        self.progress.ask_anew(stream)
+        self.progress.repeat_requests(stream)
 
     def begin(self, watch: ClientWatch, start_revision: int) -> None:
         """Asks the member for a watch of its own."""
@@ -83,7 +83,7 @@ class Riding:
     def go_on(self, watch: ClientWatch) -> None:
         """The same for one whose client was told of its creation, and of everything up to its floor."""
         watch.is_silent = True
-        self.begin(watch, start_behind(watch.floor))
+        self.begin(watch, resume_revision(watch.floor))
 
     def drop(self, watch: ClientWatch) -> None:
         """Its client has it no more."""
@@ -122,7 +122,7 @@ class Riding:
         upstream.on_head, upstream.head_for = on_head, stream
         self.upstream.send_cancel(upstream)
 
-    def tell_canceled(self, stream: ClientStream, watch_id: int, request: Any) -> None:
+    def send_canceled(self, stream: ClientStream, watch_id: int, request: Any) -> None:
         """The member's part in a cancel that it did not do."""
         self.answer(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 
@@ -156,27 +156,27 @@ class Riding:
                     else:
                         self.begin(watch, watch.request.start_revision)
         for upstream in before.ending.values():
-            self._tell_asked_cancel(upstream)
+            self._confirm_cancel(upstream)
         for stream in self.streams:
-            self.progress.ask_anew(stream)
+            self.progress.repeat_requests(stream)
 
-    def take_over_answers(self, other: Riding, stream: ClientStream) -> None:
+    def take_over_answers(self, other: Subscriptions, stream: ClientStream) -> None:
         """What a client that comes from there still waits for it hears from here, before all that it asks for later."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:
                 self.ask_for_header(stream, upstream.request, upstream.on_head)
-                upstream.on_head = _told_elsewhere
+                upstream.on_head = _ignore_header
         ending = other.upstream.ending
         for watch_id, upstream in list(ending.items()):
             if upstream.canceled_for is not None and upstream.canceled_for[0] is stream:
                 del ending[watch_id]
-                self._tell_asked_cancel(upstream)
+                self._confirm_cancel(upstream)
 
-    def _tell_asked_cancel(self, upstream: UpstreamWatch) -> None:
+    def _confirm_cancel(self, upstream: UpstreamWatch) -> None:
         """One whose answer will not come any more from where it was asked for."""
         assert upstream.canceled_for is not None, "somebody asked"
-        self.tell_canceled(*upstream.canceled_for, upstream.request)
+        self.send_canceled(*upstream.canceled_for, upstream.request)
 
 
-def _told_elsewhere(head: bytes) -> None:
+def _ignore_header(head: bytes) -> None:
     """Nobody waits for it here."""

@@ -21,7 +21,7 @@ def kind_of(request: Any) -> Kind:
     return bytes(kind.SerializeToString(deterministic=True))
 
 
-def start_behind(revision: int) -> int:
+def resume_revision(revision: int) -> int:
     """Where to begin a watch that is to bring what is behind a revision: with that one, which riders have heard.
 
     Members answer no question of progress on a stream with a watch whose first revision is still to come.
@@ -122,9 +122,9 @@ class UpstreamTable:
         if not watches:
             return
         position = max(before.progress[0], min(watch.floor for watch in watches))
-        upstream = self.create(before.kind, before.request, start_behind(position))
+        upstream = self.create(before.kind, before.request, resume_revision(position))
         upstream.is_resumed, upstream.progress = True, (position, position)
-        upstream.position = upstream.begun_behind = position
+        upstream.position = upstream.resumed_after = position
         for watch in watches:
             watch.is_silent = True
             watch.known_events = watch.sent_events

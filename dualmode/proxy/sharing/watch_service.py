@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.own_calls import ready_connection
+from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.sharing.identities import Identity, identity_in, of_user
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.token_users import TokenUsers
@@ -50,7 +50,7 @@ class SharedWatchService:
         self._shared: dict[Identity, SharedStream] = {}
         #: Streams that nobody joins, mostly of one client each; and where each client is.
         self._private: set[SharedStream] = set()
-        self._seats: dict[ClientStream, _Seat] = {}
+        self._attachments: dict[ClientStream, _Attachment] = {}
         self._nursery: trio.Nursery | None = None
 
     def methods(self) -> list[Method]:
@@ -74,7 +74,7 @@ class SharedWatchService:
                 noted_at = trio.current_time() if is_due else noted_at
                 for shared in (*self._shared.values(), *self._private):
                     for client in shared.watches.ask_again():
-                        self._nursery.start_soon(self._part_if_taken, client)
+                        self._nursery.start_soon(self._isolate_if_authenticated, client)
                     if is_due:
                         shared.watches.note_progress()
 
@@ -83,49 +83,49 @@ class SharedWatchService:
         identity = identity_in(stream.metadata)
         shared = await self._for(identity)
         client = shared.watches.open(stream)
-        seat = self._seats[client] = _Seat(identity, shared)
+        attachment = self._attachments[client] = _Attachment(identity, shared)
         changed = Signal()
 
         def on_drained() -> None:
             changed.set()
-            seat.shared.watches.drained(client)
+            attachment.shared.watches.drained(client)
 
         stream.on_drained(on_drained)
         stream.on_gone(changed.set)
         try:
             while (message := await stream.receive()) is not None:
-                await self._handle(seat, client, message)
-                await seat.shared.call.wait_for_room()
+                await self._handle(attachment, client, message)
+                await attachment.shared.call.wait_for_room()
                 # A client that asks and does not read the answers is not read from either.
                 while stream.is_open and stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await changed.wait()
             while stream.is_open:
                 await changed.wait()
         finally:
-            del self._seats[client]
-            seat.shared.leave(client)
+            del self._attachments[client]
+            attachment.shared.leave(client)
 
-    async def _part_if_taken(self, client: ClientStream) -> None:
+    async def _isolate_if_authenticated(self, client: ClientStream) -> None:
         """For one whom others keep waiting. A token that has ended is good for the watches there are, not for new
         ones."""
-        seat = self._seats.get(client)
-        if seat is None or seat.shared.watches.has_one_client:
+        attachment = self._attachments.get(client)
+        if attachment is None or attachment.shared.watches.has_one_client:
             return
         with suppress(RpcError):
-            if await self._users.refusal(seat.identity) is None:
-                self._part(client)
+            if await self._users.refusal(attachment.identity) is None:
+                self._isolate(client)
 
-    def _part(self, client: ClientStream) -> None:
+    def _isolate(self, client: ClientStream) -> None:
         """Gives it a stream of its own: nobody joins the one where it is alone, and from others it goes to a new one on
         the same connection. Where there is no room for one it stays."""
-        seat = self._seats.get(client)
-        if seat is None or client.is_gone:  # the task that serves it may not know yet that its stream has ended
+        attachment = self._attachments.get(client)
+        if attachment is None or client.is_gone:  # the task that serves it may not know yet that its stream has ended
             return
-        shared = seat.shared
+        shared = attachment.shared
         if shared.watches.has_one_client:
             self._close_to_others(shared)
         elif shared.call.connection.can_open_stream:
-            private = seat.shared = self._open_private(seat.identity, shared.call.connection)
+            private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
             private.watches.take_over(shared.watches, client)
 
     def _open_private(self, identity: Identity, connection: UpstreamConnection) -> SharedStream:
@@ -136,45 +136,45 @@ class SharedWatchService:
         self._nursery.start_soon(private.call.run)
         return private
 
-    async def _handle(self, seat: _Seat, client: ClientStream, message: bytes) -> None:
+    async def _handle(self, attachment: _Attachment, client: ClientStream, message: bytes) -> None:
         request = decode(etcdserverpb.WatchRequest, message)
         kind = request.WhichOneof("request_union")
         if kind == "create_request":
             if self._inside is not None:
                 self._inside.on_create(request.create_request)
-            refusal = await self._refusal(seat, client)
+            refusal = await self._refusal(attachment, client)
             if refusal is None:
-                seat.shared.watches.create(client, request.create_request)
+                attachment.shared.watches.create(client, request.create_request)
             else:
-                seat.shared.watches.refuse(client, request.create_request, refusal)
+                attachment.shared.watches.refuse(client, request.create_request, refusal)
         elif kind == "cancel_request":
-            seat.shared.watches.cancel(client, request.cancel_request.watch_id)
+            attachment.shared.watches.cancel(client, request.cancel_request.watch_id)
         elif kind == "progress_request":
-            seat.shared.watches.request_progress(client)
+            attachment.shared.watches.request_progress(client)
 
-    async def _refusal(self, seat: _Seat, client: ClientStream) -> RpcError | None:
+    async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
         """Why nothing may be asked for with the token of another login of the same user; None when it may. With its own
         the member looks itself."""
-        shared, shown = seat.shared, seat.shared.identity
-        if shown == seat.identity:
+        shared, shown = attachment.shared, attachment.shared.identity
+        if shown == attachment.identity:
             return None
-        refusal = await self._users.refusal(seat.identity)
+        refusal = await self._users.refusal(attachment.identity)
         if refusal is None:
-            shared.show_next(seat.identity)
+            shared.show_next(attachment.identity)
             if await self._users.refusal(shown) is not None and shared.identity == shown:
-                await self._leave_old(seat, client)
+                await self._leave_old(attachment, client)
         return refusal
 
-    async def _leave_old(self, seat: _Seat, client: ClientStream) -> None:
+    async def _leave_old(self, attachment: _Attachment, client: ClientStream) -> None:
         """Takes a client to where its own login is shown. The watches of the others outlive a login that has ended, at
         the member as well: made anew they might not get what is compacted by now."""
         if client.is_gone:
             return
-        old = seat.shared
+        old = attachment.shared
         self._close_to_others(old)
-        new = await self._for(seat.identity)
-        if seat.shared is old and not client.is_gone:
-            seat.shared = new
+        new = await self._for(attachment.identity)
+        if attachment.shared is old and not client.is_gone:
+            attachment.shared = new
             new.watches.take_over(old.watches, client)
         for stream in (old, new):
             if stream.watches.is_empty:
@@ -206,7 +206,7 @@ class SharedWatchService:
     def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> SharedStream:
         assert self._nursery is not None, "the service runs"
         shared = self._stream(connection, identity)
-        shared.watches.answers.on_future = self._part
+        shared.watches.answers.on_future = self._isolate
         shared.key = key
         self._shared[key] = shared
         self._nursery.start_soon(shared.call.run)
@@ -229,7 +229,7 @@ class SharedWatchService:
             del self._shared[stream.key]
 
 
-class _Seat:
+class _Attachment:
     """What a client shows, and where its watches are."""
 
     __slots__ = ("identity", "shared")

@@ -127,7 +127,7 @@ class ClientStream:
         return self.next_id - 1
 
 
-class Ride:
+class WatchBatch:
     """The watches of one client on one upstream watch: they hear the same under different ids."""
 
     __slots__ = ("ids", "stream", "watches")
@@ -143,8 +143,7 @@ class UpstreamWatch:
     """One watch at the member, and who rides on it."""
 
     __slots__ = (
-        "_rides",
-        "begun_behind",
+        "_batches",
         "canceled_for",
         "head_for",
         "id",
@@ -158,6 +157,7 @@ class UpstreamWatch:
         "progress",
         "recent",
         "request",
+        "resumed_after",
     )
 
     def __init__(self, number: int, kind: Kind, request: Any) -> None:
@@ -167,7 +167,7 @@ class UpstreamWatch:
         #: It goes on where one at a lost member was, for all who rode on that.
         self.is_resumed = False
         #: It never brings what is of this revision or older.
-        self.begun_behind = 0
+        self.resumed_after = 0
         #: The revision at which the member had made it. What it said at an older one may not speak of this watch.
         self.made_at = 0
         #: How far the member said everything was, when it was asked last and the time before.
@@ -180,7 +180,7 @@ class UpstreamWatch:
         self.canceled_for: tuple[ClientStream, int] | None = None
         self.kind = kind
         self.members: dict[ClientWatch, None] = {}
-        self._rides: list[Ride] | None = None
+        self._batches: list[WatchBatch] | None = None
         self.is_created = False
         #: Everything up to here has been brought, as far as that can be told from what was brought.
         self.position = 0
@@ -190,23 +190,23 @@ class UpstreamWatch:
     def take(self, watch: ClientWatch) -> None:
         """It rides on this one from now on."""
         self.members[watch] = None
-        self._rides = None
+        self._batches = None
 
     def drop(self, watch: ClientWatch) -> None:
         """It does no more; may be called for one that does not."""
         self.members.pop(watch, None)
-        self._rides = None
+        self._batches = None
 
     def drop_all(self) -> None:
         """Nobody does."""
         self.members.clear()
-        self._rides = None
+        self._batches = None
 
-    def rides(self) -> list[Ride]:
+    def batches(self) -> list[WatchBatch]:
         """Who rides on it, by client. What is given stays as it is, whoever leaves meanwhile."""
-        if self._rides is None:
+        if self._batches is None:
             by_client: dict[ClientStream, list[ClientWatch]] = {}
             for watch in self.members:
                 by_client.setdefault(watch.stream, []).append(watch)
-            self._rides = [Ride(stream, watches) for stream, watches in by_client.items()]
-        return self._rides
+            self._batches = [WatchBatch(stream, watches) for stream, watches in by_client.items()]
+        return self._batches

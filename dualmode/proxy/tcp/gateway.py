@@ -6,9 +6,12 @@ in one connection ends that one; only a listener that fails ends the gateway.
 
 from __future__ import annotations
 
+import errno
 import math
+import os
 import random
-from collections.abc import Awaitable, Callable, Sequence
+import socket
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 import trio
@@ -16,13 +19,19 @@ import trio
 from dualmode import limits
 from dualmode.edge.listener import Listener, keep_alive
 from dualmode.errors import PeerError, StartError
-from dualmode.proxy.endpoints.srv_selection import Draw, Remote
-from dualmode.proxy.tcp.dial import SHORTAGES, bound_writes, dial
+from dualmode.proxy.endpoints.connecting import OpenTcp, open_bytes
+from dualmode.proxy.endpoints.srv import Draw, Remote
 from dualmode.proxy.tcp.relay import Relay
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.runtime import log
 from dualmode.runtime.metrics import Counter
 from dualmode.runtime.waking import Signal
+
+#: Ours: no descriptor, no memory, or no port of our own left.
+SHORTAGES: Final = frozenset(
+    {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL, errno.EAGAIN}
+)
+
 
 #: Descriptors of one relayed connection of the TCP gateway: the client's and the remote's.
 GATEWAY_DESCRIPTORS_PER_RELAY: Final = 2
@@ -31,7 +40,48 @@ _log = log.get("gateway")
 
 
 #: Raises StartError when there are none.
-FindAnew = Callable[[], Awaitable[list[Remote]]]
+Rediscover = Callable[[], Awaitable[list[Remote]]]
+
+
+async def dial(remote: Remote, timeout_seconds: float, open_tcp: OpenTcp | None = None) -> trio.SocketStream:
+    """Gives a connected stream. Names are looked up every time: what they stand for may change.
+
+    Raises PeerError when the remote cannot be connected, OSError when it is not its fault.
+    """
+    url = remote.url
+    try:
+        with trio.fail_after(timeout_seconds):
+            return await (open_bytes(url) if open_tcp is None else open_bytes(url, open_tcp))
+    except trio.TooSlowError:
+        raise PeerError(f"no answer within {timeout_seconds:g} s") from None
+    except OSError as error:
+        faults = list(_single(error))
+        for fault in faults:
+            if fault.errno in SHORTAGES:
+                raise fault from None
+        raise PeerError("; ".join(dict.fromkeys(map(_text, faults)))) from None
+
+
+def bound_writes(sock: trio.socket.SocketType, timeout_seconds: float) -> None:
+    """Has the kernel break the connection when the remote takes nothing for so long; 0: never."""
+    if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
+
+
+def _text(fault: OSError) -> str:
+    """Without the address, which trio puts in front and the caller knows. Numbers below 0 are of name resolution."""
+    if fault.errno is not None and fault.errno > 0:
+        return os.strerror(fault.errno)
+    return fault.strerror or str(fault)
+
+
+def _single(error: OSError) -> Iterator[OSError]:
+    """trio tries all addresses of a name, and puts what failed into a group behind its own error."""
+    cause = error.__cause__
+    if isinstance(cause, BaseExceptionGroup):
+        yield from (one for one in cause.exceptions if isinstance(one, OSError))
+    else:
+        yield cause if isinstance(cause, OSError) else error
 
 
 class Gateway:
@@ -45,12 +95,12 @@ class Gateway:
         descriptors: int,
         draw: Draw = random.randrange,
         dial: Callable[[Remote, float], Awaitable[trio.SocketStream]] = dial,
-        find_anew: FindAnew | None = None,
+        rediscover: Rediscover | None = None,
         write_timeout_seconds: float = 0.0,
     ) -> None:
         """`descriptors` may be open for relays at once: further clients wait to be accepted. `find_anew` is asked where
         the remotes are when none can be connected."""
-        self._find_anew = find_anew
+        self._rediscover = rediscover
         self.remotes = remotes
         self._listeners = listeners
         self._dial_timeout_seconds = dial_timeout_seconds
@@ -62,7 +112,7 @@ class Gateway:
         self._everything = trio.CancelScope()
         self._one_closed = Signal()
         self._one_lost = Signal()
-        self._has_told = False
+        self._has_logged_outage = False
         #: Plain counts for log and metrics: connections open now, taken, and closed because no remote was left.
         self.open = 0
         self.accepted, self.refused = Counter(), Counter()
@@ -163,8 +213,8 @@ class Gateway:
             else:
                 self._reached(remote)
                 return stream
-        if not self._has_told:
-            self._has_told = True
+        if not self._has_logged_outage:
+            self._has_logged_outage = True
             _log.error("no endpoint can be connected: clients are closed until one is activated again")
         return None
 
@@ -183,14 +233,14 @@ class Gateway:
 
     def _reached(self, remote: Remote) -> None:
         if self.remotes.reached(remote):
-            self._has_told = False
+            self._has_logged_outage = False
             _log.info("activated", address=str(remote), active=[*map(str, self.remotes.active)])
 
     async def _look_for_others(self) -> None:
-        if self._find_anew is None or self.remotes.active:
+        if self._rediscover is None or self.remotes.active:
             return
         try:
-            found = await self._find_anew()
+            found = await self._rediscover()
         except StartError as error:
             _log.warning("cannot look for other endpoints, trying again", error=str(error))
             return

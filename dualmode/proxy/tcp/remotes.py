@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
-from dualmode.proxy.endpoints.srv_selection import Draw, Remote, pick
+from dualmode.proxy.endpoints.srv import Draw, Remote, pick
 
 
 class Remotes:

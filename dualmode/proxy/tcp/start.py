@@ -11,19 +11,24 @@ from typing import Final
 
 import trio
 
+from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import Listener, bind_all
+from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
+from dualmode.http.routing import Mux
 from dualmode.proxy.endpoints.same_address import refuse_loops
-from dualmode.proxy.tcp.endpoints import find_remotes
+from dualmode.proxy.endpoints.srv import Remote, by_records
 from dualmode.proxy.tcp.gateway import Gateway
-from dualmode.proxy.tcp.pages import pages
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.runtime import log
 from dualmode.serving import until_cancelled
-from dualmode.urls import Url
+from dualmode.status.answers import TEXT, Answer
+from dualmode.status.process_metrics import process_page
+from dualmode.status.routes import AwaitedPageRoute, PageRoute
+from dualmode.urls import Url, parse_address
 
 #: `--retry-delay` may be no shorter: below it a member that is down would be dialled without a pause.
 GATEWAY_RETRY_DELAY_SECONDS: Final = 0.1
@@ -48,13 +53,13 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
         for listener in listeners:
             listener.close()
         raise
-    find_anew = (lambda: find_remotes(settings)) if settings.srv_domain else None
+    rediscover = (lambda: find_remotes(settings)) if settings.srv_domain else None
     gateway = Gateway(
         listeners,
         remotes,
         settings.dial_timeout_seconds,
         options.connections,
-        find_anew=find_anew,
+        rediscover=rediscover,
         write_timeout_seconds=settings.write_timeout_seconds,
     )
     server = Server(metrics_listeners, pages(gateway), options)
@@ -80,3 +85,35 @@ async def _live(
 
 def _bind(urls: tuple[Url, ...], reuse_port: bool) -> list[Listener]:
     return bind_all(listen_sockets(map(str, urls)), reuse_port=reuse_port)
+
+
+async def find_remotes(settings: ProxySettings, lookup: RecordLookup = look_up_records) -> list[Remote]:
+    """Raises StartError when there are none, or their names cannot be dialled."""
+    if settings.srv_domain:
+        return await by_records(settings, lookup)
+    return [Remote(parse_address(str(url))) for url in settings.endpoints]
+
+
+def pages(gateway: Gateway) -> Mux:
+    """/metrics and /health, in the form of etcd's."""
+    metrics = process_page()
+    metrics.bind(
+        {
+            "dualmode_gateway_endpoints": lambda: len(gateway.remotes),
+            "dualmode_gateway_endpoints_active": lambda: len(gateway.remotes.active),
+            "dualmode_gateway_connections": lambda: gateway.open,
+            "dualmode_gateway_connections_total": lambda: gateway.accepted.value,
+            "dualmode_gateway_connections_refused_total": lambda: gateway.refused.value,
+            "dualmode_gateway_sent_bytes_total": lambda: gateway.bytes_to_remotes.value,
+            "dualmode_gateway_received_bytes_total": lambda: gateway.bytes_to_clients.value,
+        }
+    )
+    builder = MuxBuilder().path(b"/metrics", AwaitedPageRoute(metrics.awaited_answer, (b"GET", b"HEAD")))
+    return builder.path(b"/health", PageRoute(lambda: health(gateway))).build()
+
+
+def health(gateway: Gateway) -> Answer:
+    """Whether a client that comes now can be sent anywhere."""
+    if gateway.remotes.active:
+        return Answer(200, b'{"health":"true","reason":""}', TEXT)
+    return Answer(503, b'{"health":"false","reason":"no endpoint can be connected"}', TEXT)

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.proxy.cache.ranges import PROXY_CACHED_ANSWER_BYTES, Kept, RangeCache, is_cacheable, watch_of
+from dualmode.proxy.cache.ranges import PROXY_CACHED_ANSWER_BYTES, CacheEntry, RangeCache, is_cacheable, watch_of
 
 
 def cache_of(size: int = 10_000) -> tuple[RangeCache, list[int]]:
@@ -15,7 +15,9 @@ def cache_of(size: int = 10_000) -> tuple[RangeCache, list[int]]:
     return RangeCache(size, lambda kept: dropped.append(kept.watch_id)), dropped
 
 
-def put(cache: RangeCache, request: bytes, answer: bytes = b"answer", identity: str = "a", now: float = 0.0) -> Kept:
+def put(
+    cache: RangeCache, request: bytes, answer: bytes = b"answer", identity: str = "a", now: float = 0.0
+) -> CacheEntry:
     kept = cache.put(identity, request, answer, now, 10.0)
     assert kept is not None
     return kept

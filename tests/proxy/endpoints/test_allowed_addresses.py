@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dualmode.proxy.endpoints.allowed_addresses import EndpointRule, Introduction, counts
+from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule, counts
 from dualmode.urls import Url, parse_url
 
 PLAIN, SECURE, OTHER = (parse_url(text) for text in ("http://a:1", "https://b:1", "https://c:1"))
@@ -41,23 +41,23 @@ def test_a_cluster_that_was_served_over_https_is_not_left_for_http() -> None:
 def test_the_first_one_that_says_so_decides_on_the_cluster() -> None:
     rule = EndpointRule([PLAIN])
     rule.learn([SECURE])
-    assert not rule.accept(Introduction())
-    assert rule.accept(Introduction(5))
-    assert not rule.accept(Introduction(6))
-    assert rule.refuses(PLAIN, Introduction(5)) == ""
+    assert not rule.accept(EndpointInfo())
+    assert rule.accept(EndpointInfo(5))
+    assert not rule.accept(EndpointInfo(6))
+    assert rule.refuses(PLAIN, EndpointInfo(5)) == ""
     for target in (PLAIN, SECURE):
-        assert "it belongs to cluster 6, and this proxy serves 5" in rule.refuses(target, Introduction(6))
+        assert "it belongs to cluster 6, and this proxy serves 5" in rule.refuses(target, EndpointInfo(6))
 
 
 def test_who_does_not_say_is_taken_at_the_operators_word_only() -> None:
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
-    assert rule.refuses(PLAIN, Introduction()) == ""
-    assert rule.refuses(SECURE, Introduction()) == "it does not say which cluster it belongs to"
+    assert rule.refuses(PLAIN, EndpointInfo()) == ""
+    assert rule.refuses(SECURE, EndpointInfo()) == "it does not say which cluster it belongs to"
 
 
 def test_a_loop_is_refused_whoever_named_it() -> None:
-    assert EndpointRule([PLAIN]).refuses(PLAIN, Introduction(5, is_loop=True)) == "it leads back to this proxy"
+    assert EndpointRule([PLAIN]).refuses(PLAIN, EndpointInfo(5, is_loop=True)) == "it leads back to this proxy"
 
 
 def test_a_list_counts_where_its_member_is_served_at_the_address_it_was_asked_at() -> None:
@@ -68,16 +68,16 @@ def test_a_list_counts_where_its_member_is_served_at_the_address_it_was_asked_at
 
 def test_a_remembered_cluster_gives_way_to_the_one_at_most_configured_endpoints() -> None:
     rule = EndpointRule([PLAIN, SECURE, OTHER], cluster_id=5)
-    assert rule.refuses(PLAIN, Introduction(6))
+    assert rule.refuses(PLAIN, EndpointInfo(6))
     assert not rule.adopt_new_cluster()
-    assert rule.refuses(PLAIN, Introduction(6))
-    assert rule.refuses(OTHER, Introduction(6))
+    assert rule.refuses(PLAIN, EndpointInfo(6))
+    assert rule.refuses(OTHER, EndpointInfo(6))
     assert rule.adopt_new_cluster()
-    assert rule.refuses(PLAIN, Introduction(6)) == ""
+    assert rule.refuses(PLAIN, EndpointInfo(6)) == ""
 
 
 def test_a_discovered_endpoint_never_changes_the_cluster() -> None:
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
-    assert rule.refuses(SECURE, Introduction(6))
+    assert rule.refuses(SECURE, EndpointInfo(6))
     assert not rule.adopt_new_cluster()

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.proxy.endpoints.balancing_policies import POLICIES, Choice, may_write
+from dualmode.proxy.endpoints.load_balancing import POLICIES, Choice, may_write
 
 PUT, RANGE = b"/etcdserverpb.KV/Put", b"/etcdserverpb.KV/Range"
 

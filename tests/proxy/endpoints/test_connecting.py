@@ -12,7 +12,7 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
 from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
-from dualmode.proxy.endpoints.connecting import EndpointDoor
+from dualmode.proxy.endpoints.connecting import EndpointConnector
 from dualmode.urls import parse_url
 from tests.proxy.mock_members import NO_TLS
 
@@ -24,8 +24,8 @@ async def test_who_takes_a_connection_and_says_nothing_is_left_even_without_a_ti
     async with trio.open_nursery() as nursery:
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         port = listener.socket.getsockname()[1]
-        door = EndpointDoor(EndpointRule(), NO_TLS, ClientConnection, Flusher(), math.inf, 0.0, b"mark")
+        connector = EndpointConnector(EndpointRule(), NO_TLS, ClientConnection, Flusher(), math.inf, 0.0, b"mark")
         with pytest.raises(PeerError, match="no answer within"):
-            await door.open(parse_url(f"https://127.0.0.1:{port}"), nursery.start_soon)
+            await connector.open(parse_url(f"https://127.0.0.1:{port}"), nursery.start_soon)
         nursery.cancel_scope.cancel()
         await listener.aclose()

@@ -7,9 +7,8 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 from dualmode.client.channel import Channel
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.balancing_policies import POLICIES
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.load_balancing import Spread
+from dualmode.proxy.endpoints.load_balancing import POLICIES, LoadBalancer
 from dualmode.urls import parse_address
 from tests.edge.peers import serving, until
 from tests.proxy.forwarding.test_grpc_route import OPTIONS, PUT, RANGE, Member
@@ -25,8 +24,8 @@ async def spread_over(count: int, policy: str) -> AsyncIterator[tuple[Channel, l
             member.server, address = await stack.enter_async_context(serving(member.mux()))
             member.url = f"http://{address}"
         targets = [parse_address(member.url) for member in members]
-        spread = Spread(POLICIES[policy])
-        upstreams = upstreams_to(targets, lambda: ClientConnection(OPTIONS), 1.0, spread)
+        balancer = LoadBalancer(POLICIES[policy])
+        upstreams = upstreams_to(targets, lambda: ClientConnection(OPTIONS), 1.0, balancer)
         channel, _ = await stack.enter_async_context(forwarding_to(upstreams))
         await until(lambda: len(upstreams.connections()) == count)
         yield channel, members, upstreams
@@ -46,8 +45,8 @@ async def test_each_in_turn_and_past_one_that_is_lost() -> None:
         lost = next(one for one in members if parse_address(one.url) != upstreams.order()[0])
         await lost.server.close(drain_seconds=0)
         await until(lambda: len(upstreams.connections()) == 2)
-        assert upstreams.spread is not None
-        assert upstreams.spread.lost == 1
+        assert upstreams.balancer is not None
+        assert upstreams.balancer.lost == 1
         assert {await ask(channel, PUT) for _ in range(4)} == {one.name for one in members if one is not lost}
 
 
@@ -62,25 +61,25 @@ async def test_when_the_one_in_use_is_lost_the_others_serve_at_once() -> None:
 
 async def test_the_leader_gets_what_may_write() -> None:
     async with spread_over(3, "leader-first") as (channel, members, upstreams):
-        assert upstreams.spread is not None
+        assert upstreams.balancer is not None
         leading = upstreams.connections()[-1]
         name = next(one.name for one in members if parse_address(one.url) == leading.target)
         first = next(one.name for one in members if parse_address(one.url) == upstreams.order()[0])
-        upstreams.spread.judge(leading, "", True)
+        upstreams.balancer.judge(leading, "", True)
         assert [await ask(channel, PUT), await ask(channel, RANGE)] == [name, first]
         assert upstreams.for_call(b"/v3/kv/put") is leading
         assert upstreams.for_call(b"/v3/kv/range") is upstreams.ready
-        upstreams.spread.judge(leading, "", False)
+        upstreams.balancer.judge(leading, "", False)
         assert await ask(channel, PUT) == first
 
 
 async def test_who_is_unfit_is_passed_over_until_it_is_well() -> None:
     async with spread_over(2, "round-robin") as (channel, _, upstreams):
-        assert upstreams.spread is not None
+        assert upstreams.balancer is not None
         other = upstreams.connections()[-1]
-        upstreams.spread.judge(other, "no leader", False)
+        upstreams.balancer.judge(other, "no leader", False)
         assert len({await ask(channel, PUT) for _ in range(4)}) == 1
-        upstreams.spread.judge(other, "", False)
+        upstreams.balancer.judge(other, "", False)
         assert len({await ask(channel, PUT) for _ in range(4)}) == 2
 
 

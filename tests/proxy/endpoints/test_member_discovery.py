@@ -19,7 +19,7 @@ from dualmode.errors import PeerError, StartError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.cluster_file import ClusterFile, KnownCluster
-from dualmode.proxy.endpoints.member_discovery import MemberFinder
+from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.urls import Url, parse_url
 
 
@@ -72,10 +72,10 @@ async def find(
             raise PeerError(f"error querying DNS SRV records for {name}: none")
         return records[name]
 
-    finder = MemberFinder(
+    discovery = MemberDiscovery(
         settings_of(*flags), ClusterFile(directory), peers or Peers({}), lookup, ask_registry=no_registry
     )
-    return sorted(await finder.start())
+    return sorted(await discovery.start())
 
 
 async def test_named_endpoints_are_asked_of_nobody(tmp_path: Path) -> None:
@@ -158,13 +158,13 @@ async def test_records_are_asked_again_when_none_of_those_they_named_can_be_reac
     async def lookup(name: str) -> list[SrvRecord]:
         return list(records)
 
-    finder = MemberFinder(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
-    assert await finder.start() == [parse_url("https://old:1")]
+    discovery = MemberDiscovery(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
+    assert await discovery.start() == [parse_url("https://old:1")]
     records[:] = [SrvRecord("new", 1, 0, 0)]
     upstreams: Any = Targets()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(finder.run, upstreams, NOBODY)
-        finder.look_now()  # a round has failed
+        nursery.start_soon(discovery.run, upstreams, NOBODY)
+        discovery.refresh_now()  # a round has failed
         await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
     assert upstreams.targets == [parse_url("https://new:1")]
@@ -183,15 +183,15 @@ async def test_a_discovery_url_is_asked_at_the_start_and_when_all_it_named_have_
         return [parse_url(one) for one in registered]
 
     peers = Peers({"http://a:2380": [ONE]})
-    finder = MemberFinder(settings_of(f"--discovery={URL}"), ClusterFile(tmp_path), peers, ask_registry=ask)
-    assert (await finder.start(), asked) == (LISTED[:1], [URL])
+    discovery = MemberDiscovery(settings_of(f"--discovery={URL}"), ClusterFile(tmp_path), peers, ask_registry=ask)
+    assert (await discovery.start(), asked) == (LISTED[:1], [URL])
     registered[:] = ["http://b:2380"]  # the cluster has moved
     peers.answers = {"http://b:2380": [TWO]}
     upstreams: Any = Targets()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(finder.run, upstreams, NOBODY)
+        nursery.start_soon(discovery.run, upstreams, NOBODY)
         for _ in range(60):
-            finder.look_now()  # a round has failed
+            discovery.refresh_now()  # a round has failed
             await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
     assert upstreams.targets == LISTED[1:]
@@ -207,25 +207,25 @@ async def test_records_count_by_priority(tmp_path: Path) -> None:
     async def lookup(name: str) -> list[SrvRecord]:
         return [SrvRecord("spare", 1, 5, 100), SrvRecord("first", 1, 0, 1), SrvRecord("last", 1, 9, 0)]
 
-    finder = MemberFinder(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
-    assert [url.host for url in await finder.start()] == ["first", "spare", "last"]
+    discovery = MemberDiscovery(settings_of("--discovery-srv=example"), ClusterFile(tmp_path), Peers({}), lookup)
+    assert [url.host for url in await discovery.start()] == ["first", "spare", "last"]
 
 
 async def test_a_fleet_spreads(tmp_path: Path) -> None:
     members = [Member(number, (f"http://p{number}:1",), f"m{number}", (f"http://c{number}:1",)) for number in range(8)]
     peers, first = Peers({"http://p0:1": members}), set[Url]()
     while len(first) < 3:
-        finder = MemberFinder(settings_of("--initial-cluster=m0=http://p0:1"), ClusterFile(tmp_path), peers)
-        first.add((await finder.start())[0])
+        discovery = MemberDiscovery(settings_of("--initial-cluster=m0=http://p0:1"), ClusterFile(tmp_path), peers)
+        first.add((await discovery.start())[0])
     assert first <= {parse_url(f"http://c{number}:1") for number in range(8)}
 
 
 async def test_the_cluster_of_other_names_is_forgotten(tmp_path: Path) -> None:
     ClusterFile(tmp_path).write(KnownCluster((), (), 7, ("http://a:1",)))
     for name, cluster_id in (("a", 7), ("b", 0)):
-        finder = MemberFinder(settings_of(f"--endpoints=http://{name}:1"), ClusterFile(tmp_path), Peers({}))
-        assert await finder.start() == [parse_url(f"http://{name}:1")]
-        assert finder.rule.cluster_id == cluster_id
+        discovery = MemberDiscovery(settings_of(f"--endpoints=http://{name}:1"), ClusterFile(tmp_path), Peers({}))
+        assert await discovery.start() == [parse_url(f"http://{name}:1")]
+        assert discovery.rule.cluster_id == cluster_id
 
 
 async def test_a_peer_of_another_cluster_is_not_believed(tmp_path: Path) -> None:

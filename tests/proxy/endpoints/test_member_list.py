@@ -12,9 +12,9 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.peer.member import Member
+from dualmode.proxy.endpoints.internal_calls import EndpointCalls
 from dualmode.proxy.endpoints.member_list import MemberList
-from dualmode.proxy.endpoints.own_calls import EndpointCalls
-from dualmode.proxy.identity.own_user import OwnUser
+from dualmode.proxy.identity.proxy_user import ProxyUser
 from tests.proxy.fake_upstreams import FakeUpstreams
 
 LISTED = [Member(1, ("http://p:1",), "m1", ("http://127.0.0.1:2379",)), Member(2, (), "m2", ("http://127.0.0.1:2",))]
@@ -26,7 +26,7 @@ class AskedMember:
 
     def __init__(self, *user: str) -> None:
         self.upstreams: Any = FakeUpstreams()
-        self.itself = OwnUser(EndpointCalls(self.upstreams), *user)
+        self.itself = ProxyUser(EndpointCalls(self.upstreams), *user)
         self.list = MemberList(b"mark")
         self.valid = set(TOKENS.values())
         self.logins = 0

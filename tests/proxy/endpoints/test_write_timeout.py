@@ -10,8 +10,8 @@ from dualmode.client.connecting import connect
 from dualmode.client.status import CallError
 from dualmode.edge.flusher import Flusher
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.member_identity import request_head
-from dualmode.proxy.endpoints.write_timeout import Stall, end_stalls
+from dualmode.proxy.endpoints.connecting import Stall, end_stalls
+from dualmode.proxy.endpoints.probing import request_head
 from dualmode.urls import Url
 
 #: Looks at a connection: when, what waits for the member, and when it has last said anything.

@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from dualmode.errors import Code
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, Fields, RequestHead
 from dualmode.http.routing import PeerIdentity
-from dualmode.proxy.forwarding.read_timeout import TimelyMux
+from dualmode.proxy.forwarding.read_timeout import ReadTimeoutMux
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from tests.edge.toy import Notes
 from tests.rpc.fake_link import FakeLink, grpc_head
@@ -44,7 +44,7 @@ async def test_what_is_not_answered_in_time_is_refused(
     head: RequestHead, body_limit: int, autojump_clock: MockClock
 ) -> None:
     parked, link = Parked(body_limit), FakeLink()
-    mux = TimelyMux(parked, 5.0)
+    mux = ReadTimeoutMux(parked, 5.0)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mux.run)
         sink = mux.resolve(head, PEER).serve(link, 1, head, b"" if body_limit == STREAMED else b"body")
@@ -70,7 +70,7 @@ async def test_what_is_not_answered_in_time_is_refused(
 
 async def test_an_answer_that_has_begun_may_take_its_time(autojump_clock: MockClock) -> None:
     parked, link = Parked(STREAMED), FakeLink()
-    mux = TimelyMux(parked, 5.0)
+    mux = ReadTimeoutMux(parked, 5.0)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(mux.run)
         sink = mux.resolve(JSON, PEER).serve(link, 1, JSON, b"")

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dualmode.edge.mux import text_route
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity
-from dualmode.proxy.endpoints.proxy_loops import MARK, marks
-from dualmode.proxy.guards.loop_guard import A_LOOP, ChainGuard
+from dualmode.proxy.endpoints.probing import MARK, marks
+from dualmode.proxy.guards.loop_guard import A_LOOP, LoopGuard
 from tests.rpc.fake_link import FakeLink
 
 PEER = PeerIdentity("client", is_tls=False)
@@ -20,13 +20,13 @@ def head(*fields: tuple[bytes, bytes]) -> RequestHead:
 
 
 def test_calls_of_clients_are_left_alone() -> None:
-    assert ChainGuard(b"me")(head(), PEER, ROUTE) is ROUTE
+    assert LoopGuard(b"me")(head(), PEER, ROUTE) is ROUTE
 
 
 def test_the_answer_says_which_proxies_it_has_passed() -> None:
     link, question = FakeLink(), head((MARK, b"asker"))
-    inner = ChainGuard(b"inner")(question, PEER, ROUTE)
-    ChainGuard(b"outer")(question, PEER, inner).serve(link, 1, question, b"")
+    inner = LoopGuard(b"inner")(question, PEER, ROUTE)
+    LoopGuard(b"outer")(question, PEER, inner).serve(link, 1, question, b"")
     answer = link.answer().head
     assert answer is not None
     assert marks(answer.pairs) == {b"inner", b"outer"}
@@ -34,7 +34,7 @@ def test_the_answer_says_which_proxies_it_has_passed() -> None:
 
 def test_a_proxy_that_is_asked_by_itself_refuses() -> None:
     link, question = FakeLink(), head((MARK, b"me"))
-    ChainGuard(b"me")(question, PEER, ROUTE).serve(link, 1, question, b"")
+    LoopGuard(b"me")(question, PEER, ROUTE).serve(link, 1, question, b"")
     answer = link.answer()
     assert answer.grpc_status == (A_LOOP.code, A_LOOP.message)
     assert answer.head is not None

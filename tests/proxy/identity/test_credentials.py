@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from dualmode.errors import StartError
-from dualmode.proxy.identity.credentials import parse_credentials
-from dualmode.proxy.identity.logins import read_credentials
+from dualmode.proxy.identity.logins import parse_credentials, read_credentials
 
 
 def test_names_and_passwords() -> None:

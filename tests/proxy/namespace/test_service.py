@@ -20,7 +20,7 @@ from dualmode.http.routing import Mux, PeerIdentity
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.namespace import service
 from dualmode.proxy.namespace.key_space import KeySpace
-from dualmode.proxy.namespace.long_answers import STEP_FIELDS
+from dualmode.proxy.namespace.large_responses import STEP_FIELDS
 from dualmode.proxy.namespace.routes import NamespaceRoutes
 from dualmode.rpc.grpc.framing import frame
 from tests.edge.peers import until

@@ -10,11 +10,11 @@ from dualmode.api import mvccpb
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.proxy.registration.announcements import announcement
-from dualmode.proxy.registration.following import Following
+from dualmode.proxy.registration.service import AnnouncementWatcher
 from tests.proxy.registration.cluster import FakeCluster
 
 
-def urls(following: Following) -> list[str]:
+def urls(following: AnnouncementWatcher) -> list[str]:
     return [url for member in following.announcements.members() for url in member.clientURLs]
 
 
@@ -28,7 +28,7 @@ async def test_a_range_then_a_watch_then_both_again(autojump_clock: trio.testing
     cluster = FakeCluster()
     write(cluster, "a:1")
     cluster.keys[b"q/b:1"] = announcement(b"q", "b:1", "host")[1], 0
-    following = Following(cluster, b"p", draw=lambda: 1.0)
+    following = AnnouncementWatcher(cluster, b"p", draw=lambda: 1.0)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(following.run)
         await trio.testing.wait_all_tasks_blocked()

@@ -6,16 +6,16 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.proxy.registration.timing import (
+from dualmode.proxy.registration.announcer import (
     PROXY_REGISTER_PAUSE_LONGEST_SECONDS,
     PROXY_REGISTER_PAUSE_SECONDS,
-    LeaseLife,
+    LeaseTimer,
     pause_seconds,
 )
 
 
 def test_a_lease_lives_from_one_answer_to_the_next() -> None:
-    life = LeaseLife(9, 100.0)
+    life = LeaseTimer(9, 100.0)
     assert life.pause_seconds(True) == 3
     assert not life.is_lost(108.9)
     assert life.is_lost(109.0)
@@ -25,14 +25,14 @@ def test_a_lease_lives_from_one_answer_to_the_next() -> None:
 
 
 def test_a_lease_that_the_member_does_not_know_is_lost_at_once() -> None:
-    life = LeaseLife(9, 100.0)
+    life = LeaseTimer(9, 100.0)
     life.answered(0, 101.0)
     assert life.is_lost(101.0)
 
 
 def test_a_renewal_that_failed_is_tried_again_sooner() -> None:
-    assert LeaseLife(60, 0.0).pause_seconds(False) == PROXY_REGISTER_PAUSE_SECONDS
-    assert LeaseLife(1, 0.0).pause_seconds(False) == pytest.approx(1 / 3)
+    assert LeaseTimer(60, 0.0).pause_seconds(False) == PROXY_REGISTER_PAUSE_SECONDS
+    assert LeaseTimer(1, 0.0).pause_seconds(False) == pytest.approx(1 / 3)
 
 
 def test_pauses_grow_to_a_bound() -> None:

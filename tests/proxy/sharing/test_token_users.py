@@ -10,7 +10,7 @@ from trio.testing import wait_all_tasks_blocked
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from tests.proxy.fake_upstreams import Asked
-from tests.proxy.sharing.test_lasting_streams import WATCH, Case, serving
+from tests.proxy.sharing.test_resumable_streams import WATCH, Case, serving
 from tests.rpc.fake_link import Answer
 
 AUTHENTICATE, RANGE = b"/etcdserverpb.Auth/Authenticate", b"/etcdserverpb.KV/Range"

@@ -6,8 +6,8 @@ import pytest
 
 from dualmode.client.srv import SrvRecord
 from dualmode.errors import PeerError, StartError
-from dualmode.proxy.endpoints.srv_selection import Remote
-from dualmode.proxy.tcp.endpoints import find_remotes
+from dualmode.proxy.endpoints.srv import Remote
+from dualmode.proxy.tcp.start import find_remotes
 from dualmode.urls import parse_url
 from tests.proxy.test_start import settings_of
 

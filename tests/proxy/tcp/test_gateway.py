@@ -16,9 +16,8 @@ import trio
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import bind_all
 from dualmode.errors import PeerError, StartError
-from dualmode.proxy.endpoints.srv_selection import Remote
-from dualmode.proxy.tcp.dial import dial
-from dualmode.proxy.tcp.gateway import GATEWAY_DESCRIPTORS_PER_RELAY, FindAnew, Gateway
+from dualmode.proxy.endpoints.srv import Remote
+from dualmode.proxy.tcp.gateway import GATEWAY_DESCRIPTORS_PER_RELAY, Gateway, Rediscover, dial
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.urls import Url, parse_url
 
@@ -94,7 +93,7 @@ async def serving(
     *remotes: Remote,
     descriptors: int = DESCRIPTORS,
     dial: Callable[..., Awaitable[trio.SocketStream]] = dial,
-    find_anew: FindAnew | None = None,
+    rediscover: Rediscover | None = None,
     write_timeout_seconds: float = 0.0,
 ) -> AsyncIterator[Setting]:
     with trio.fail_after(PATIENCE_SECONDS):
@@ -106,7 +105,7 @@ async def serving(
                 1.0,
                 descriptors,
                 dial=dial,
-                find_anew=find_anew,
+                rediscover=rediscover,
                 write_timeout_seconds=write_timeout_seconds,
             )
             setting = Setting(gateway, listeners[0].listen_socket.target.port, nursery)
@@ -144,13 +143,13 @@ async def test_where_remotes_are_is_asked_again_when_none_can_be_connected(echoe
         gone = Remote(Url("http", "127.0.0.1", closed.getsockname()[1]))
         answers = [StartError("no records"), [gone], [echoes[0].remote]]
 
-        async def find_anew() -> list[Remote]:
+        async def rediscover() -> list[Remote]:
             answer = answers.pop(0)
             if isinstance(answer, StartError):
                 raise answer
             return answer
 
-        async with serving(gone, find_anew=find_anew) as setting:
+        async with serving(gone, rediscover=rediscover) as setting:
             assert await setting.who() == ""
             await until(lambda: not answers)
             await until(lambda: setting.gateway.remotes.active == [echoes[0].remote])

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.proxy.endpoints.srv_selection import Remote
+from dualmode.proxy.endpoints.srv import Remote
 from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.urls import Url
 

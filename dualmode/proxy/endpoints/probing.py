@@ -1,0 +1,108 @@
+"""Does: asks who answers at the other end of a connection: which cluster, in what state, and whether it is ourselves.
+
+Status says all of it. Where users are switched on it may be refused to one without a token; then a watch is asked for
+and given up at once: it is refused too, but its answer has the header, and a member without a leader, or a learner,
+says so instead (`hasleader`). So nobody's token is needed.
+
+The question carries the mark of this proxy. A proxy on the way adds its own to the answer (`proxy_loops.py`), and one
+that finds its own in the question has found a loop.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+import trio
+
+from dualmode import errors, limits
+from dualmode.api import etcdserverpb
+from dualmode.client.calls import ClientStream, UnaryCall
+from dualmode.client.connection import UpstreamConnection
+from dualmode.client.status import CallError
+from dualmode.errors import Code
+from dualmode.http.interface import Fields, Pairs
+from dualmode.proxy.endpoints.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
+from dualmode.urls import Url
+
+MARK: Final = b"dualmode-proxy"
+
+
+_STATUS: Final = b"/etcdserverpb.Maintenance/Status"
+_WATCH: Final = b"/etcdserverpb.Watch/Watch"
+#: What ends a call without anybody having answered it.
+_SILENCE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL)
+#: One key, watched for a moment.
+_CREATE: Final = etcdserverpb.WatchRequest(
+    create_request=etcdserverpb.WatchCreateRequest(key=b"\0")
+).SerializeToString()
+
+
+def marks(fields: Pairs) -> set[bytes]:
+    """Those of all proxies that an answer has passed."""
+    return {value for name, value in fields if name == MARK}
+
+
+async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> EndpointInfo:
+    """Never raises: who does not answer is silent."""
+    call = UnaryCall(connection)
+    try:
+        with trio.fail_after(limits.PROXY_LOOK_SECONDS):
+            call.start(request_head(connection.target, _STATUS).plus((MARK, mark)), b"")
+            status = etcdserverpb.StatusResponse.FromString(await call.result())
+    except trio.TooSlowError:
+        return EndpointInfo(fault=f"no answer within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+    except CallError as error:
+        seen = marks(call.fields)
+        if mark in seen:
+            return EndpointInfo(fault="it leads back to this proxy", is_proxy=True, is_loop=True)
+        if error.code in _SILENCE:
+            return EndpointInfo(fault=error.message, is_silent=call.http_status == 0, is_proxy=bool(seen))
+        return await _by_watch(connection, call.fields)
+    except ValueError:
+        return EndpointInfo(fault="its answer cannot be read")
+    fault = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
+    is_leader = bool(status.leader) and status.leader == status.header.member_id
+    return EndpointInfo(status.header.cluster_id, fault, False, is_leader, bool(marks(call.fields)))
+
+
+async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointInfo:
+    """As one without a token sees it."""
+    fault, cluster_id = "", 0
+    for more in (((b"hasleader", b"true"),), ()):
+        try:
+            with trio.fail_after(limits.PROXY_LOOK_SECONDS):
+                cluster_id = await _cluster_id(connection, request_head(connection.target, _WATCH).plus(*more))
+        except trio.TooSlowError:
+            return EndpointInfo(fault=f"no answer within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+        except CallError as error:
+            if error.message == errors.NO_LEADER.message:
+                fault = NO_LEADER
+                continue  # it still says which cluster it belongs to
+            if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
+                fault = A_LEARNER
+            elif error.code in _SILENCE:
+                fault = error.message
+        except ValueError:
+            fault = "its answer cannot be read"
+        break
+    return EndpointInfo(cluster_id, fault, is_proxy=bool(marks(fields)))
+
+
+async def _cluster_id(connection: UpstreamConnection, head: Fields) -> int:
+    with ClientStream(connection) as call:
+        call.start(head)
+        await call.send(_CREATE)
+        answer = await call.receive()
+    return int(etcdserverpb.WatchResponse.FromString(answer or b"").header.cluster_id)
+
+
+def request_head(target: Url, path: bytes) -> Fields:
+    """Of a call of the proxy's own: nobody's token goes with it."""
+    return Fields(
+        (b":method", b"POST"),
+        (b":scheme", b"https" if target.is_tls else b"http"),
+        (b":path", path),
+        (b":authority", b"localhost" if target.is_unix else target.address.encode()),
+        (b"te", b"trailers"),
+        (b"content-type", b"application/grpc"),
+    )

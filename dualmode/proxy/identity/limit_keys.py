@@ -1,0 +1,31 @@
+"""Decides: under which name a proxy counts a call toward a limit.
+
+Its user, where the proxy knows by itself who that is: it has seen the login, or the certificate stands in its file.
+What a client only claims is not believed, so that nobody asks under the name of another: then the address counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dualmode.http.routing import PeerIdentity
+from dualmode.proxy.identity.logins import Logins
+from dualmode.rpc.calls import Metadata
+from dualmode.throttling.clients import Clients
+
+
+class LimitKeys:
+    """A `throttling.guard.NameOf`. `user_of` tells whose login a call shows, as far as that is known."""
+
+    def __init__(self, clients: Clients, user_of: Callable[[Metadata], str | None], logins: Logins | None) -> None:
+        self._clients = clients
+        self._user_of = user_of
+        self._logins = logins
+
+    def __call__(self, metadata: Metadata, peer: PeerIdentity) -> str | None:
+        if metadata.token is not None:
+            user = self._user_of(metadata)
+        else:
+            named = peer.common_name
+            user = named if named and self._logins is not None and self._logins.knows(named) else None
+        return self._clients.address(peer) if user is None else self._clients.user(user)

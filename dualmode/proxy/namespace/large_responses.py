@@ -1,0 +1,132 @@
+"""Decides: what becomes of a long answer on its way out of a namespace, a bounded piece at a time.
+
+`rewriting.py` has protobuf parse a message whole, which for a list of a hundred megabytes keeps everybody waiting, and
+takes its memory three times. Here it stays as it came, and is walked over twice: to see how long it is without the
+prefix, which gRPC says in front, then to send it. Of a record the key is looked at and the rest taken over. Fields that
+are not known are dropped, as they are there.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Mapping
+from typing import Final, TypeAlias
+
+from dualmode.errors import Code, RpcError, StorageError
+from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
+from dualmode.runtime.varints import read_varint, varint
+
+#: Fields and bytes in one step: half a millisecond, or less.
+STEP_FIELDS: Final = 256
+STEP_BYTES: Final = 128 * 1024
+
+#: A message by its fields' tags: what has no keys is kept, a record has one, anything else is a message that may.
+_KEPT: Final = "kept"
+_RECORD: Final = "record"
+Shape: TypeAlias = "Mapping[int, str | Shape]"
+
+RANGE: Final[Shape] = {0x0A: _KEPT, 0x12: _RECORD, 0x18: _KEPT, 0x20: _KEPT}
+DELETE_RANGE: Final[Shape] = {0x0A: _KEPT, 0x10: _KEPT, 0x1A: _RECORD}
+_PUT: Final[Shape] = {0x0A: _KEPT, 0x12: _RECORD}
+_OPERATION: Final[dict[int, str | Shape]] = {0x0A: RANGE, 0x12: _PUT, 0x1A: DELETE_RANGE}
+TXN: Final[Shape] = {0x0A: _KEPT, 0x10: _KEPT, 0x1A: _OPERATION}
+_OPERATION[0x22] = TXN
+
+_KEY: Final = 0x0A
+_WIRE_TYPE: Final = 7
+_VARINT: Final = 0
+_LENGTH_DELIMITED: Final = 2
+#: Two numbers, at their longest.
+_HEAD_BYTES: Final = 20
+#: (tag, where the field begins, where what it holds begins, where it ends)
+_Field = tuple[int, int, int, int]
+
+
+class LargeResponse:
+    """A message of that shape for clients of a namespace: `measure` it, then `pieces` are the message."""
+
+    def __init__(self, space: KeySpace, shape: Shape, data: bytes | bytearray) -> None:
+        self._space = space
+        self._shape = shape
+        self._data = data
+        self.size_bytes = 0
+        #: Of each message within it, by where it begins.
+        self._sizes: dict[int, int] = {}
+
+    def measure(self) -> Iterator[None]:
+        """Finds `size_bytes`, a step at a time. Raises `RpcError` for a key outside, and for what is no answer."""
+        try:
+            self.size_bytes = yield from self._measured(self._shape, 0, len(self._data))
+        except (IndexError, StorageError) as error:
+            raise RpcError(Code.INTERNAL, f"the endpoint sent what is no answer: {error}") from None
+
+    def pieces(self) -> Iterator[bytes]:
+        """A step in each."""
+        return self._pieces(self._shape, 0, len(self._data))
+
+    def _measured(self, shape: Shape, at: int, end: int) -> Generator[None, None, int]:
+        size_bytes, left_fields = 0, STEP_FIELDS
+        for tag, begin, start, behind in self._fields(at, end):
+            what = shape.get(tag)
+            if what is _RECORD:
+                head, rest = self._record_head(tag, start, behind)
+                size_bytes += len(head) + behind - rest
+            elif what is _KEPT:
+                size_bytes += behind - begin
+            elif isinstance(what, Mapping):
+                inner_bytes = self._sizes[start] = yield from self._measured(what, start, behind)
+                size_bytes += len(varint(tag)) + len(varint(inner_bytes)) + inner_bytes
+            left_fields -= 1
+            if not left_fields:
+                left_fields = STEP_FIELDS
+                yield
+        return size_bytes
+
+    def _pieces(self, shape: Shape, at: int, end: int) -> Iterator[bytes]:
+        data = self._data
+        parts: list[bytes | bytearray] = []
+        left_bytes = STEP_BYTES
+        for tag, begin, start, behind in self._fields(at, end):
+            what = shape.get(tag)
+            if what is _RECORD:
+                head, rest = self._record_head(tag, start, behind)
+                parts += (head, data[rest:behind])
+            elif what is _KEPT:
+                parts.append(data[begin:behind])
+            elif isinstance(what, Mapping):
+                parts.append(varint(tag) + varint(self._sizes[start]))
+                yield b"".join(parts)
+                parts = []
+                yield from self._pieces(what, start, behind)
+            left_bytes -= behind - begin
+            if left_bytes <= 0 or len(parts) >= 2 * STEP_FIELDS:
+                yield b"".join(parts)
+                parts, left_bytes = [], STEP_BYTES
+        yield b"".join(parts)
+
+    def _fields(self, at: int, end: int) -> Iterator[_Field]:
+        data = self._data
+        while at < end:
+            head = bytes(data[at : at + _HEAD_BYTES])
+            tag, tag_end = read_varint(head, 0)
+            number, number_end = read_varint(head, tag_end)
+            start, behind = at + tag_end, at + number_end
+            if tag & _WIRE_TYPE == _LENGTH_DELIMITED:
+                start, behind = behind, behind + number
+            elif tag & _WIRE_TYPE != _VARINT:
+                raise StorageError(f"a field with tag {tag:#x}")
+            if behind > end:
+                raise StorageError(f"it ends inside a field with tag {tag:#x}")
+            yield tag, at, start, behind
+            at = behind
+
+    def _record_head(self, tag: int, start: int, behind: int) -> tuple[bytes, int]:
+        """What a record begins with for the client, up to its key, and where the rest of it stands."""
+        data = self._data
+        if start == behind or data[start] != _KEY:
+            raise OUTSIDE
+        key_bytes, head_bytes = read_varint(bytes(data[start : start + _HEAD_BYTES]), 1)
+        key_start = start + head_bytes
+        rest = key_start + key_bytes
+        key = self._space.key_for_client(bytes(data[key_start:rest]))
+        key_field = b"\x0a%b%b" % (varint(len(key)), key) if key else b""
+        return b"%b%b%b" % (varint(tag), varint(len(key_field) + behind - rest), key_field), rest

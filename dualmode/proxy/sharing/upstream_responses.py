@@ -1,0 +1,161 @@
+"""Decides: what the member's answers mean for the clients' watches: made, joined to others, given events, ended."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+from dualmode.api import etcdserverpb
+from dualmode.errors import Code, RpcError
+from dualmode.proxy.sharing.delivery import Delivery
+from dualmode.proxy.sharing.responses import CANCELED, NO_WATCH, Response, id_field
+from dualmode.proxy.sharing.subscriptions import Subscriptions
+from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, UpstreamWatch
+
+
+class UpstreamResponses:
+    """Of one upstream stream. `on_message` may change a WatchResponse before anybody sees it."""
+
+    def __init__(self, subscriptions: Subscriptions, on_message: Callable[[Any], None] | None) -> None:
+        self._subscriptions = subscriptions
+        self._on_message = on_message
+        self._delivery = Delivery(subscriptions.pause)
+        #: Told of a client that asks for what is still to come; None where nobody else is on the stream.
+        self.on_future: Callable[[ClientStream], None] | None = None
+
+    def on_response(self, data: bytes) -> None:
+        """A WatchResponse has come. Raises `DecodeError` when it is none, and what `on_message` raises."""
+        message = etcdserverpb.WatchResponse.FromString(data)
+        if self._on_message is not None:
+            self._on_message(message)
+        response = Response(message)
+        if message.created:
+            self._on_created(message, response)
+        elif message.watch_id == NO_WATCH and not message.canceled:
+            self._subscriptions.progress.on_answer(response, list(self._subscriptions.streams))
+        elif (
+            message.canceled
+            and (upstream := self._subscriptions.upstream.ending.pop(message.watch_id, None)) is not None
+        ):
+            self._on_asked_cancel(upstream, response)
+        elif (upstream := self._subscriptions.upstream.by_id.get(message.watch_id)) is not None:
+            if message.canceled:
+                self._on_canceled(upstream, response)
+            else:
+                self._on_events(upstream, response, is_whole=not message.fragment)
+        self._delivery.send_all()
+
+    def _on_created(self, message: Any, response: Response) -> None:
+        upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
+        if upstream is None:
+            return
+        if upstream.on_head is not None:
+            self._subscriptions.upstream.forget(upstream)
+            upstream.on_head(response.head)
+            return
+        upstream.made_at = response.revision
+        watch = next(iter(upstream.members), None)
+        if message.canceled:
+            self._subscriptions.upstream.forget(upstream)
+            if upstream.is_resumed or (watch is not None and watch.is_silent):
+                # Their token may have ended, say. They know how to get another one, and begin again themselves.
+                for stream in {watch.stream for watch in upstream.members}:
+                    self._subscriptions.end_stream(
+                        stream, RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {message.cancel_reason}")
+                    )
+            elif watch is not None:
+                self._end(watch, response.addressed(message.watch_id if message.watch_id < 0 else watch.watch_id))
+        elif upstream.is_resumed:
+            self._subscriptions.upstream.confirm_resumed(upstream)
+        else:
+            upstream.is_created = True
+            upstream.position = response.revision
+            if watch is None:
+                self._subscriptions.upstream.cancel(upstream)  # its client has gone meanwhile
+            else:
+                self._place(upstream, watch, response)
+        self._subscriptions.upstream.forget_recent(upstream.kind)
+
+    def _place(self, upstream: UpstreamWatch, watch: ClientWatch, response: Response) -> None:
+        is_known = watch.is_silent  # then this member is merely behind the one before
+        start = watch.floor + 1 if is_known else watch.request.start_revision
+        if not watch.is_silent:
+            watch.stream.client.send_now(response.addressed(watch.watch_id))
+            watch.floor = start - 1 if start else response.revision
+        watch.is_silent = False
+        watch.is_confirmed = True
+        if watch.is_cancel_asked:
+            upstream.canceled_for = watch.stream, watch.watch_id
+            upstream.drop_all()
+            watch.upstream = None
+            self._subscriptions.drop(watch)
+            self._subscriptions.upstream.await_end(upstream)
+            return
+        group = self._subscriptions.upstream.groups.get(upstream.kind)
+        if start and start != response.revision + 1:
+            upstream.position = start - 1  # it has brought nothing yet of what is older than its creation
+            self._subscriptions.upstream.stand_alone(upstream)
+            if start > response.revision + 1 and self.on_future is not None and not is_known:
+                self.on_future(watch.stream)
+        elif group is not None and group.resumed_after > response.revision:
+            self._subscriptions.upstream.stand_alone(upstream)  # this member is behind the one that the group was at
+        elif group is None and start and not is_known:  # else nobody hears of progress until something happens
+            self._subscriptions.leave(watch)
+            self._subscriptions.go_on(watch)
+        elif group is None:
+            self._subscriptions.upstream.groups[upstream.kind] = upstream
+        else:
+            self._join(watch, upstream, group)
+
+    def _join(self, watch: ClientWatch, upstream: UpstreamWatch, group: UpstreamWatch) -> None:
+        upstream.drop_all()
+        self._subscriptions.upstream.cancel(upstream)
+        group.take(watch)
+        watch.upstream = group
+        for response in group.recent:
+            self._delivery.hand(watch, response)
+
+    def _on_events(self, upstream: UpstreamWatch, response: Response, is_whole: bool) -> None:
+        if not response.newest:
+            upstream.position = max(upstream.position, response.revision)
+            for watch in upstream.members:  # a notification of progress
+                if watch.floor <= response.revision:
+                    watch.stream.client.send_now(response.addressed(watch.watch_id))
+            return
+        kind = upstream.kind
+        is_group = self._subscriptions.upstream.groups.get(kind) is upstream
+        if is_group and self._subscriptions.upstream.is_awaited(kind):
+            upstream.recent.append(response)
+        for batch in upstream.batches():
+            if not is_whole or not self._delivery.deliver_to_all(batch, response):
+                for watch in batch.watches:
+                    self._delivery.hand(watch, response, is_whole)
+        if is_whole:
+            upstream.position = response.newest
+            self._subscriptions.upstream.meet(upstream)
+
+    def _on_canceled(self, upstream: UpstreamWatch, response: Response) -> None:
+        self._subscriptions.upstream.forget(upstream)
+        if response.compacted:  # the member has it until it is cancelled, and tells nobody of progress
+            self._subscriptions.upstream.send_cancel(upstream)
+        for watch in list(upstream.members):
+            if 0 < response.compacted <= watch.floor + 1:  # what it has heard is gone, and nothing else
+                watch.is_silent = True
+                self._subscriptions.begin(watch, watch.floor + 1)
+            else:
+                self._end(watch, response.addressed(watch.watch_id), is_id_free=not response.compacted)
+
+    def _on_asked_cancel(self, upstream: UpstreamWatch, response: Response) -> None:
+        assert upstream.canceled_for is not None, "somebody asked"
+        stream, watch_id = upstream.canceled_for
+        if not stream.is_gone:
+            stream.client.send_now(response.head + id_field(watch_id) + CANCELED)
+
+    def _end(self, watch: ClientWatch, message: bytes, is_id_free: bool = True) -> None:
+        """The member has ended it. Of one whose past was compacted the id stays taken until its client cancels it, as
+        in etcd."""
+        watch.upstream = None
+        watch.is_confirmed, watch.is_ended = False, True
+        if is_id_free:
+            watch.stream.watches.pop(watch.watch_id, None)
+        watch.stream.client.send_now(message)

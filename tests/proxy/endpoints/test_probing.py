@@ -1,0 +1,129 @@
+"""What is made of the answers of who stands at an endpoint; the test answers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.peer.member import Member
+from dualmode.proxy.endpoints.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
+from dualmode.proxy.endpoints.internal_calls import EndpointCalls
+from dualmode.proxy.endpoints.member_list import MemberList
+from dualmode.proxy.endpoints.probing import MARK, probe_endpoint
+from dualmode.proxy.identity.proxy_user import ProxyUser
+from tests.proxy.fake_upstreams import HEAD, Asked, FakeUpstreams
+
+HEADER = {"cluster_id": 7, "member_id": 1}
+
+
+async def asked(*answers: Callable[[Asked], None]) -> EndpointInfo:
+    member, found = FakeUpstreams(), list[EndpointInfo]()
+
+    async def ask() -> None:
+        found.append(await probe_endpoint(member, b"me"))  # type: ignore[arg-type]
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        for number, answer in enumerate(answers):
+            await wait_all_tasks_blocked()
+            assert len(member.asked) == number + 1
+            answer(member.asked[-1])
+    assert member.asked[0].head.get(MARK) == b"me"
+    assert all(one.head.get(b"token") is None for one in member.asked)
+    return found[0]
+
+
+def status(**fields: Any) -> Callable[[Asked], None]:
+    return lambda call: call.answer(pb.StatusResponse(header=HEADER, **fields).SerializeToString())
+
+
+@pytest.mark.parametrize(
+    ("fields", "expected"),
+    [
+        ({"leader": 1}, EndpointInfo(7, is_leader=True)),
+        ({"leader": 2}, EndpointInfo(7)),
+        ({}, EndpointInfo(7, NO_LEADER)),
+        ({"leader": 2, "isLearner": True}, EndpointInfo(7, A_LEARNER)),
+    ],
+)
+async def test_a_status(fields: dict[str, Any], expected: EndpointInfo) -> None:
+    assert await asked(status(**fields)) == expected
+
+
+def no_token(call: Asked) -> None:
+    call.fail(3, b"etcdserver: user name is empty")
+
+
+def refused_watch(call: Asked) -> None:
+    answer = pb.WatchResponse(header=HEADER, watch_id=-1, created=True, canceled=True, cancel_reason="no token")
+    call.send(answer.SerializeToString())
+
+
+def no_leader(call: Asked) -> None:
+    assert call.head.get(b"hasleader") == b"true"
+    call.fail(14, b"etcdserver: no leader")
+
+
+async def test_where_users_are_switched_on_a_watch_tells() -> None:
+    assert await asked(no_token, refused_watch) == EndpointInfo(7)
+    assert await asked(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
+    learner = await asked(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
+    assert learner == EndpointInfo(fault=A_LEARNER)
+
+
+async def test_who_does_not_answer_is_silent(autojump_clock: MockClock) -> None:
+    silent = await asked(lambda call: None)
+    assert (silent.is_silent, silent.fault) == (True, "no answer within 3 s")
+    lost = await asked(lambda call: call.lose(may_have_left=True))
+    assert (lost.is_silent, lost.fault) == (True, "connection reset")
+
+
+async def test_proxies_say_so() -> None:
+    def behind(mark: bytes) -> Callable[[Asked], None]:
+        def answer(call: Asked) -> None:
+            call.sink.on_head(200, (*HEAD, (MARK, mark)))
+            status(leader=1)(call)
+
+        return answer
+
+    assert (await asked(behind(b"other"))).is_proxy
+
+    def loop(call: Asked) -> None:
+        call.sink.on_head(200, (*HEAD, (MARK, b"me"), (b"grpc-status", b"9")))
+        call.sink.on_end(())
+
+    assert (await asked(loop)).is_loop
+
+
+@pytest.mark.parametrize(
+    ("advertised", "fields", "learned"),
+    [
+        (["http://127.0.0.1:2379"], (), True),
+        (["http://localhost:2379"], (), True),
+        (["http://127.0.0.1:2380"], (), False),  # somebody else's place: a proxy's, or another cluster's
+        ([], (), False),
+        (["http://127.0.0.1:2379"], ((MARK, b"other"),), False),
+    ],
+)
+async def test_a_list_of_members_counts_from_a_member_at_its_own_address(
+    advertised: list[str], fields: Any, learned: bool
+) -> None:
+    upstreams: Any = FakeUpstreams()
+    listed: list[Member] = []
+
+    async def ask() -> None:
+        listed.extend(await MemberList(b"me").ask(upstreams, ProxyUser(EndpointCalls(upstreams))))
+
+    members = [pb.Member(ID=1, clientURLs=advertised), pb.Member(ID=2, clientURLs=["http://new:2379"])]
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ask)
+        await wait_all_tasks_blocked()
+        (call,) = upstreams.asked
+        call.sink.on_head(200, (*HEAD, *fields))
+        call.answer(pb.MemberListResponse(header=HEADER, members=members).SerializeToString())
+    assert [one.id for one in listed] == ([1, 2] if learned else [])

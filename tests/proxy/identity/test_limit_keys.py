@@ -1,0 +1,39 @@
+"""Under which name a proxy counts a call: nobody asks under that of another."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from dualmode.http.routing import PeerIdentity
+from dualmode.proxy.identity.limit_keys import LimitKeys
+from dualmode.rpc.metadata import CallMetadata
+from dualmode.throttling.clients import Clients
+
+
+class Logins:
+    """Of a file that has alice."""
+
+    def knows(self, name: str) -> bool:
+        return name == "alice"
+
+
+@pytest.mark.parametrize(
+    ("token", "common_name", "name"),
+    [
+        (None, None, "address 10.0.0.1"),
+        ("of-bob", None, "user bob"),
+        ("of-root", None, None),
+        ("made up", None, "address 10.0.0.1"),
+        (None, "alice", "user alice"),
+        (None, "stranger", "address 10.0.0.1"),
+        ("made up", "alice", "address 10.0.0.1"),
+    ],
+)
+def test_names(token: str | None, common_name: str | None, name: str | None) -> None:
+    users = {"of-bob": "bob", "of-root": "root"}
+    logins: Any = Logins()
+    names = LimitKeys(Clients(), lambda metadata: users.get(metadata.token or ""), logins)
+    metadata = CallMetadata(() if token is None else ((b"token", token.encode()),))
+    assert names(metadata, PeerIdentity("10.0.0.1:5", is_tls=False, common_name=common_name)) == name

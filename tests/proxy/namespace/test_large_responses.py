@@ -1,0 +1,105 @@
+"""What is rewritten in steps is what is rewritten at once."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
+from dualmode.proxy.namespace import large_responses
+from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
+from dualmode.proxy.namespace.large_responses import STEP_BYTES, LargeResponse, Shape
+from dualmode.proxy.namespace.rewriting import REWRITTEN
+
+SPACE = KeySpace(b"ns/")
+KEYS = st.binary(max_size=3) | st.just(b"k" * 126) | st.just(b"k" * 300)
+RECORDS = st.builds(
+    lambda key, value, lease: {
+        "key": b"ns/" + key,
+        "create_revision": 2,
+        "mod_revision": 300,
+        "value": value,
+        "lease": lease,
+    },
+    KEYS,
+    st.binary(max_size=3) | st.just(b"v" * 200),
+    st.sampled_from([0, -5]),
+)
+HEADER = {"cluster_id": 1 << 63, "revision": 7}
+RANGES = st.builds(
+    lambda kvs, more: {"header": HEADER, "kvs": kvs, "more": more, "count": len(kvs)}, st.lists(RECORDS), st.booleans()
+)
+DELETIONS = st.builds(lambda kvs: {"header": {}, "deleted": len(kvs), "prev_kvs": kvs}, st.lists(RECORDS))
+PUTS = st.builds(lambda kv: {"prev_kv": kv}, RECORDS) | st.just({"header": HEADER})
+
+
+def responses(inner: Any) -> Any:
+    operations = (
+        st.builds(lambda it: {"response_range": it}, RANGES)
+        | st.builds(lambda it: {"response_put": it}, PUTS)
+        | st.builds(lambda it: {"response_delete_range": it}, DELETIONS)
+        | st.builds(lambda it: {"response_txn": it}, inner)
+    )
+    return st.builds(
+        lambda it, done: {"responses": it, "succeeded": done}, st.lists(operations, max_size=4), st.booleans()
+    )
+
+
+TXNS = st.recursive(st.just({"header": HEADER}), responses, max_leaves=5)
+ANSWERS = (
+    st.tuples(st.just("Range"), st.just(large_responses.RANGE), st.builds(lambda it: pb.RangeResponse(**it), RANGES))
+    | st.tuples(
+        st.just("DeleteRange"),
+        st.just(large_responses.DELETE_RANGE),
+        st.builds(lambda it: pb.DeleteRangeResponse(**it), DELETIONS),
+    )
+    | st.tuples(st.just("Txn"), st.just(large_responses.TXN), st.builds(lambda it: pb.TxnResponse(**it), TXNS))
+)
+
+
+def whole(shape: Shape, data: bytes | bytearray) -> bytes:
+    answer = LargeResponse(SPACE, shape, data)
+    for _ in answer.measure():
+        pass
+    found = b"".join(answer.pieces())
+    assert len(found) == answer.size_bytes
+    return found
+
+
+@given(ANSWERS)
+def test_it_is_what_is_rewritten_at_once(answer: tuple[str, Shape, Any]) -> None:
+    method, shape, message = answer
+    data = message.SerializeToString()
+    REWRITTEN[f"etcdserverpb.KV/{method}"].response(SPACE, message)
+    assert whole(shape, data) == whole(shape, bytearray(data)) == message.SerializeToString()
+
+
+def test_it_comes_in_steps() -> None:
+    kvs = [{"key": b"ns/%04d" % number, "value": b"v" * 1000} for number in range(5000)]
+    inner = pb.RangeResponse(kvs=kvs, count=5000)
+    data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()
+    answer = LargeResponse(SPACE, large_responses.TXN, data)
+    assert len(list(answer.measure())) >= 5000 // large_responses.STEP_FIELDS
+    assert max(map(len, answer.pieces())) < STEP_BYTES + 2000
+
+
+def test_fields_of_later_releases_are_dropped() -> None:
+    data = pb.RangeResponse(kvs=[{"key": b"ns/a"}], count=1).SerializeToString()
+    assert whole(large_responses.RANGE, data + b"\x2a\x04ns/b\x98\x06\x01") == whole(large_responses.RANGE, data)
+
+
+@pytest.mark.parametrize("kv", [{"key": b"other/a"}, {"value": b"v"}, {}])
+def test_a_key_outside_is_never_passed_on(kv: dict[str, bytes]) -> None:
+    with pytest.raises(RpcError) as caught:
+        whole(large_responses.RANGE, pb.RangeResponse(kvs=[{"key": b"ns/a"}, kv]).SerializeToString())
+    assert caught.value is OUTSIDE
+
+
+@pytest.mark.parametrize("data", [b"\x12", b"\x12\x05\x0a\x04ns", b"\x12\x80", b"\x15abcd", b"\xff" * 20])
+def test_what_is_no_answer_is_the_endpoints_fault(data: bytes) -> None:
+    with pytest.raises(RpcError, match="no answer"):
+        whole(large_responses.RANGE, data)

@@ -1,0 +1,46 @@
+"""A call is told of once, however it ends."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import trio
+
+from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, ObservedCall, note_endpoint
+from tests.rpc.fake_link import FakeLink, grpc_head
+
+
+class Sink:
+    """Of an answer that is sent piece by piece."""
+
+    is_reset = False
+
+    def on_reset(self, error_code: int) -> None:
+        self.is_reset = True
+
+
+def test_a_client_that_leaves_a_long_answer_is_told_of() -> None:
+    link, sink, ended = FakeLink(), Sink(), list[str]()
+    call: Any = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: ended.append(one.fault)], 0)
+    call.attach(1, sink)
+    link.sinks[1].on_reset(8)
+    assert (sink.is_reset, ended) == (True, [CLIENT_LEFT])
+
+
+async def test_the_task_of_a_call_says_whom_it_asks() -> None:
+    """For itself, and for nobody who runs beside it."""
+    endpoints = list[str]()
+
+    async def ask(call: ObservedCall, endpoint: str | None) -> None:
+        note_endpoint("the first")
+        await trio.lowlevel.checkpoint()
+        note_endpoint(endpoint)
+        call.finish()
+
+    async with trio.open_nursery() as nursery:
+        link = FakeLink(nursery)
+        for endpoint in ("a", "b", None):
+            call = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: endpoints.append(one.endpoint)], 0)
+            call.spawn(ask, call, endpoint)
+    note_endpoint("nobody is told of this")
+    assert sorted(endpoints) == ["", "a", "b"]

@@ -1,0 +1,306 @@
+"""Streams that outlive the member they were at: keep-alives, observers, watches; the test is the members."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import v3electionpb
+from dualmode.http.interface import Pairs
+from dualmode.http.routing import Sink
+from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
+from dualmode.proxy.sharing.observe_service import ObserveService
+from dualmode.proxy.sharing.resumable_call import PROXY_STREAM_LEADERLESS_SECONDS, PROXY_STREAM_LOST_SECONDS
+from dualmode.proxy.sharing.token_users import TokenUsers
+from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.rpc.grpc.framing import frame
+from dualmode.rpc.grpc.routes import grpc_routes
+from dualmode.rpc.method_table import MethodTable
+from tests.edge.peers import until
+from tests.proxy.fake_upstreams import Asked, FakeUpstreams
+from tests.rpc.fake_link import Answer, FakeLink, grpc_head, present
+
+KEEP_ALIVE = b"/etcdserverpb.Lease/LeaseKeepAlive"
+OBSERVE = b"/v3electionpb.Election/Observe"
+WATCH = b"/etcdserverpb.Watch/Watch"
+RANGE = b"/etcdserverpb.KV/Range"
+
+
+class Case:
+    """Clients of one proxy, and what has come to the members."""
+
+    def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, methods: list[Any]) -> None:
+        self.upstreams = upstreams
+        self._routes = grpc_routes(MethodTable(methods))
+        self._link = FakeLink(nursery)
+        self._newest = -1
+
+    def open(self, path: bytes, *messages: Any, fields: Pairs = ()) -> tuple[Sink, Answer]:
+        self._newest += 2
+        sink = present(self._routes[path].serve(self._link, self._newest, grpc_head(path, *fields), b""))
+        for message in messages:
+            data = frame(message.SerializeToString())
+            sink.on_data(data, len(data))
+        return sink, self._link.answer(self._newest)
+
+    def ask(self, path: bytes, message: Any) -> Answer:
+        """A unary call."""
+        self._newest += 2
+        self._routes[path].serve(self._link, self._newest, grpc_head(path), frame(message.SerializeToString()))
+        return self._link.answer(self._newest)
+
+    @property
+    def member(self) -> Asked:
+        """The newest stream that has come to one."""
+        return self.upstreams.asked[-1]
+
+    async def until_asked(self, path: bytes, count: int) -> None:
+        """So many calls of this method have come to the members."""
+        await until(lambda: sum(asked.head.get(b":path") == path for asked in self.upstreams.asked) >= count)
+        await wait_all_tasks_blocked()
+
+    async def lose_member(self) -> None:
+        """Another one is there at once."""
+        count = len(self.upstreams.asked)
+        self.member.lose(may_have_left=True)
+        await until(lambda: len(self.upstreams.asked) > count)
+        await wait_all_tasks_blocked()
+
+
+@asynccontextmanager
+async def serving() -> AsyncIterator[Case]:
+    upstreams: Any = FakeUpstreams()
+    async with trio.open_nursery() as nursery:
+        users = TokenUsers(upstreams)
+        watches, keep_alives = SharedWatchService(upstreams, users), KeepAliveService(upstreams)
+        await nursery.start(watches.run)
+        await nursery.start(keep_alives.run)
+        methods = [*users.methods(), *watches.methods(), *keep_alives.methods(), *ObserveService(upstreams).methods()]
+        yield Case(nursery, upstreams, methods)
+        nursery.cancel_scope.cancel()
+
+
+def keep(lease_id: int) -> Any:
+    return pb.LeaseKeepAliveRequest(ID=lease_id)
+
+
+def kept(*leases: int) -> list[bytes]:
+    return [pb.LeaseKeepAliveResponse(ID=lease_id, TTL=9).SerializeToString() for lease_id in leases]
+
+
+def asked_for(asked: Asked) -> list[int]:
+    return [pb.LeaseKeepAliveRequest.FromString(message).ID for message in asked.messages]
+
+
+async def test_keep_alives_of_many_clients_are_one_stream() -> None:
+    async with serving() as case:
+        clients = [case.open(KEEP_ALIVE, keep(number // 2)) for number in range(50)]
+        await wait_all_tasks_blocked()
+        assert len(case.upstreams.asked) == 1
+        assert sorted(asked_for(case.member)) == list(range(25))
+        for message in kept(*range(25)):
+            case.member.send(message)
+        await wait_all_tasks_blocked()
+        for number, (_, answer) in enumerate(clients):
+            assert answer.messages == kept(number // 2)
+
+
+async def test_callers_of_other_rights_have_streams_of_their_own() -> None:
+    async with serving() as case:
+        for token in (b"a", b"b", b"a"):
+            case.open(KEEP_ALIVE, keep(1), fields=((b"token", token),))
+            await wait_all_tasks_blocked()
+        assert [asked.head.get(b"token") for asked in case.upstreams.asked] == [b"a", b"b"]
+
+
+async def test_what_was_not_answered_is_asked_at_the_next_member() -> None:
+    async with serving() as case:
+        _, one = case.open(KEEP_ALIVE, keep(1))
+        _, two = case.open(KEEP_ALIVE, keep(2))
+        await wait_all_tasks_blocked()
+        case.member.send(kept(1)[0])
+        await case.lose_member()
+        assert asked_for(case.member) == [2]
+        case.member.send(kept(2)[0])
+        await wait_all_tasks_blocked()
+        assert (one.messages, two.messages) == (kept(1), kept(2))
+
+
+async def test_a_client_that_has_said_all_is_answered_and_the_stream_ends_with_the_last() -> None:
+    async with serving() as case:
+        sink, answer = case.open(KEEP_ALIVE, keep(1))
+        other, _ = case.open(KEEP_ALIVE)
+        sink.on_end(())
+        await wait_all_tasks_blocked()
+        assert not answer.is_ended
+        case.member.send(kept(1)[0])
+        await wait_all_tasks_blocked()
+        assert (answer.messages, answer.grpc_status) == (kept(1), (0, ""))
+        assert case.member.reset_code is None
+        other.on_reset(8)
+        await wait_all_tasks_blocked()
+        assert case.member.reset_code is not None
+
+
+async def test_a_refusal_is_the_clients_to_hear() -> None:
+    async with serving() as case:
+        clients = [case.open(KEEP_ALIVE, keep(number)) for number in range(2)]
+        await wait_all_tasks_blocked()
+        case.member.fail(16, b"etcdserver: invalid auth token")
+        await wait_all_tasks_blocked()
+        assert [answer.grpc_status for _, answer in clients] == [(16, "etcdserver: invalid auth token")] * 2
+        assert len(case.upstreams.asked) == 1
+
+
+def leader(revision: int, made_at: int = 3) -> bytes:
+    kv = {"key": b"e/1", "value": b"%d" % revision, "create_revision": made_at, "mod_revision": revision}
+    return bytes(v3electionpb.LeaderResponse(kv=kv).SerializeToString())
+
+
+async def test_an_observer_hears_each_leader_once() -> None:
+    async with serving() as case:
+        sink, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        sink.on_end(())
+        await wait_all_tasks_blocked()
+        assert case.member.is_ended
+        case.member.send(leader(5))
+        await case.lose_member()
+        assert v3electionpb.LeaderRequest.FromString(case.member.messages[0]).name == b"e"
+        for revision in (4, 5, 7):  # this one was behind
+            case.member.send(leader(revision))
+        await wait_all_tasks_blocked()
+        assert answer.messages == [leader(5), leader(7)]
+        sink.on_reset(8)
+        await wait_all_tasks_blocked()
+        assert case.member.reset_code is not None
+
+
+async def test_an_observer_hears_of_a_leader_who_has_waited_for_long() -> None:
+    """Whose key was written before the last word of the one who led."""
+    async with serving() as case:
+        _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await wait_all_tasks_blocked()
+        told = [leader(3), leader(9), leader(4, made_at=4)]
+        for message in told:
+            case.member.send(message)
+        await case.lose_member()
+        case.member.send(leader(9))  # this one is behind
+        await wait_all_tasks_blocked()
+        assert answer.messages == told
+
+
+async def test_a_watch_goes_on_behind_what_was_heard() -> None:
+    async with serving() as case:
+        create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
+        _, answer = case.open(WATCH, create)
+        await wait_all_tasks_blocked()
+
+        def send(**fields: Any) -> None:
+            case.member.send(pb.WatchResponse(header={"revision": 20}, **fields).SerializeToString())
+
+        send(created=True, watch_id=1)
+        send(watch_id=1, events=[{"kv": {"key": b"k", "mod_revision": 21}}])
+        await case.lose_member()
+        (again,) = [pb.WatchRequest.FromString(message).create_request for message in case.member.messages]
+        assert (again.key, again.start_revision) == (b"k", 21)
+        send(created=True, watch_id=again.watch_id)
+        send(watch_id=again.watch_id, events=[{"kv": {"key": b"k", "mod_revision": 21}}])
+        send(watch_id=again.watch_id, events=[{"kv": {"key": b"k", "mod_revision": 22}}])
+        await wait_all_tasks_blocked()
+        heard = [pb.WatchResponse.FromString(message) for message in answer.messages]
+        assert [one.created for one in heard] == [True, False, False]
+        assert [event.kv.mod_revision for one in heard for event in one.events] == [21, 22]
+
+
+def watch_response(**fields: Any) -> bytes:
+    return bytes(pb.WatchResponse(header={"revision": 20}, **fields).SerializeToString())
+
+
+@pytest.mark.parametrize("is_taken", [True, False])
+async def test_who_is_kept_waiting_for_progress_gets_a_stream_of_its_own(
+    is_taken: bool, autojump_clock: MockClock
+) -> None:
+    """Where no watch of others holds the answer back, and nothing overtakes what was asked before. A client whose token
+    has ended stays where it has its watches."""
+    async with serving() as case:
+        creates = [pb.WatchRequest(create_request={"key": key, "watch_id": len(key)}) for key in (b"k", b"kk")]
+        sink, answer = case.open(WATCH, *creates)
+        case.open(WATCH, creates[0])
+        await wait_all_tasks_blocked()
+        for watch_id in (1, 2, 3):
+            case.member.send(watch_response(created=True, watch_id=watch_id))
+        await wait_all_tasks_blocked()
+        for request in ({"cancel_request": {"watch_id": 2}}, {"progress_request": {}}):
+            data = frame(pb.WatchRequest(**request).SerializeToString())
+            sink.on_data(data, len(data))
+        await case.until_asked(RANGE, 1)
+        if not is_taken:
+            case.member.fail(3, b"etcdserver: user name is empty")
+            await wait_all_tasks_blocked()
+            assert [asked.head.get(b":path") for asked in case.upstreams.asked].count(WATCH) == 1
+            assert not answer.is_ended
+            return
+        case.member.answer(b"")
+        await case.until_asked(WATCH, 2)
+        found = [pb.WatchRequest.FromString(message) for message in case.member.messages]
+        assert [(one.WhichOneof("request_union"), one.create_request.key) for one in found] == [
+            ("create_request", b"kk"),
+            ("cancel_request", b""),
+            ("create_request", b"k"),
+            ("progress_request", b""),
+        ]
+        for fields in ({"created": True, "watch_id": 1}, {"created": True, "watch_id": 2}, {"watch_id": -1}):
+            case.member.send(watch_response(**fields))
+        await wait_all_tasks_blocked()
+        told = [pb.WatchResponse.FromString(message) for message in answer.messages]
+        assert [(one.watch_id, one.canceled) for one in told[2:]] == [(2, True), (-1, False)]
+
+
+async def test_a_client_whose_stream_ends_while_it_gets_another_one_ends_nobody_else(autojump_clock: MockClock) -> None:
+    """The member's word on its token comes some turns of the loop behind the end of its watches."""
+    for turns in 4 * (0, 1, 2, 3, 4, 5):
+        async with serving() as case:
+            for _ in range(2):
+                sink, _ = case.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))
+            await wait_all_tasks_blocked()
+            (watches,) = case.upstreams.asked
+            for watch_id in (1, 2):
+                watches.send(watch_response(created=True, watch_id=watch_id))
+            await wait_all_tasks_blocked()
+            data = frame(pb.WatchRequest(progress_request={}).SerializeToString())
+            sink.on_data(data, len(data))
+            await case.until_asked(RANGE, 1)
+            question = case.member
+            watches.end(16, b"no")
+            for _ in range(turns):
+                await trio.lowlevel.checkpoint()
+            question.answer(b"")
+            await wait_all_tasks_blocked()
+            _, other = case.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))
+            await wait_all_tasks_blocked()
+            case.member.send(watch_response(created=True, watch_id=1))
+            await wait_all_tasks_blocked()
+            assert len(other.messages) == 1
+
+
+@pytest.mark.parametrize(
+    ("fields", "seconds"),
+    [((), PROXY_STREAM_LOST_SECONDS), (((b"hasleader", b"true"),), PROXY_STREAM_LEADERLESS_SECONDS)],
+)
+async def test_a_stream_that_no_member_takes_ends(fields: Pairs, seconds: float, autojump_clock: MockClock) -> None:
+    async with serving() as case:
+        _, answer = case.open(KEEP_ALIVE, keep(1), fields=fields)
+        await wait_all_tasks_blocked()
+        begun = trio.current_time()
+        while not answer.is_ended:
+            if case.member.reset_code is None:
+                case.member.fail(14, b"etcdserver: no leader")
+            await trio.sleep(0.5)
+        assert answer.grpc_status == (14, "etcdserver: no leader")
+        assert seconds - 1 < trio.current_time() - begun < seconds + 1

@@ -1,0 +1,50 @@
+"""Nothing in the proxy opens a connection but the module that checks who is there."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Iterator
+from pathlib import Path
+
+import dualmode.proxy
+
+FOLDER = Path(dualmode.proxy.__file__).parent
+CONNECTOR = FOLDER / "endpoints" / "connecting.py"
+OPENING = {
+    "open_tcp_stream",
+    "open_unix_socket",
+    "open_ssl_over_tcp_stream",
+    "open_channel",
+    "create_connection",
+    "connect",
+    "connect_ex",
+    "AsyncHTTPTransport",
+    "HTTPTransport",
+    "AsyncClient",
+    "AsyncConnectionPool",
+}
+
+
+def opened_in(file: Path) -> Iterator[str]:
+    """Names of functions that connect, called or imported."""
+    for node in ast.walk(ast.parse(file.read_text())):
+        if isinstance(node, ast.Call):
+            called = node.func
+            name = called.attr if isinstance(called, ast.Attribute) else getattr(called, "id", "")
+            if name in OPENING and not _is_local(file, name):
+                yield f"{file.relative_to(FOLDER)}:{node.lineno} {name}"
+
+
+def _is_local(file: Path, name: str) -> bool:
+    """A function of the module itself, or what it was given."""
+    found = ast.walk(ast.parse(file.read_text()))
+    return any(
+        (isinstance(node, ast.AsyncFunctionDef | ast.FunctionDef) and node.name == name)
+        or (isinstance(node, ast.arg) and node.arg == name)
+        for node in found
+    )
+
+
+def test_only_the_door_opens_connections() -> None:
+    assert list(opened_in(CONNECTOR))
+    assert [found for file in FOLDER.rglob("*.py") if file != CONNECTOR for found in opened_in(file)] == []

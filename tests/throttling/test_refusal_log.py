@@ -1,0 +1,34 @@
+"""The lines on limits that were met: few, and each with what was not told of the same client."""
+
+from __future__ import annotations
+
+from structlog.testing import capture_logs
+
+from dualmode.throttling.refusal_log import RefusalLog
+
+
+def test_what_was_not_told_is_counted_for_each_by_itself() -> None:
+    clock = [0.0]
+    limits = RefusalLog("met", lambda: clock[0])
+    with capture_logs() as lines:
+        for name, times in (("a", 5), ("b", 4), ("c", 1)):
+            for _ in range(times):
+                limits.tell("max", client=name)
+        clock[0] = 60.0
+        for name in ("a", "b", "c"):
+            limits.tell("max", client=name)
+    assert [(line["client"], line["untold"]) for line in lines] == [
+        *[("a", 0)] * 3,
+        *[("b", 0)] * 3,
+        ("c", 0),
+        ("a", 2),
+        ("b", 1),
+        ("c", 0),
+    ]
+    assert lines[0] == {"event": "met", "client": "a", "limit": "--max", "untold": 0, "log_level": "warning"}
+
+
+def test_nobody_in_particular() -> None:
+    with capture_logs() as lines:
+        RefusalLog("met").tell("max")
+    assert lines == [{"event": "met", "limit": "--max", "untold": 0, "log_level": "warning"}]
