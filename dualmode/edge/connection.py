@@ -23,6 +23,7 @@ import trio
 from dualmode import limits
 from dualmode.edge.flusher import Flusher, FlusherMember
 from dualmode.edge.handshake import Handshake
+from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
 from dualmode.edge.sniff import Speech
@@ -47,6 +48,7 @@ class Host(Protocol):
     mux: Mux
     options: ServerOptions
     flusher: Flusher
+    handshakes: HandshakeQueue
     polling: Polling
     now: Callable[[], float]
 
@@ -185,15 +187,46 @@ class Connection(FlusherMember):
 
     # --- Reading -------------------------------------------------------------------------------------------------
 
-    def begin(self) -> None:
-        """From here on it is called when there is something to read."""
+    def begin(self) -> bool:
+        """Start watching the socket for input. If that fails, close the connection and return False."""
         try:
             self._server.polling.watch(self._socket_stream.sock, self._on_readable)
         except (OSError, trio.ClosedResourceError):
-            self.cut()  # the kernel watches no more of them, or the server has ended
+            self.cut()  # the kernel's limit on watched descriptors is reached, or the server has stopped
+            return False
+        return True
 
     def _on_readable(self) -> None:
-        """Reads once and answers what can be answered. Never raises."""
+        """Read from the socket, unless a TLS handshake has to wait for a later iteration. Never raises."""
+        handshake = self._handshake
+        if handshake is None or not handshake.may_need_tls_work or self.is_ending:
+            self._read()
+        elif self._server.handshakes.has_time:
+            self._server.handshakes.perform(self._read)
+        else:
+            self._defer_handshake()
+
+    def _defer_handshake(self) -> None:
+        """Queue the next step of the handshake. Time spent in the queue does not count toward its timeout."""
+        assert self._deadline is not None
+        step = partial(self._resume_handshake, self._deadline - self._server.now())
+        self._deadline = None
+        self._server.polling.forget(self._socket_stream.sock)
+        self._server.handshakes.defer(step, is_started=self._socket_stream.tls is not None)
+
+    def _resume_handshake(self, remaining_seconds: float) -> None:
+        socket_stream = self._socket_stream
+        if socket_stream.is_closed:
+            return
+        if socket_stream.tls is None and socket_stream.has_been_left(limits.USUAL_ANSWER_SECONDS):
+            self.cut()  # the client gave up while it was queued
+            return
+        self._deadline = self._server.now() + remaining_seconds
+        if self.begin():
+            self._read()
+
+    def _read(self) -> None:
+        """Read once and respond to every request that can be served immediately. Never raises."""
         try:
             if self._http1 is not None and not self._wants_input and not self.is_ending:
                 self._wait_in_task(self._pause)  # what it has sent before comes before what it sends now, or its end
@@ -282,8 +315,7 @@ class Connection(FlusherMember):
         """A member is let in once DNS has said that its certificate is for the address it calls from."""
         assert self._handshake is not None
         await self._handshake.check_names()
-        if not self._socket_stream.is_closed:
-            self.begin()
+        if not self._socket_stream.is_closed and self.begin():
             self._on_readable()
 
     async def _pause(self) -> None:

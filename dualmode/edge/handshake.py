@@ -63,6 +63,11 @@ class Handshake:
         self.names: tuple[str, ...] = ()
         self._fault: PeerError | None = None
 
+    @property
+    def may_need_tls_work(self) -> bool:
+        """Whether the next read may run a step of a TLS handshake."""
+        return self._allows_tls and not self.peer.is_tls
+
     def take(self, data: bytes) -> Speech:
         """More bytes have come: what does the peer speak? HTTP1 or HTTP2; UNDECIDED while that takes more bytes;
         UNKNOWN when it is not served here, which the peer has been told. Raises PeerError (TLS)."""

@@ -18,6 +18,7 @@ from dualmode import limits
 from dualmode.edge.admission import host_of
 from dualmode.edge.connection import Connection
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.listener import Listener
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
@@ -66,6 +67,7 @@ class Server:
         self.polling = Polling()
         #: With the address that each came from, as `Admission` counts it.
         self.connections: dict[Connection, str | None] = {}
+        self.handshakes = HandshakeQueue()
         #: Plain counter for metrics: accepted since the start.
         self.accepted = 0
         self._listeners = listeners
@@ -88,6 +90,7 @@ class Server:
             self.flusher.start(nursery)
             nursery.start_soon(self._poll)
             nursery.start_soon(self._tick)
+            nursery.start_soon(self.handshakes.run)
             nursery.start_soon(self._accept_on_all)
             task_status.started()
 

@@ -1,0 +1,99 @@
+"""TLS handshakes are spread over event-loop iterations."""
+
+from __future__ import annotations
+
+import itertools
+import socket
+import ssl
+from functools import partial
+
+import trio
+import trio.testing
+
+from dualmode.edge.handshake_queue import HandshakeQueue
+from dualmode.edge.mux import MuxBuilder
+from dualmode.edge.options import ServerOptions
+from dualmode.edge.server import Server
+from dualmode.edge.tls import ServerTls, TlsOptions
+from dualmode.edge.tls.session import TlsSession
+from tests.edge.certificates import Certificates
+from tests.edge.peers import dial_tls, get, serving, until
+
+
+def two_steps_per_slice() -> HandshakeQueue:
+    """Return a queue whose clock makes every step take one second."""
+    return HandshakeQueue(slice_seconds=2, clock=partial(next, itertools.count()))
+
+
+class CountingTls(ServerTls):
+    """A `ServerTls` that counts the handshakes that it begins."""
+
+    begun = 0
+
+    def session(self, now: float) -> TlsSession:
+        self.begun += 1
+        return super().session(now)
+
+
+def say_hello(address: str, certs: Certificates) -> socket.socket:
+    """Connect and send a ClientHello without yielding to the event loop."""
+    session = TlsSession(ssl.create_default_context(cafile=certs.ca), server_side=False, server_hostname="localhost")
+    session.start()
+    sock = socket.create_connection(("127.0.0.1", int(address.rpartition(":")[2])))
+    sock.sendall(session.take_output())
+    return sock
+
+
+async def test_started_handshakes_go_first(nursery: trio.Nursery) -> None:
+    queue, order = two_steps_per_slice(), []
+    for name, is_started in (("a", False), ("b", True), ("c", False), ("d", True)):
+        queue.defer(partial(order.append, name), is_started)
+    assert not queue.has_time
+    nursery.start_soon(queue.run)
+    await trio.testing.wait_all_tasks_blocked()
+    assert order == ["b", "d", "a", "c"]
+    assert queue.has_time
+
+
+async def test_other_tasks_run_during_a_storm(certs: Certificates, nursery: trio.Nursery) -> None:
+    tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
+    async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
+        server,
+        address,
+    ):
+        server.handshakes = two_steps_per_slice()
+        nursery.start_soon(server.handshakes.run)
+        clients = [say_hello(address, certs) for _ in range(60)]
+        seen = [0]
+        while tls.begun < len(clients):
+            await trio.lowlevel.checkpoint()
+            seen.append(tls.begun)
+        # Tasks run in random order within an iteration, so this one can see two slices at once.
+        assert max(after - before for before, after in itertools.pairwise(seen)) <= 4
+        stream = await dial_tls(address, ssl.create_default_context(cafile=certs.ca))
+        assert (await get(stream, "/")).startswith(b"HTTP/1.1 404")
+        for client in clients:
+            client.close()
+
+
+def queued(server: Server) -> int:
+    return sum(not connection.is_urgent for connection in server.connections)
+
+
+async def test_time_in_the_queue_does_not_count_toward_the_timeout(certs: Certificates, nursery: trio.Nursery) -> None:
+    tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
+    async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (
+        server,
+        address,
+    ):
+        server.handshakes = two_steps_per_slice()
+        server.handshakes.defer(lambda: None, is_started=False)
+        with say_hello(address, certs):
+            await until(lambda: queued(server) == 1)
+            (connection,) = server.connections
+            late = server.now() + 2 * server.options.handshake_timeout_seconds
+            connection.tick(late)
+            nursery.start_soon(server.handshakes.run)
+            await until(lambda: tls.begun == 1)
+            connection.tick(late)  # now the server is waiting for the client
+            assert not server.connections
