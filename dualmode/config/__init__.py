@@ -1,1 +1,1 @@
-"""Options declared once; flags, environment, YAML file and documentation come from that table."""
+"""Configuration: one table of options, read from flags, environment variables and a YAML file."""

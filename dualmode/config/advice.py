@@ -1,4 +1,4 @@
-"""Decides: what is said of options that work as they are given, and are seldom meant so."""
+"""Warnings about option values that are valid but probably not what the user meant."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from typing import Final
 
-from dualmode.config.features import IDLE_GATES, parse_gates
+from dualmode.config.features import IGNORED_GATES, parse_gates
 from dualmode.config.given import Given
 from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
@@ -15,14 +15,14 @@ from dualmode.config.urls import is_origin
 from dualmode.config.values import Values
 from dualmode.limits import HTTP2_CONCURRENT_STREAMS
 
-#: `$(hostname)` of an environment file, `$(POD_IP)` of a pod without that variable, `{{ name }}` of a template.
+#: An unexpanded placeholder, such as `$(hostname)`, `${POD_IP}` or `{{ name }}`.
 _PLACEHOLDER: Final = re.compile(r"\$[({]\w|\{\{")
-#: A scheme or path, a wildcard, or a port: requests are looked up by the name alone.
+#: A scheme, path, wildcard or port. The host whitelist matches bare host names only.
 _NO_HOST: Final = re.compile(r"[/*]|^[^:]*:[0-9]*$")
-#: In nanoseconds. Nobody means less; who writes 5 into the file, as etcd takes it, may mean seconds.
+#: In nanoseconds. A shorter duration is probably a bare number in the YAML file that was meant as seconds.
 _MICROSECOND: Final = 1_000
 _EVERYWHERE: Final = ("0.0.0.0", "::")  # noqa: S104
-#: What is served over TLS only, by the listeners that it is for.
+#: Options that affect only TLS listeners.
 _CLIENT_TLS: Final = (
     "cert-file",
     "key-file",
@@ -46,63 +46,63 @@ _PEER_TLS: Final = (
 
 
 def advice(values: Values, mode: Mode) -> Iterator[str]:
-    """A line for each, with its source. `values` are without faults."""
+    """Yield a warning, with its source, for each suspicious value. `values` must have passed validation."""
     for one in values.given():
         if has_placeholder(one):
-            yield f"{one.source}: {one.text} holds a placeholder that nobody has filled in"
+            yield f"{one.source}: {one.text} contains an unexpanded placeholder"
         if one.option.kind is DURATION and 0 < values[one.option.name] < _MICROSECOND:
-            yield f"{one.source}: {one.text} is next to nothing; a number alone counts nanoseconds: write 10s or 100ms"
-    if values["mode"] != "tcp":  # which tells what it takes nothing from
-        yield from _of_listeners(values)
+            yield f"{one.source}: {one.text} is under 1 microsecond; a bare number means nanoseconds, so add a unit"
+    if values["mode"] != "tcp":  # TCP mode reports its unused options separately
+        yield from _listener_warnings(values)
     if mode is Mode.MEMBER:
         yield from _without_tls(values, ("listen-peer-urls",), _PEER_TLS)
-        yield from _of_member(values)
+        yield from _member_warnings(values)
     else:
-        yield from _of_proxy(values)
+        yield from _proxy_warnings(values)
 
 
 def has_placeholder(one: Given) -> bool:
-    """Whether somebody was to put another text there. Passwords may look like it."""
+    """Return whether the value contains an unexpanded placeholder. Secrets are exempt, since they may look like one."""
     return not one.option.is_secret and _PLACEHOLDER.search(one.text) is not None
 
 
-def _of_listeners(values: Values) -> Iterator[str]:
+def _listener_warnings(values: Values) -> Iterator[str]:
     yield from _without_tls(values, ("listen-client-urls", "listen-client-http-urls"), _CLIENT_TLS)
     for origin in values["cors"]:
         if not is_origin(origin):
             yield f"{values.source('cors')}: {origin} matches no origin; write one such as https://example.org:8080"
     for name in values["host-whitelist"]:
         if name != "*" and _NO_HOST.search(name):
-            yield f"{values.source('host-whitelist')}: {name} lets nobody in: write a name without scheme, port and *"
+            yield f"{values.source('host-whitelist')}: {name} matches no host; omit schemes, ports and wildcards"
     if values["max-concurrent-streams"] > HTTP2_CONCURRENT_STREAMS:
-        yield f"{values.source('max-concurrent-streams')}: never more than {HTTP2_CONCURRENT_STREAMS} are open at once"
+        yield f"{values.source('max-concurrent-streams')}: capped at the maximum of {HTTP2_CONCURRENT_STREAMS}"
 
 
 def _without_tls(values: Values, listeners: tuple[str, ...], names: tuple[str, ...]) -> Iterator[str]:
-    """Whoever asks for certificates believes that nobody comes in without one."""
+    """Warn if TLS options are set but a listener has no TLS, since clients there need no certificate."""
     plain = [str(url) for name in listeners for url in values[name] if not url.is_tls]
     given = [str(values.source(name)) for name in names if values.is_given(name) and values[name]]
     if plain and given:
-        yield f"{', '.join(given)}: of no effect at {', '.join(plain)}, where there is no TLS"
+        yield f"{', '.join(given)}: no effect on {', '.join(plain)}, where TLS is not used"
 
 
-def _of_member(values: Values) -> Iterator[str]:
+def _member_warnings(values: Values) -> Iterator[str]:
     source = values.source
     for name in ("advertise-client-urls", "initial-advertise-peer-urls"):
         for url in values[name]:
             if url.host in _EVERYWHERE:
-                yield f"{source(name)}: {url} tells others to connect to themselves: name an address of this machine"
+                yield f"{source(name)}: {url} is a wildcard address; advertise an address that others can reach"
     for gate in parse_gates(values["feature-gates"]):
-        if gate in IDLE_GATES:
-            yield f"{source('feature-gates')}: {gate} is accepted and does nothing"
+        if gate in IGNORED_GATES:
+            yield f"{source('feature-gates')}: {gate} is accepted but has no effect"
     if values["bcrypt-cost"] != (used := bcrypt_cost(values)):
-        yield f"{source('bcrypt-cost')}: bcrypt knows no cost of {values['bcrypt-cost']}: {used} is used"
+        yield f"{source('bcrypt-cost')}: {values['bcrypt-cost']} is outside bcrypt's range of 4 to 31; using {used}"
 
 
-def _of_proxy(values: Values) -> Iterator[str]:
+def _proxy_warnings(values: Values) -> Iterator[str]:
     plain = [str(url) for url in values["endpoints"] if not url.is_tls]
     is_named = values.is_given("endpoints") and values["mode"] != "tcp"
     if plain and is_named and (values["cacert"] or values["cert"]):
         yield f"--cacert and --cert have no effect for {', '.join(plain)}; write https:// to connect with TLS"
     if values.is_given("unknown-users") and not values["user-credentials"]:
-        yield f"{values.source('unknown-users')} does nothing without --user-credentials, which says who is known"
+        yield f"{values.source('unknown-users')} has no effect without --user-credentials"

@@ -1,7 +1,6 @@
-"""Decides: which values do not work alone or together, in etcd's words where etcd has them.
+"""Validation of option values, individually and in combination. Errors use etcd's wording where etcd has one.
 
-Every check looks at a few options, is left out when one of them is faulty already, and gives a line for each fault.
-All of them run: an operator wants to hear everything at once.
+All checks run, so that every error is reported together. A check is skipped if one of its options failed to parse.
 """
 
 from __future__ import annotations
@@ -16,11 +15,11 @@ _ALL: Final = tuple(one for subject in (addresses, member, client_limits, tls, p
 
 
 def check(values: Values, mode: Mode) -> list[str]:
-    """All faults of these values in this mode, each naming the sources of the values it is about."""
-    faults = []
+    """Return every validation error for `mode`, each prefixed with the sources of the options involved."""
+    errors = []
     for one in _ALL:
-        if mode in one.modes and values.are_sound(*one.options):
+        if mode in one.modes and values.are_valid(*one.options):
             sources = dict.fromkeys(str(values.source(name)) for name in one.options if values.is_given(name))
             where = f"{', '.join(sources)}: " if sources else ""
-            faults += [where + text for text in one.run(values)]
-    return faults
+            errors += [where + text for text in one.run(values)]
+    return errors

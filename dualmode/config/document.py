@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from dualmode.config.option import OURS, Mode, Option
+from dualmode.config.option import DUALMODE, Mode, Option
 from dualmode.config.options import GROUPS, OPTIONS
 
 _HEAD: Final = """\
@@ -94,12 +94,12 @@ def _row(option: Option) -> str:
     if option.place is not None:
         notes.append(f"YAML: `{'.'.join(option.place)}`.")
     if option.since:
-        notes.append("dualmode only." if option.since == OURS else f"Since etcd {option.since}.")
+        notes.append("dualmode only." if option.since == DUALMODE else f"Since etcd {option.since}.")
     return f"| {_names(option)} | {_cell(default)} | {_cell(' '.join([option.help, *notes]))} |"
 
 
 def _names(option: Option) -> str:
-    value = "" if option.kind.is_switch else f" {option.kind.placeholder}"
+    value = "" if option.kind.is_bool else f" {option.kind.placeholder}"
     also = "".join(f", `--{name}`" for name in option.also if len(name) > 1)
     return _cell(f"`--{option.name}{value}`{also}")
 

@@ -1,14 +1,14 @@
-"""Decides: etcd 3.6's `--feature-gates`, and the flags that said the same before."""
+"""etcd 3.6's `--feature-gates`, and how they combine with the older flags for the same features."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from typing import Final
 
-from dualmode.config.kinds import SWITCH
+from dualmode.config.kinds import BOOL
 from dualmode.config.values import Values
 
-#: Gate -> the stage that AllAlpha and AllBeta go by.
+#: Each gate, with the group gate (AllAlpha or AllBeta) that also controls it.
 GATES: Final = {
     "InitialCorruptCheck": "AllAlpha",
     "CompactHashCheck": "AllAlpha",
@@ -22,12 +22,12 @@ GATES: Final = {
 }
 
 
-#: Gates of what is done in one way only here. Accepted, so that a command line of etcd's still starts us.
-IDLE_GATES: Final = frozenset({"PriorityRequest", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"})
+#: Gates that have no effect here. They are accepted so that etcd command lines keep working.
+IGNORED_GATES: Final = frozenset({"PriorityRequest", "TxnModeWriteWithSharedBuffer", "FastLeaseKeepAlive"})
 
 
 def parse_gates(parts: Iterable[str]) -> dict[str, bool]:
-    """`Name=true` parts. Raises ValueError in etcd's words."""
+    """Parse `Name=true` items. Raises ValueError with etcd's wording."""
     gates: dict[str, bool] = {}
     for part in parts:
         name, separator, text = part.partition("=")
@@ -36,20 +36,23 @@ def parse_gates(parts: Iterable[str]) -> dict[str, bool]:
         if name not in GATES and name not in ("AllAlpha", "AllBeta"):
             raise ValueError(f"unrecognized feature gate: {name}")
         try:
-            gates[name] = SWITCH.parse(text.strip())
+            gates[name] = BOOL.parse(text.strip())
         except ValueError as error:
             raise ValueError(f"invalid value of {name}: {error}") from None
     return gates
 
 
 def has_gate(values: Values, gate: str) -> bool:
-    """Of one that no older flag stands for, and that is off unless asked for."""
+    """Return whether a feature that has only a gate, and is off by default, is enabled."""
     gates = parse_gates(values["feature-gates"])
     return gates.get(gate, gates.get(GATES[gate], False))
 
 
 def is_enabled(values: Values, gate: str, option: str) -> bool:
-    """By its gate, else by the stage's gate, else by the older flag. A flag that was given and says yes is enough."""
+    """Return whether a feature is enabled, by its own gate, else its group gate, else the older flag `option`.
+
+    Explicitly setting the older flag to true enables the feature regardless of the gates.
+    """
     gates = parse_gates(values["feature-gates"])
     by_gate = gates.get(gate, gates.get(GATES[gate]))
     if by_gate is None or values.is_given(option):

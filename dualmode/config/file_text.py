@@ -1,4 +1,4 @@
-"""Decides: the text of a file from its bytes, in whichever form of Unicode an editor saved it."""
+"""Decoding of configuration files, and detection of Unicode characters that look like YAML syntax."""
 
 from __future__ import annotations
 
@@ -6,21 +6,21 @@ import re
 from json import detect_encoding
 from typing import Final
 
-#: Looks like a space or like nothing, and is neither to YAML.
+#: Characters that look like a space, a colon or nothing, but that YAML treats as ordinary text.
 _LOOKALIKES: Final = {
     "\u00a0": "a non-breaking space",
-    "\u2007": "a space of the width of a figure",
+    "\u2007": "a figure space",
     "\u202f": "a narrow non-breaking space",
     "\u3000": "an ideographic space",
-    "\u200b": "a space without a width",
+    "\u200b": "a zero-width space",
     "\ufeff": "a byte order mark",
-    "\uff1a": "a colon of Chinese text",
+    "\uff1a": "a full-width colon",
 }
 _LOOKALIKE: Final = re.compile(f"[{''.join(_LOOKALIKES)}]")
 
 
 def decode(data: bytes) -> str:
-    """UTF-8, UTF-16 or UTF-32, with or without a byte order mark. Raises ValueError that names the line."""
+    """Decode UTF-8, UTF-16 or UTF-32, with or without a byte order mark. Raises ValueError for invalid bytes."""
     encoding = detect_encoding(data)
     try:
         return data.decode(encoding)
@@ -31,12 +31,12 @@ def decode(data: bytes) -> str:
                 f"line {line} has a character that is not UTF-8 (byte {data[error.start]:#04x}): save the file as UTF-8"
             )
         else:
-            text = f"it begins as {encoding.upper()} and does not go on as such"
+            text = f"the file starts as {encoding.upper()} but is not valid {encoding.upper()}; save it as UTF-8"
         raise ValueError(text) from None
 
 
 def lookalike(text: str, last_line: int) -> str | None:
-    """The first character in the text that people take for another one, outside of comments, and where it stands."""
+    """Describe the first lookalike character up to `last_line`, ignoring comments. Return None if there is none."""
     for number, line in enumerate(text.splitlines()[:last_line], 1):
         if found := _LOOKALIKE.search(re.sub(r"(^|\s)#.*", "", line)):
             return f"line {number}: {_LOOKALIKES[found[0]]} (U+{ord(found[0]):04X}) in place of an ordinary character"

@@ -1,7 +1,7 @@
-"""Decides: the command line, by the rules of Go's flag package, which etcd's users are used to.
+"""Command-line parsing by the rules of Go's flag package, which etcd uses.
 
-One dash or two; `--flag=value` or `--flag value`; a switch alone means true and takes a value only behind `=`. Unlike
-Go we go on after a fault, so that all of them are told at once.
+A flag has one or two dashes and is written `--flag=value` or `--flag value`. A boolean flag alone means true and takes
+a value only after `=`. Unlike Go, parsing continues after an error, so that all errors are reported together.
 """
 
 from __future__ import annotations
@@ -15,50 +15,50 @@ from dualmode.config.option import Option
 
 
 def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> Reading:
-    """Reads all arguments; `options` by every name they have."""
+    """Parse `arguments`, collecting errors in the result. `options` maps every name and alias to its option."""
     reading = Reading()
     remaining = list(reversed(arguments))
     while remaining:
         argument = remaining.pop()
         if argument == "--":
-            reading.faults += [_positional(word, None) for word in reversed(remaining)]
+            reading.errors += [_positional(word, None) for word in reversed(remaining)]
             break
         if len(argument) < 2 or not argument.startswith("-"):
-            reading.faults.append(_positional(argument, reading.given[-1] if reading.given else None))
+            reading.errors.append(_positional(argument, reading.given[-1] if reading.given else None))
             continue
         name, equals, text = argument.removeprefix("-").removeprefix("-").partition("=")
         if not name or name.startswith("-"):
-            reading.faults.append(f"bad flag syntax: {argument}")
+            reading.errors.append(f"bad flag syntax: {argument}")
             continue
         option = options.get(name)
         if option is None:
-            reading.faults.append(f"flag provided but not defined: --{name}{hint(name, list(options), '--')}")
+            reading.errors.append(f"flag provided but not defined: --{name}{hint(name, list(options), '--')}")
             if not equals and remaining and not remaining[-1].startswith("-"):
-                remaining.pop()  # its value, most likely
+                remaining.pop()  # probably the unknown flag's value
             continue
         if not equals:
-            if option.kind.is_switch:
+            if option.kind.is_bool:
                 text = "true"
             elif remaining:
                 text = remaining.pop()
             else:
-                reading.faults.append(f"flag needs an argument: --{name}")
+                reading.errors.append(f"flag needs an argument: --{name}")
                 continue
         reading.given.append(Given(option, text, Source("flag", f"--{name}")))
     return reading
 
 
 def _positional(word: str, before: Given | None) -> str:
-    """etcd's words, and the usual reason: `--pre-vote false`, where Go wants an equals sign."""
-    if before is not None and before.option.kind.is_switch and word in ("true", "false"):
+    """Return etcd's error for a positional argument, with the likely cause, such as `--pre-vote false` without `=`."""
+    if before is not None and before.option.kind.is_bool and word in ("true", "false"):
         return f"'{word}' is not a valid flag, did you mean {before.source}={word}?"
-    cause = next((text for pattern, text in _MISHAPS if pattern.match(word)), "")
+    cause = next((text for pattern, text in _PASTE_MISTAKES if pattern.match(word)), "")
     return f"'{word}' is not a valid flag{cause}"
 
 
-#: What becomes of a command line on its way here.
-_MISHAPS: Final = (
-    (re.compile(r"\\$"), ": a backslash that joins two lines must be the last sign of its line, and stand there once"),
-    (re.compile(r"[A-Z][A-Za-z]+=[^=]*$"), ": is it a line of a systemd unit, and the one before ends in a backslash?"),
-    (re.compile("[\u2010-\u2015\u2212]"), ": it begins with a dash of a printed page, write -- instead"),
+#: Common copy-and-paste mistakes in command lines, each with a hint.
+_PASTE_MISTAKES: Final = (
+    (re.compile(r"\\$"), ": a line continuation must be a single backslash at the very end of the line"),
+    (re.compile(r"[A-Z][A-Za-z]+=[^=]*$"), ": it looks like a systemd setting; check for a stray backslash before it"),
+    (re.compile("[\u2010-\u2015\u2212]"), ": it starts with a typographic dash; write -- instead"),
 )

@@ -1,4 +1,4 @@
-"""Decides: a value somebody gave for an option, and where it came from, so that a fault can name its source."""
+"""Unparsed option values, each with its source, so that errors can say where a value came from."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.config.option import Option
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """Where a value came from. `str()` is what faults and `dualmode config` call it."""
+    """The origin of a value. `str()` gives the name shown in errors and by `dualmode config`."""
 
     kind: str  #: flag, environment, file or default
     text: str
@@ -23,7 +23,7 @@ DEFAULT = Source("default", "default")
 
 @dataclass(frozen=True, slots=True)
 class Given:
-    """One value in text form, not parsed yet."""
+    """An option's value as supplied by the user, before parsing."""
 
     option: Option
     text: str
@@ -32,17 +32,17 @@ class Given:
 
 @dataclass(slots=True)
 class Reading:
-    """What one source gave, in the order in which it stands there: later ones beat earlier ones."""
+    """The result of reading one source. Later values override earlier ones."""
 
     given: list[Given] = field(default_factory=list)
-    #: What stops us: each names its source.
-    faults: list[str] = field(default_factory=list)
-    #: What does not stop us, but should be said once.
+    #: Errors that prevent start-up, each naming its source.
+    errors: list[str] = field(default_factory=list)
+    #: Warnings to log once at start-up.
     notices: list[str] = field(default_factory=list)
 
 
 def hint(name: str, known: list[str], prefix: str = "") -> str:
-    """`, did you mean ...?` when something close is known. A prefix that all share says nothing about closeness."""
+    """Return `, did you mean ...?` with `prefix` and the closest of the `known` names, or "" if none is close."""
     import difflib  # slow to import, and rarely needed
 
     close = difflib.get_close_matches(name, known, n=1, cutoff=0.7)

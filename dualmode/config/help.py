@@ -1,4 +1,4 @@
-"""Decides: the texts of --help and --version, made from the table of options."""
+"""Output of --help and --version, generated from the table of options."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import textwrap
 from importlib.util import find_spec
 from typing import Final
 
-from dualmode.config.option import OURS, Mode, Option
+from dualmode.config.option import DUALMODE, Mode, Option
 from dualmode.config.options import GROUPS
 from dualmode.version import ETCD_VERSION, __version__
 
@@ -18,22 +18,22 @@ _OVERVIEW: Final = """\
 dualmode: an etcd v3 server and gateway. One program, two modes.
 
 Usage:
-  dualmode [flags]           as `etcd [flags]`: a member, or what the data dir says
-  dualmode member [flags]    a full server: storage, Raft, every v3 API over gRPC and JSON
-  dualmode proxy [flags]     a gateway in front of members, ours or etcd's
+  dualmode [flags]           run like `etcd [flags]`; the data directory selects the mode
+  dualmode member [flags]    run a server with storage, Raft and the v3 API
+  dualmode proxy [flags]     run a gateway in front of dualmode or etcd members
   dualmode config [member|proxy] [flags] [-w json]
-                             every option, its value, and where that came from
-  dualmode certs create      certificates for development
-  dualmode certs show FILE   what is in a certificate
-  dualmode ctl COMMAND       etcdctl's commands (links named etcdctl, etcdutl do for scripts)
-  dualmode backup take|list|check|restore FOLDER
-                             snapshots by schedule, verified, kept by rules
+                             print every option with its value and source
+  dualmode certs create      generate certificates for development
+  dualmode certs show FILE   print a certificate's names and dates
+  dualmode ctl COMMAND       run an etcdctl command
+  dualmode backup take|list|check|restore DIRECTORY
+                             manage scheduled, verified backups
   dualmode snapshot save|status|restore FILE
-                             snapshots: etcd restores ours, we restore etcd's
+                             manage snapshots in etcd's format
   dualmode snapshot import DATA-DIR NEW-DATA-DIR
-                             takes over the data dir of an etcd that has stopped
-  dualmode version           our version, and the etcd release we answer as
-  dualmode help member       all options of a member (or: help proxy)
+                             convert the data directory of a stopped etcd member
+  dualmode version           print dualmode's version and the etcd version it reports
+  dualmode help member       list a member's options (or: help proxy)
 
 Examples:
   dualmode                                        one member on localhost:2379, data in default.etcd
@@ -42,10 +42,10 @@ Examples:
   ETCD_LISTEN_CLIENT_URLS=http://127.0.0.1:4001 dualmode --advertise-client-urls http://127.0.0.1:4001
   dualmode config -w json --config-file conf/member.yml
 
-A flag beats an environment variable (DUALMODE_NAME, then ETCD_NAME), which beats the file. Unlike etcd,
-a file does not silence the other two. Exit codes: 0 stopped in order, 1 error, 2 fault in the configuration."""
+Flags override environment variables (DUALMODE_NAME, then ETCD_NAME), which override the configuration
+file. Exit codes: 0 after a graceful shutdown, 1 on an error, 2 if the configuration is invalid."""
 
-_OF_MODE: Final = {
+_MODE_INTRODUCTIONS: Final = {
     Mode.MEMBER: """\
 dualmode member: a full etcd v3 server.
 
@@ -55,30 +55,33 @@ Examples:
   dualmode certs create && dualmode member --config-file conf/member-tls.yml
   etcdctl put hello world        (etcdctl, curl and every etcd v3 client work unchanged)""",
     Mode.PROXY: """\
-dualmode proxy: a gateway in front of members, ours or etcd's.
+dualmode proxy: a gateway in front of dualmode or etcd members.
 
 Examples:
   dualmode proxy                                  from 127.0.0.1:23790 to the member on 127.0.0.1:2379
   dualmode proxy --endpoints https://10.0.0.1:2379 --cacert ca.pem --cert client.pem --key client-key.pem
-  dualmode proxy --mode tcp --endpoints 10.0.0.1:2379,10.0.0.2:2379     bytes unread, as `etcd gateway start`
+  dualmode proxy --mode tcp --endpoints 10.0.0.1:2379,10.0.0.2:2379     like `etcd gateway start`
   etcdctl --endpoints 127.0.0.1:23790 get hello""",
 }
 
 _CONFIG: Final = """\
-dualmode config [member|proxy] [flags] [-w json]: every option, its value, and where that came from.
+dualmode config [member|proxy] [flags] [-w json]: print every option with its value and source.
 
-It reads flags, environment and file as a start would, looks at the data dir, and starts nothing. Faults are told as at
-a start, with exit code 2: `dualmode config --config-file FILE > /dev/null` checks a file."""
+Reads the flags, environment, configuration file and data directory without starting a server. An invalid
+configuration gives exit code 2, so `dualmode config --config-file FILE > /dev/null` validates a file."""
 
 
 def help_text(topic: str) -> str:
-    """For `member`, `proxy` or `config`; anything else gets the overview."""
+    """Return the help for `member`, `proxy` or `config`, or the overview for any other topic."""
     if topic == "config":
         return _CONFIG
     if topic not in tuple(Mode):
         return _OVERVIEW
     mode = Mode(topic)
-    parts = [_OF_MODE[mode], "Write --flag=value or --flag value; switches only --flag=false. One dash will do."]
+    parts = [
+        _MODE_INTRODUCTIONS[mode],
+        "Write --flag=value or --flag value. To disable a boolean flag, write --flag=false.",
+    ]
     for group in GROUPS:
         options = [option for option in group.options if mode in option.modes and not option.ignored]
         if options:
@@ -88,7 +91,7 @@ def help_text(topic: str) -> str:
 
 
 def version_text() -> str:
-    """etcd's first line is what scripts look for."""
+    """Return the output of --version. The first line matches etcd's, because scripts parse it."""
     return (
         f"etcd Version: {ETCD_VERSION}\n"
         f"dualmode Version: {__version__}\n"
@@ -99,18 +102,18 @@ def version_text() -> str:
 
 
 def _hot_path() -> str:
-    """Whether this is a wheel with compiled modules: what to know before speeds are compared."""
+    """Return whether the hot path is compiled or plain Python, as text for --version."""
     spec = find_spec("dualmode.http.native.server")
     return "plain Python" if spec is None or str(spec.origin).endswith(".py") else "compiled"
 
 
 def _option(option: Option, command: str) -> str:
     default = option.kind.show(option.kind.parse(option.default_for(command)))
-    shown = f" (default {default})" if default and not option.kind.is_switch else ""
-    if option.kind.is_switch and default == "true":
+    shown = f" (default {default})" if default and not option.kind.is_bool else ""
+    if option.kind.is_bool and default == "true":
         shown = " (default true)"
-    value = "" if option.kind.is_switch else f" {option.kind.placeholder}"
-    since = f" [{option.since}]" if option.since == OURS else ""
+    value = "" if option.kind.is_bool else f" {option.kind.placeholder}"
+    since = " [dualmode only]" if option.since == DUALMODE else ""
     text = textwrap.fill(
         f"{option.help}{shown}{since}",
         _WIDTH,
@@ -126,7 +129,7 @@ def _ignored(mode: Mode) -> str:
         f"--{option.name}" for group in GROUPS for option in group.options if option.ignored and mode in option.modes
     ]
     return textwrap.fill(
-        f"Flags of etcd's that are accepted and do nothing here (docs/configuration.md says why): {', '.join(names)}.",
+        f"etcd flags that are accepted but ignored (see docs/configuration.md): {', '.join(names)}.",
         _WIDTH,
         break_on_hyphens=False,
     )

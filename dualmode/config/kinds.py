@@ -1,4 +1,4 @@
-"""Decides: the kinds of values that options have: how each is read from text and written back."""
+"""Option value types, each with a parser and a formatter."""
 
 from __future__ import annotations
 
@@ -7,54 +7,52 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
-from dualmode.config.numbers import parse_whole
+from dualmode.config.numbers import parse_integer
 from dualmode.config.urls import parse_initial_cluster, parse_origins, parse_urls
 from dualmode.urls import Url, parse_endpoint
 
-#: What Go's flags take, and what YAML takes beside that, in any letter case.
-_SWITCH: Final = dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True) | dict.fromkeys(
+#: The boolean spellings of Go's flag package and of YAML, in lower case.
+_BOOLEANS: Final = dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True) | dict.fromkeys(
     ("0", "f", "false", "n", "no", "off"), False
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """One kind of value. `parse` raises ValueError; `parse(show(value))` is the value again."""
+    """The type of an option's value. `parse` raises ValueError for invalid text and is the inverse of `show`."""
 
     name: str
-    #: What stands for the value in help texts.
+    #: The value's name in help output, such as FILE.
     placeholder: str
     parse: Callable[[str], Any]
     show: Callable[[Any], str] = str
-    #: What a bare number in the YAML file means, in text, where that differs: durations are nanoseconds there.
+    #: Converts a bare number in the YAML file to text, if it needs a unit: durations there are nanoseconds.
     from_number: Callable[[int], str] | None = None
 
     @property
-    def is_switch(self) -> bool:
-        """Given without a value it means true, and a value needs the equals sign, as in Go's flag package."""
+    def is_bool(self) -> bool:
+        """Whether this is a boolean flag, which alone means true and takes a value only after `=`."""
         return self.name == "switch"
 
 
-def _parse_switch(text: str) -> bool:
-    value = _SWITCH.get(text.lower())
+def _parse_bool(text: str) -> bool:
+    value = _BOOLEANS.get(text.lower())
     if value is None:
         raise ValueError(f'invalid boolean value "{text}", it must be true or false')
     return value
 
 
 def _parse_count(text: str) -> int:
-    value = parse_whole(text)
+    value = parse_integer(text)
     if value < 0:
         raise ValueError(f"{value} is negative")
     return value
 
 
 def _parse_path(text: str) -> str:
-    """As it stands: relative ones to where the program is started."""
+    """Return the path unchanged. Raises ValueError if it starts with an unexpanded `~`."""
     if text == "~" or text.startswith("~/"):
-        raise ValueError(
-            f"{text} begins with ~, which shells leave as it is behind an equals sign: write the whole path"
-        )
+        raise ValueError(f"{text} starts with ~, which shells do not expand after an equals sign; use an absolute path")
     return text
 
 
@@ -63,27 +61,27 @@ def _parse_list(text: str) -> tuple[str, ...]:
 
 
 def _parse_endpoints(text: str) -> tuple[Url, ...]:
-    """In the order given: the first one is tried first."""
+    """Parse a list of endpoints, removing duplicates but keeping their order."""
     return tuple(dict.fromkeys(parse_endpoint(part) for part in _parse_list(text)))
 
 
 def _parse_listen_urls(text: str) -> tuple[Url, ...]:
-    """As URLs, and the bare `host:port` that `--listen-addr` of etcd's proxies takes."""
+    """Parse a list of URLs, also accepting the bare `host:port` of etcd's `--listen-addr`."""
     return tuple(sorted({parse_endpoint(part) for part in _parse_list(text)}, key=str))
 
 
 def _parse_counts_by_prefix(text: str) -> dict[str, int]:
-    """`PREFIX=N,PREFIX=N`; a prefix may hold `=`, and be empty."""
+    """Parse `PREFIX=N,PREFIX=N`. A prefix may be empty or contain `=`."""
     counts: dict[str, int] = {}
     for part in _parse_list(text):
         prefix, separator, count = part.rpartition("=")
         if not separator:
             raise ValueError(f'"{part}" has no limit, expected PREFIX=N')
         if prefix in counts:
-            raise ValueError(f'"{prefix}" is there twice')
-        counts[prefix] = parse_whole(count)
+            raise ValueError(f'"{prefix}" is listed twice')
+        counts[prefix] = parse_integer(count)
         if counts[prefix] < 1:
-            raise ValueError(f'"{part}" allows nothing, the least is 1; a prefix without a limit is left out')
+            raise ValueError(f'"{part}" needs a limit of at least 1; for no limit, omit the prefix')
     return counts
 
 
@@ -96,7 +94,7 @@ def _show_cluster(members: Mapping[str, tuple[Url, ...]]) -> str:
 
 
 def choice(*values: str, also: Mapping[str, str] | None = None) -> Kind:
-    """One of some words, in any letter case; `also` are other words for them."""
+    """Return a type that accepts one of `values`, in any letter case. `also` maps aliases to values."""
     by_folded = {value.casefold(): value for value in values} | dict(also or {})
 
     def parse(text: str) -> str:
@@ -111,8 +109,8 @@ def choice(*values: str, also: Mapping[str, str] | None = None) -> Kind:
 TEXT: Final = Kind("text", "TEXT", str)
 FILE: Final = Kind("file", "FILE", _parse_path)
 DIRECTORY: Final = Kind("directory", "DIR", _parse_path)
-SWITCH: Final = Kind("switch", "true|false", _parse_switch, lambda value: "true" if value else "false")
-NUMBER: Final = Kind("number", "N", parse_whole)
+BOOL: Final = Kind("switch", "true|false", _parse_bool, lambda value: "true" if value else "false")
+NUMBER: Final = Kind("number", "N", parse_integer)
 COUNT: Final = Kind("count", "N", _parse_count)
 MILLISECONDS: Final = Kind("milliseconds", "MS", _parse_count)
 SECONDS: Final = Kind("seconds", "S", _parse_count)

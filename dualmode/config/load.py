@@ -1,7 +1,7 @@
-"""Does: reads the three sources of options and puts them in order: flags beat environment beat the file.
+"""Loading of the configuration: flags override environment variables, which override the file.
 
-etcd leaves everything else out of account once a file is given, which surprises people in both directions. Here each
-source says only what it says, and `dualmode config` shows who won.
+etcd ignores flags and variables when it is given a file. Here all three sources are merged, and `dualmode config` shows
+where each value came from.
 """
 
 from __future__ import annotations
@@ -25,33 +25,33 @@ from dualmode.config.tcp_mode import means_nothing
 from dualmode.config.values import Values
 from dualmode.errors import ConfigError
 
-#: A configuration file: far above any that people write, far below what would hurt.
+#: Maximum size of a configuration file.
 CONFIG_FILE_BYTES: Final = 1024 * 1024
 
 
 @dataclass(slots=True)
 class Loaded:
-    """All sources read. Faults are kept until `settings`, because some are known only with the mode."""
+    """The merged configuration. Errors are deferred to `settings`, because some depend on the mode."""
 
     command: str
     values: Values
-    faults: list[str]
+    errors: list[str]
     notices: list[str]
-    #: What was given for options of one command only (`config -w json`).
+    #: Values of the options that only this command has, such as `config -w json`.
     extra: Values
     #: The values that would apply without the ETCD_* variables; the same as `values` if there is no file.
     without_etcd_variables: Values
 
     def settings(self, mode: Mode) -> MemberSettings | ProxySettings:
-        """Everything resolved for one mode. Raises ConfigError with all the faults there are."""
-        faults = self.faults + check(self.values, mode)
-        faults += [
+        """Validate the options and return the settings for `mode`. Raises ConfigError listing every error."""
+        errors = self.errors + check(self.values, mode)
+        errors += [
             f"{one.variable} turns off the TLS setting of {one.replaced}. {one.remedy}"
             for one in self.overrides(mode)
-            if one.turns_off_tls and self.values.are_sound(one.option)
+            if one.turns_off_tls and self.values.are_valid(one.option)
         ]
-        if faults:
-            raise ConfigError(faults)
+        if errors:
+            raise ConfigError(errors)
         return member_settings(self.values) if mode is Mode.MEMBER else proxy_settings(self.values)
 
     def overrides(self, mode: Mode) -> list[Override]:
@@ -59,32 +59,33 @@ class Loaded:
         return find_overrides(self.values, self.without_etcd_variables, mode)
 
     def asks_for(self, switch: str) -> bool:
-        """Whether `--help` or `--version` stands there; a wrong option beside it does not matter then."""
+        """Return whether a flag such as `--help` is set, even if other options are invalid."""
         return bool(self.values[switch])
 
     def notices_for(self, mode: Mode) -> list[str]:
-        """What is accepted and does nothing, one line each."""
+        """Return warnings about options that have no effect in `mode` or are probably mistakes."""
         lines = [*self.notices, *(one.notice for one in self.overrides(mode))]
         for option in self.values.given_options():
             source = self.values.source(option.name)
             if option.ignored:
-                lines.append(f"{source} is accepted and does nothing: {option.ignored}")
+                lines.append(f"{source} is ignored: {option.ignored}")
             elif option.name in PEER_TLS_OF_PROXIES and uses_peer_tls(self.values):
                 continue
             elif mode not in option.modes and source.kind != "environment":
-                # An environment may be shared by a member and a proxy; a flag was meant for this process.
-                lines.append(f"{source} means nothing to a {mode}")
+                # A member and a proxy may share an environment, but a flag was meant for this process.
+                lines.append(f"{source} has no effect on a {mode}")
             elif mode is Mode.PROXY and source.kind != "environment" and means_nothing(option.name, self.values):
-                lines.append(f"{source} means nothing with --mode {self.values['mode']}")
+                lines.append(f"{source} has no effect with --mode {self.values['mode']}")
         return [*lines, *advice(self.values, mode)]
 
 
 def load(
     command: str, arguments: Sequence[str], environ: Mapping[str, str], extra: Mapping[str, Option] | None = None
 ) -> Loaded:
-    """`command` is `member`, `proxy`, `grpc-proxy`, `gateway` or empty; `extra` are flags that only this call has.
+    """Read and merge flags, environment variables and the configuration file.
 
-    Raises nothing for faults: see `Loaded.settings`.
+    `command` is `member`, `proxy`, `grpc-proxy`, `gateway` or empty, and `extra` holds additional flags of that
+    command. Invalid values are not raised here but by `Loaded.settings`.
     """
     extra = extra or {}
     flags = parse_flags([*ETCD_COMMANDS.get(command, ()), *arguments], {**BY_NAME, **extra})
@@ -105,7 +106,7 @@ def load(
     return Loaded(
         command,
         values,
-        faults=[*flags.faults, *environment.faults, *file.faults, *values.faults, *of_call.faults],
+        errors=[*flags.errors, *environment.errors, *file.errors, *values.errors, *of_call.errors],
         notices=[*flags.notices, *environment.notices, *file.notices],
         extra=of_call,
         without_etcd_variables=_values(command, others, is_etcd_command) if values["config-file"] else values,
@@ -123,7 +124,7 @@ def _read_file(given: Sequence[Given]) -> Reading:
     paths = [one for one in given if one.option.name == "config-file" and one.text]
     if not paths:
         return Reading()
-    from dualmode.config.file_text import decode  # with YAML it takes a third of the time of --help to import
+    from dualmode.config.file_text import decode  # deferred, because PyYAML is slow to import
     from dualmode.config.yaml_file import parse_file
 
     source = paths[-1].source
@@ -132,10 +133,10 @@ def _read_file(given: Sequence[Given]) -> Reading:
         with open(path, "rb") as file:
             data = file.read(CONFIG_FILE_BYTES + 1)
         if len(data) > CONFIG_FILE_BYTES:
-            return Reading(faults=[f"{source}: {path} is longer than {CONFIG_FILE_BYTES} bytes"])
+            return Reading(errors=[f"{source}: {path} is larger than {CONFIG_FILE_BYTES} bytes"])
         text = decode(data)
     except OSError as error:
-        return Reading(faults=[f"{source}: cannot read {path}: {error.strerror}"])
+        return Reading(errors=[f"{source}: cannot read {path}: {error.strerror}"])
     except ValueError as error:
-        return Reading(faults=[f"{source}: {path}: {error}"])
+        return Reading(errors=[f"{source}: {path}: {error}"])
     return parse_file(text, path)

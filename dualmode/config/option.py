@@ -1,4 +1,4 @@
-"""Decides: what an option is: the row of the one table in `options.py`."""
+"""The types that make up the table in `options.py`."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.config.wrapping import unquote, unwrap
 
 
 class Mode(StrEnum):
-    """What the program is on a machine; also the name of its directory in the data dir."""
+    """The mode that the program runs in. Its value is also the name of the mode's data subdirectory."""
 
     MEMBER = "member"
     PROXY = "proxy"
@@ -21,10 +21,10 @@ MEMBER: Final = (Mode.MEMBER,)
 PROXY: Final = (Mode.PROXY,)
 BOTH: Final = (Mode.MEMBER, Mode.PROXY)
 
-#: The release column of options that etcd does not have.
-OURS: Final = "dualmode"
+#: The `since` value of options that etcd does not have.
+DUALMODE: Final = "dualmode"
 
-#: The nested groups of etcd's YAML file.
+#: The nested groups in etcd's YAML file.
 CLIENT_TLS: Final = "client-transport-security"
 PEER_TLS: Final = "peer-transport-security"
 SOCKET: Final = "socket-options"
@@ -33,32 +33,32 @@ DISCOVERY: Final = "discovery-config"
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One option: a flag, two environment variables and a key of the file, all from here."""
+    """The definition of one option, from which its flag, environment variables and YAML key derive."""
 
     name: str
     kind: Kind
-    #: In the text form of its kind.
+    #: The default, as text that `kind` can parse.
     default: str
     help: str
     modes: tuple[Mode, ...] = MEMBER
-    #: The etcd release that brought it, empty for those of 3.4 and before.
+    #: The etcd release that introduced the option; empty for 3.4 and earlier.
     since: str = ""
-    #: Other spellings, such as the experimental- one it had before.
+    #: Aliases, such as a former experimental- name.
     also: tuple[str, ...] = ()
-    #: Where etcd's YAML file has it, when that is not at the top under its own name: groups and key.
+    #: The key path in etcd's YAML file, if it is not the option's name at the top level.
     place: tuple[str, ...] | None = None
-    #: Why it does nothing here. Accepted, so that a command line of etcd's still starts us.
+    #: If not empty, the reason why this etcd option is accepted but has no effect.
     ignored: str = ""
-    #: The default of `dualmode proxy`, where it differs.
+    #: The default for `dualmode proxy`, if it differs.
     proxy_default: str | None = None
     #: etcd's default, for the reference page, if it differs from `default`.
     etcd_default: str = ""
     is_secret: bool = False
-    #: Spaces at its ends may be meant.
+    #: Whether leading and trailing spaces are significant.
     keeps_spaces: bool = False
 
     def parse(self, text: str) -> Any:
-        """The value of a text from any source. Raises ValueError."""
+        """Parse `text` from any source, after removing surrounding quotes. Raises ValueError if it is invalid."""
         return self.kind.parse(unquote(text) if self.is_secret or self.keeps_spaces else unwrap(text))
 
     @property
@@ -67,12 +67,12 @@ class Option:
 
     @property
     def variables(self) -> tuple[str, ...]:
-        """Environment variables, the strongest first."""
+        """The option's environment variables, highest precedence first."""
         upper = [name.upper().replace("-", "_").replace(".", "_") for name in self.names]
         return tuple(prefix + name for prefix in ("DUALMODE_", "ETCD_") for name in upper)
 
     def default_for(self, command: str) -> str:
-        """The default under a sub-command. Without one we are etcd, also as a proxy."""
+        """Return the default for a subcommand. Without one, etcd's defaults apply, even in proxy mode."""
         if command == Mode.PROXY and self.proxy_default is not None:
             return self.proxy_default
         return self.default
@@ -80,7 +80,7 @@ class Option:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """Options that belong together in help and documentation."""
+    """A section of related options in the help and the reference page."""
 
     title: str
     options: tuple[Option, ...]

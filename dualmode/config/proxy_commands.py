@@ -48,7 +48,7 @@ def without_member_variables(environment: Reading) -> Reading:
     names = ", ".join(one.source.text for one in shared)
     notice = f"ignoring {names}: these variables configure a member; use flags or DUALMODE_* variables for this proxy"
     kept = [one for one in environment.given if one not in shared]
-    return Reading(kept, environment.faults, [*environment.notices, notice])
+    return Reading(kept, environment.errors, [*environment.notices, notice])
 
 
 def completed_addresses(values: Values) -> list[Given]:
@@ -67,7 +67,7 @@ def _completed(values: Values, name: str, complete: Callable[[str], str]) -> lis
     parts = [part.strip() for part in text.split(",") if part.strip()]
     bare = [part for part in parts if "://" not in part]
     # In a list of listeners that names any scheme, a bare address has always meant http.
-    if not bare or not values.are_sound(name) or (name == "listen-client-urls" and bare != parts):
+    if not bare or not values.are_valid(name) or (name == "listen-client-urls" and bare != parts):
         return []
     return [
         Given(BY_NAME[name], ",".join(complete(part) if part in bare else part for part in parts), values.source(name))

@@ -1,6 +1,6 @@
-"""Decides: options become settings: defaults that depend on others, units, and etcd's meanings of zero.
+"""Conversion of validated option values into settings.
 
-Called with values that `check.py` found nothing wrong with.
+This is where dependent defaults, units and etcd's special meanings of 0 are resolved.
 """
 
 from __future__ import annotations
@@ -33,23 +33,26 @@ from dualmode.config.settings import (
 from dualmode.config.values import Values
 from dualmode.urls import Url
 
-#: bcrypt's own bounds of its cost.
+#: The costs that bcrypt supports.
 BCRYPT_COSTS: Final = range(4, 32)
 #: The member options that `--proxy on` uses to connect to peer URLs.
 PEER_TLS_OF_PROXIES: Final = ("peer-cert-file", "peer-key-file", "peer-trusted-ca-file", "peer-auto-tls")
 
 
 def data_dir(values: Values, command: str) -> Path:
-    """`NAME.etcd`, as etcd has it; a proxy that is asked for by name keeps out of the member's."""
+    """Return the data directory.
+
+    It defaults to NAME.etcd, or to NAME.proxy for `dualmode proxy`, so both can coexist.
+    """
     given = values["data-dir"]
     ending = "proxy" if command == Mode.PROXY else "etcd"
     return Path(given or f"{values['name']}.{ending}")
 
 
 def retention(mode: str, text: str) -> tuple[int, int]:
-    """Of `--auto-compaction-retention`: nanoseconds or revisions to keep, the other being 0. Raises ValueError.
+    """Parse `--auto-compaction-retention` into (nanoseconds, revisions), of which the unused one is 0.
 
-    A bare number means revisions in one mode and hours in the other.
+    A bare number means revisions in revision mode and hours in periodic mode. Raises ValueError if `text` is invalid.
     """
     text = text.strip() or "0"
     if mode == "revision":
@@ -63,13 +66,13 @@ def retention(mode: str, text: str) -> tuple[int, int]:
 
 
 def log_settings(values: Values) -> LogSettings:
-    """What the log needs, before a mode is known."""
+    """Return the logging settings, which are needed before the mode is known."""
     level = "debug" if values["debug"] and not values.is_given("log-level") else values["log-level"]
     return LogSettings(level, values["log-format"], values["log-outputs"] or ("default",))
 
 
 def member_settings(values: Values) -> MemberSettings:
-    """All of a member."""
+    """Return the complete settings of a member."""
     directory = data_dir(values, values.command)
     return MemberSettings(
         name=values["name"],
@@ -142,7 +145,7 @@ def _prefix_limits(keys: Mapping[str, int], size_bytes: Mapping[str, int]) -> tu
 
 
 def proxy_settings(values: Values) -> ProxySettings:
-    """All of a proxy."""
+    """Return the complete settings of a proxy."""
     peer_urls, discovery_url = member_peer_urls(values), proxy_discovery_url(values)
     srv_domain = "" if values.is_given("endpoints") else values["discovery-srv"]
     return ProxySettings(
@@ -223,22 +226,24 @@ def _own_user(text: str) -> tuple[str, str] | None:
 
 
 def _write_timeout_seconds(values: Values) -> float:
-    """A gateway that relays bytes waits as long as the kernel does, as etcd's, unless it is told not to."""
+    """Return the upstream write timeout. TCP mode has none by default, like etcd's gateway."""
     if values["mode"] == "tcp" and not values.is_given("proxy-write-timeout"):
         return 0.0
     return float(values["proxy-write-timeout"] / 1000)
 
 
 def _refresh_seconds(values: Values) -> float:
-    """By the flag of etcd's gRPC proxy if it was given, else by that of its v2 proxy."""
+    """Return the member list refresh interval. The gRPC proxy's flag takes precedence over the v2 proxy's."""
     if values.is_given("proxy-refresh-interval") and not values.is_given("endpoints-auto-sync-interval"):
         return float(values["proxy-refresh-interval"] / 1000)
     return _seconds(values, "endpoints-auto-sync-interval")
 
 
 def member_peer_urls(values: Values) -> tuple[Url, ...]:
-    """Where a proxy asks for the members: as with etcd's v2 proxy, at the URLs of --initial-cluster, unless endpoints
-    are named. `dualmode --proxy on` alone means etcd's default cluster, the member on this machine."""
+    """Return the peer URLs at which a proxy lists the members, or none if it has another source of endpoints.
+
+    As in etcd's v2 proxy, they come from --initial-cluster. `dualmode --proxy on` alone uses the local member.
+    """
     if values.is_given("endpoints") or values.is_given("discovery-srv") or proxy_discovery_url(values):
         return ()
     urls = {url for urls in values["initial-cluster"].values() for url in urls}
@@ -248,13 +253,13 @@ def member_peer_urls(values: Values) -> tuple[Url, ...]:
 
 
 def proxy_discovery_url(values: Values) -> str:
-    """Where a proxy asks for peers that it was not told of otherwise."""
-    is_told = any(map(values.is_given, ("endpoints", "discovery-srv", "initial-cluster")))
-    return "" if is_told else str(values["discovery"])
+    """Return the v2 discovery URL, or "" if the proxy has another source of endpoints."""
+    has_other_source = any(map(values.is_given, ("endpoints", "discovery-srv", "initial-cluster")))
+    return "" if has_other_source else str(values["discovery"])
 
 
 def advertised_by_proxy(values: Values) -> tuple[str, ...]:
-    """By the flag of etcd's gRPC proxy, whose text is what clients are told, or by that of members if it was given."""
+    """Return the addresses that a proxy advertises: --advertise-client-url, or else --advertise-client-urls if set."""
     addresses: tuple[str, ...] = values["advertise-client-url"]
     if not addresses and values.is_given("advertise-client-urls"):
         addresses = tuple(map(str, values["advertise-client-urls"]))
@@ -332,7 +337,7 @@ def _discovery(values: Values) -> DiscoverySettings:
 
 
 def _tls_group(values: Values, prefix: str) -> TlsSettings:
-    """Of the client listeners (no prefix) or the peer listeners; the names differ in a few places only."""
+    """Return the TLS settings of the client listeners (empty `prefix`) or the peer listeners (`peer-`)."""
     is_peer = bool(prefix)
     certificate_prefix = "peer-cert" if is_peer else "client-cert"
 
@@ -359,13 +364,13 @@ def _tls_group(values: Values, prefix: str) -> TlsSettings:
 
 
 def bcrypt_cost(values: Values) -> int:
-    """etcd takes its default in place of a cost that bcrypt does not know."""
+    """Return the bcrypt cost. As in etcd, the default replaces an unsupported value."""
     given: int = values["bcrypt-cost"]
     return given if given in BCRYPT_COSTS else _default(values, "bcrypt-cost")
 
 
 def _or_default(values: Values, name: str) -> int:
-    """Of options whose 0 means the default, as in etcd."""
+    """Return the value of an option for which 0 selects the default."""
     return values[name] or _default(values, name)
 
 

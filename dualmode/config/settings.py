@@ -1,7 +1,4 @@
-"""Decides: what a mode is started with: every option resolved, checked and in our own terms and units.
-
-Nothing here knows flags; `resolve.py` makes these from the options.
-"""
+"""Validated, resolved settings for each mode, in internal names and units. `resolve.py` builds them from options."""
 
 from __future__ import annotations
 
@@ -13,35 +10,35 @@ from typing import Final
 from dualmode import limits
 from dualmode.urls import Url
 
-#: etcd's quota of the store where `--quota-backend-bytes` is 0 or not given.
+#: The storage quota if `--quota-backend-bytes` is 0, as in etcd.
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class LogSettings:
-    """What the log shows; the arguments of `log.configure`."""
+    """Logging settings: the arguments of `log.configure`."""
 
     level: str
-    form: str  #: json or console
+    form: str  # auto, json or console
     outputs: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """Files and rules of TLS on one kind of listener; empty strings are "not given"."""
+    """TLS settings of the client listeners or the peer listeners. An empty string means unset."""
 
     cert_file: str
     key_file: str
     trusted_ca_file: str
     client_cert_auth: bool
-    #: For calls of our own, where they are not the server's.
+    #: The certificate for outgoing connections, if it differs from `cert_file`.
     client_cert_file: str
     client_key_file: str
     crl_file: str
     allowed_common_names: tuple[str, ...]
     allowed_hostnames: tuple[str, ...]
-    checks_caller_address: bool  #: of members: their certificates count only where they may call from
-    is_automatic: bool  #: --auto-tls: a self-signed certificate is made when no file is given
+    checks_caller_address: bool  # whether a peer's certificate must match its source address
+    is_automatic: bool  # whether to generate a self-signed certificate if `cert_file` is empty
     self_signed_validity_years: int
     cipher_suites: tuple[str, ...]  #: IANA names
     min_version: str  #: TLS1.2, TLS1.3 or empty
@@ -50,11 +47,11 @@ class TlsSettings:
 
 @dataclass(frozen=True, slots=True)
 class RateSettings:
-    """What each client may ask for in a second; 0: no limit."""
+    """Per-client rate limits; 0 means no limit."""
 
     requests_per_second: int = 0
     bytes_per_second: int = 0
-    unlimited_clients: tuple[str, ...] = ()  #: users, addresses, networks
+    unlimited_clients: tuple[str, ...] = ()  # exempt users, addresses and networks
 
     @property
     def is_on(self) -> bool:
@@ -63,15 +60,15 @@ class RateSettings:
 
 @dataclass(frozen=True, slots=True)
 class ServingSettings:
-    """What both modes serve their clients with."""
+    """Settings of the client and metrics listeners, shared by both modes."""
 
     client_urls: tuple[Url, ...]
-    client_http_urls: tuple[Url, ...]  #: when given, plain HTTP is served here and gRPC alone on client_urls
+    client_http_urls: tuple[Url, ...]  # if set, these serve non-gRPC traffic and `client_urls` only gRPC
     metrics_urls: tuple[Url, ...]
     tls: TlsSettings
     http2_engine: str  #: native or h2
     concurrent_streams: int
-    max_connections: int  #: of clients; 0: no limit
+    max_connections: int  # client connections; 0: no limit
     max_connections_per_address: int
     rates: RateSettings
     max_request_bytes: int
@@ -80,8 +77,8 @@ class ServingSettings:
     keepalive_timeout_seconds: float
     keepalive_without_streams: bool
     reuse_port: bool
-    cors: tuple[str, ...]  #: "*": every origin; empty: every one may read
-    host_whitelist: tuple[str, ...]  #: empty or "*": every host
+    cors: tuple[str, ...]  # "*": all origins may read and write; empty: all may only read
+    host_whitelist: tuple[str, ...]  # empty or "*": all hosts
     has_json_gateway: bool
     has_status_page: bool
     status_page_writes: bool
@@ -90,12 +87,12 @@ class ServingSettings:
 
 @dataclass(frozen=True, slots=True)
 class DiscoverySettings:
-    """How a new cluster finds its members, when they are not named; all empty when they are."""
+    """Settings for discovering the members of a new cluster. Unused if the members are listed explicitly."""
 
-    url: str  #: v2
+    url: str  # v2 discovery
     srv_domain: str
     srv_name: str
-    token: str  #: v3
+    token: str  # v3 discovery
     endpoints: tuple[Url, ...]
     dial_timeout_seconds: float
     request_timeout_seconds: float
@@ -115,47 +112,47 @@ class DiscoverySettings:
 
 @dataclass(frozen=True, slots=True)
 class ClusterSettings:
-    """Who this member is to the others."""
+    """This member's addresses, its peer TLS settings, and how it creates or joins a cluster."""
 
-    peer_urls: tuple[Url, ...]  #: where we listen
+    peer_urls: tuple[Url, ...]  # URLs to listen on for peers
     advertise_peer_urls: tuple[Url, ...]
     advertise_client_urls: tuple[Url, ...]
     peer_tls: TlsSettings
-    #: Name to peer URLs of a new cluster; this member alone when nothing was said. Empty when discovery is wanted.
+    #: Peer URLs by member name. Defaults to this member only; empty if discovery is used.
     initial_cluster: Mapping[str, tuple[Url, ...]]
-    is_existing: bool  #: join a cluster rather than make one
+    is_existing: bool  # whether to join a cluster rather than create one
     token: str
     discovery: DiscoverySettings
     force_new_cluster: bool
     replace_lost_member: bool
-    calls_from_advertised: bool = False  #: others are called from the address that they call this member at
+    calls_from_advertised: bool = False  # whether to connect to peers from the advertised address
 
 
 @dataclass(frozen=True, slots=True)
 class AuthSettings:
-    """How users are recognised."""
+    """Settings for authenticating users."""
 
-    token: str = "simple"  #: simple, or jwt with its options, as --auth-token has it  # noqa: S105
-    token_ttl_seconds: float = 300.0  #: of simple tokens
+    token: str = "simple"  # noqa: S105  # the value of --auth-token
+    token_ttl_seconds: float = 300.0  # lifetime of simple tokens
     bcrypt_cost: int = 10
-    trusts_certificates: bool = False  #: clients need a certificate, whose common name is a user
+    trusts_certificates: bool = False  # whether a client certificate's common name identifies the user
 
 
 @dataclass(frozen=True, slots=True)
 class PrefixLimit:
-    """What may lie under one prefix of keys; 0: no limit."""
+    """The quota of one key prefix; 0 means no limit."""
 
     prefix: bytes
     max_keys: int = 0
-    max_bytes: int = 0  #: of keys and values
+    max_bytes: int = 0  # total size of keys and values
 
 
 @dataclass(frozen=True, slots=True)
 class AutopilotSettings:
-    """Which changes of members a leader asks for by itself, after so many seconds; 0: never."""
+    """Delays after which the leader changes the membership automatically; 0 disables that change."""
 
-    promote_after_seconds: float = 0.0  #: a learner that has been connected and caught up for so long
-    remove_after_seconds: float = 0.0  #: a member that has not been connected for so long
+    promote_after_seconds: float = 0.0  # time for which a learner must be connected and caught up
+    remove_after_seconds: float = 0.0  # time for which a member must be disconnected
 
     @property
     def is_wanted(self) -> bool:
@@ -164,8 +161,10 @@ class AutopilotSettings:
 
 @dataclass(frozen=True, slots=True)
 class CoreSettings:
-    """What a member is told about itself; where and how it listens is not its business. Programs and tests that start
-    one without options get these defaults."""
+    """A member's settings other than its listeners.
+
+    The defaults apply to members created without options, as in tests.
+    """
 
     data_dir: Path
     heartbeat_seconds: float = 0.1
@@ -176,31 +175,31 @@ class CoreSettings:
     peer_write_seconds: float = limits.PEER_READ_SECONDS
     max_request_bytes: int = limits.MAX_REQUEST_BYTES
     max_txn_operations: int = limits.MAX_TXN_OPERATIONS
-    max_range_keys: int = 0  #: that one range may read; 0: no limit
-    max_range_bytes: int = 0  #: of its answer; 0: no limit
+    max_range_keys: int = 0  # keys in one range response; 0: no limit
+    max_range_bytes: int = 0  # size of one range response; 0: no limit
     prefix_limits: tuple[PrefixLimit, ...] = ()
     slow_apply_seconds: float = 0.1
     watch_progress_seconds: float = 600.0
 
-    # What is kept on the disk, and how carefully.
+    # Storage and durability.
     quota_bytes: int | None = DEFAULT_QUOTA_BYTES  #: None: no quota
     fsync: bool = True
-    free_space_bytes: int = limits.FREE_SPACE_BYTES  #: under it writes are refused
+    free_space_bytes: int = limits.FREE_SPACE_BYTES  # writes are refused if less disk space is free
     disk_full_retry_seconds: float = limits.DISK_FULL_RETRY_SECONDS
     snapshot_count: int = limits.LOG_SNAPSHOT_ENTRIES
     snapshot_bytes: int = limits.LOG_SNAPSHOT_BYTES
     snapshot_catch_up_entries: int = 5_000
     wal_segments_kept: int = limits.WAL_SEGMENTS_KEPT  #: 0: all
-    auto_compaction_mode: str = "periodic"  #: or revision
-    auto_compaction_seconds: float = 0.0  #: periodic; 0: never
-    auto_compaction_revisions: int = 0  #: revision; 0: never
+    auto_compaction_mode: str = "periodic"  # periodic or revision
+    auto_compaction_seconds: float = 0.0  # retention in periodic mode; 0: disabled
+    auto_compaction_revisions: int = 0  # retention in revision mode; 0: disabled
     compaction_step_rows: int = limits.COMPACTION_STEP_ROWS
     compaction_pause_seconds: float = limits.COMPACTION_PAUSE_SECONDS
 
-    # The members of its cluster.
+    # Membership and corruption checks.
     max_learners: int = limits.MAX_LEARNERS
     strict_reconfig_check: bool = True
-    highest_cluster_version: str = "3.6"  #: the release that others take this member for
+    highest_cluster_version: str = "3.6"  # the etcd version that this member reports to its peers
     downgrade_check_seconds: float = limits.VERSION_CHECK_SECONDS
     autopilot: AutopilotSettings = AutopilotSettings()
     initial_corrupt_check: bool = True
@@ -215,13 +214,13 @@ class CoreSettings:
 
     @property
     def request_timeout_seconds(self) -> float:
-        """How long a request may be on its way through the log (etcd: 5 s and two election timeouts)."""
+        """The time limit for committing and applying a request: 5 s plus two election timeouts, as in etcd."""
         return 5.0 + 2 * self.election_seconds
 
 
 @dataclass(frozen=True, slots=True)
 class MemberSettings:
-    """Everything `dualmode member` starts with."""
+    """The complete settings of `dualmode member`."""
 
     name: str
     data_dir: Path
@@ -230,8 +229,8 @@ class MemberSettings:
     cluster: ClusterSettings
     core: CoreSettings
     wal_dir: Path
-    wal_segment_bytes: int  #: 0: as the disk allows
-    stop_serving_on_defragmentation: bool  #: as far as the health service says
+    wal_segment_bytes: int  # 0: chosen from the disk size
+    stop_serving_on_defragmentation: bool  # whether the gRPC health service then reports NOT_SERVING
 
     @property
     def member_dir(self) -> Path:
@@ -240,29 +239,31 @@ class MemberSettings:
 
 @dataclass(frozen=True, slots=True)
 class UpstreamTls:
-    """TLS of a proxy toward the members; empty strings are "not given"."""
+    """TLS settings for a proxy's connections to members. An empty string means unset."""
 
     cert_file: str
     key_file: str
-    trusted_ca_file: str  #: empty: the system's
-    server_name: str  #: that members' certificates must have; empty: the host that is dialled
+    trusted_ca_file: str  # empty: the system's CAs
+    server_name: str  # name to verify in members' certificates; empty: the endpoint's host
     skip_verify: bool
     is_borrowed: bool = False  #: taken from the listener or peer options, as `--proxy on` does
 
 
 @dataclass(frozen=True, slots=True)
 class ProxySettings:
-    """Everything `dualmode proxy` starts with. One of endpoints, member_peer_urls, discovery_url and
-    srv_domain says where to."""
+    """The complete settings of `dualmode proxy`.
+
+    Exactly one of `endpoints`, `member_peer_urls`, `discovery_url` and `srv_domain` says where to find the members.
+    """
 
     data_dir: Path
     log: LogSettings
     serving: ServingSettings
     endpoints: tuple[Url, ...]
-    has_named_endpoints: bool  #: somebody gave them: what is remembered of another cluster does not count then
-    #: As etcd's v2 proxy has it: peer URLs (of --initial-cluster) whose /members names the endpoints.
+    has_named_endpoints: bool  # whether --endpoints was set, which overrides a stored record of another cluster
+    #: Peer URLs from --initial-cluster whose /members lists the endpoints, as in etcd's v2 proxy.
     member_peer_urls: tuple[Url, ...]
-    discovery_url: str  #: where members have registered; as with etcd's v2 proxy
+    discovery_url: str  # v2 discovery URL at which the members have registered
     srv_domain: str
     srv_name: str
     allows_insecure_srv: bool
@@ -270,26 +271,26 @@ class ProxySettings:
     peer_tls: UpstreamTls | None  #: toward peer URLs; None: the same as `upstream_tls`
     keeps_cluster_file: bool  #: whether the known members are stored in the data directory
     follows_new_cluster: bool  #: whether a running proxy switches to a cluster that replaced the one it served
-    own_user: tuple[str, str] | None  #: and the password: who the proxy itself is at the members
-    #: Users and passwords for the names in clients' certificates; None: certificates say nothing to members.
+    own_user: tuple[str, str] | None  # the name and password that the proxy uses for its own calls
+    #: The file of passwords for the common names of client certificates; None: certificates do not identify users.
     credentials_file: Path | None
     lets_unknown_users_pass: bool
-    relays_bytes: bool  #: --mode tcp: nothing that passes through is read
-    retry_delay_seconds: float  #: of --mode tcp: until a member that could not be connected is tried again
+    relays_bytes: bool  # --mode tcp: traffic is relayed without being parsed
+    retry_delay_seconds: float  # --mode tcp: interval between probes of a failed endpoint
     is_readonly: bool
-    endpoint_policy: str  #: a name of `proxy.policies.POLICIES`
-    shares_watches: bool  #: identical watches of several clients are one at the members
-    cache_bytes: int  #: of answers to serializable reads that are kept; 0: none
-    has_access_log: bool  #: a line for every call
-    refresh_seconds: float  #: between two looks at the member list; 0: never
+    endpoint_policy: str  # the value of --endpoint-policy
+    shares_watches: bool  # whether identical watches share one upstream watch
+    cache_bytes: int  # size of the cache for serializable reads; 0: disabled
+    has_access_log: bool  # whether to log every call
+    refresh_seconds: float  # interval between member list refreshes; 0: never
     namespace: bytes
-    advertise_client_urls: tuple[str, ...]  #: as text, URLs or host:port; empty: MemberList is forwarded
-    resolver_prefix: str  #: empty: this proxy does not announce itself
+    advertise_client_urls: tuple[str, ...]  # URLs or host:port; empty: MemberList is forwarded
+    resolver_prefix: str  # empty: the proxy does not register itself
     resolver_ttl_seconds: int
     dial_timeout_seconds: float
-    write_timeout_seconds: float  #: while a member takes nothing of a request; 0: no bound
-    read_timeout_seconds: float  #: until an answer begins; 0: no bound
-    failure_wait_seconds: float  #: a member that has failed is left alone so long, where there is another one
+    write_timeout_seconds: float  # how long a member may accept no data; 0: no timeout
+    read_timeout_seconds: float  # time until a response must start; 0: no timeout
+    failure_wait_seconds: float  # how long a failed endpoint is avoided if another is available
     keepalive_time_seconds: float  #: 0: never ping
     keepalive_timeout_seconds: float
 

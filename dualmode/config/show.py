@@ -1,4 +1,4 @@
-"""Decides: what `dualmode config` prints: every option of the mode, its value, and where that came from."""
+"""Output of `dualmode config`: every option of a mode, with its value and source."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from dualmode.config.load import Loaded
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import OPTIONS
 
-_OPTION: Final = Option("write-out", choice("table", "json"), "table", "table, or json.", also=("w",))
+_OPTION: Final = Option("write-out", choice("table", "json"), "table", "Output format.", also=("w",))
 #: The flags that only `dualmode config` has.
 WRITE_OUT: Final = dict.fromkeys(_OPTION.names, _OPTION)
-#: Asked and answered before there is anything to show.
+#: Flags that exit before the configuration is shown.
 _HIDDEN: Final = frozenset({"help", "version"})
 
 
 def show(loaded: Loaded, mode: Mode) -> str:
-    """As a table for eyes, or as a JSON list. Raises ConfigError for an unknown format."""
+    """Format the configuration as a table or as a JSON list, depending on `--write-out`."""
     rows = [
         (option.name, loaded.values.show(option), str(loaded.values.source(option.name)))
         for option in OPTIONS

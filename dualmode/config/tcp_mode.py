@@ -49,7 +49,7 @@ _MEANINGFUL: Final = frozenset(
 _ONLY_TCP: Final = frozenset({"retry-delay"})
 
 
-def faults(values: Values) -> Iterator[str]:
+def errors(values: Values) -> Iterator[str]:
     """Of values whose --mode is tcp."""
     for name, reason in REFUSED.items():
         if _asks_for_it(name, values):

@@ -1,4 +1,4 @@
-"""Decides: lists of URLs and of members as options hold them, and which URLs can be bound, by etcd's rules."""
+"""Parsing of URL lists, cluster member lists and CORS origins, following etcd's rules."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from typing import Final
 
 from dualmode.urls import Url, parse_url
 
-#: What browsers call the site of a page; that of a file or a sandbox is "null".
+#: A web origin: scheme, host and optional port. Local files and sandboxed pages send "null" instead.
 _ORIGIN: Final = re.compile(r"([a-z][a-z0-9+.-]*)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]+)?/?")
 _USUAL_PORTS: Final = {"http": ":80", "https": ":443"}
 
 
 def parse_urls(text: str) -> tuple[Url, ...]:
-    """A comma-separated list: sorted, every URL once, as etcd keeps it. Empty text is an empty list."""
+    """Parse a comma-separated list of URLs, sorted and deduplicated as in etcd. Empty text gives an empty tuple."""
     if not text.strip():
         return ()
     return tuple(sorted({parse_url(part) for part in text.split(",") if part.strip()}, key=str))
 
 
 def parse_initial_cluster(text: str) -> dict[str, tuple[Url, ...]]:
-    """`name=url,name=url`, where a name that repeats has several URLs. Raises ValueError."""
+    """Parse `name=url,name=url`; a repeated name has several URLs. Raises ValueError if `text` is malformed."""
     members: dict[str, list[Url]] = {}
     for part in filter(None, (part.strip() for part in text.split(","))):
         name, separator, url = part.partition("=")
@@ -32,8 +32,10 @@ def parse_initial_cluster(text: str) -> dict[str, tuple[Url, ...]]:
 
 
 def is_bindable(url: Url) -> bool:
-    """Whether etcd would bind to it: a socket path, `localhost`, or an IP address. Names may stand for several
-    addresses, and which one would be bound is nothing to guess."""
+    """Return whether etcd would listen on `url`: a socket path, `localhost` or an IP address.
+
+    Other host names are excluded because they may resolve to several addresses.
+    """
     if url.is_unix or url.host == "localhost":
         return True
     try:

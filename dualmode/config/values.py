@@ -1,4 +1,4 @@
-"""Decides: which of the values given for an option holds, and what it is once parsed."""
+"""The effective, parsed value of every option."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from dualmode.config.options import OPTIONS
 
 
 class Values:
-    """All options with their values and sources. Made from what was given, the weakest first.
+    """The value and source of every option, built from the supplied values in increasing order of precedence.
 
-    A value that cannot be parsed is a fault; the option keeps its default then, and is in `faulty`, so that checks of
-    combinations leave it alone.
+    If a value cannot be parsed, an error is recorded and the option keeps its default. Checks that involve that option
+    are then skipped.
     """
 
     def __init__(
@@ -28,8 +28,8 @@ class Values:
         self.command = command
         #: Whether the command is one of etcd's: `grpc-proxy start` or `gateway start`.
         self.is_etcd_command = is_etcd_command
-        self.faults: list[str] = []
-        self.faulty: set[str] = set()
+        self.errors: list[str] = []
+        self.invalid: set[str] = set()
         self._values: dict[str, Any] = {}
         self._sources: dict[str, Source] = {}
         self._given: dict[str, Given] = {}
@@ -47,8 +47,8 @@ class Values:
         try:
             self._values[name] = one.option.parse(one.text)
         except ValueError as error:
-            self.faults.append(f"{one.source}: {error}")
-            self.faulty.add(name)
+            self.errors.append(f"{one.source}: {error}")
+            self.invalid.add(name)
 
     def __getitem__(self, name: str) -> Any:
         return self._values[name]
@@ -57,26 +57,26 @@ class Values:
         return self._sources[name]
 
     def as_given(self, name: str) -> str:
-        """The text that somebody gave for it, with all that stood around the value; empty when nobody did."""
+        """Return the option's text exactly as supplied, with any quotes and whitespace, or "" if it was not set."""
         return self._given[name].text if name in self._given else ""
 
     def given(self) -> Iterable[Given]:
-        """What counts of all that was given."""
+        """Return the supplied value that took precedence for each option that was set."""
         return self._given.values()
 
     def is_given(self, name: str) -> bool:
-        """Whether anybody said something about it."""
+        """Return whether any source set the option `name`."""
         return self._sources[name] is not DEFAULT
 
-    def are_sound(self, *names: str) -> bool:
-        """Whether all of them hold what was meant, so that they may be checked against each other."""
-        return not self.faulty.intersection(names)
+    def are_valid(self, *names: str) -> bool:
+        """Return whether all the named options parsed successfully."""
+        return not self.invalid.intersection(names)
 
     def show(self, option: Option) -> str:
-        """The value in text form; secrets are not shown."""
+        """Format the option's value as text, hiding secrets."""
         value = self._values[option.name]
         return "(hidden)" if option.is_secret and value else option.kind.show(value)
 
     def given_options(self) -> list[Option]:
-        """In the order of the table."""
+        """Return the options that were set, in the order of the options table."""
         return [option for option in OPTIONS if self.is_given(option.name)]

@@ -1,22 +1,25 @@
-"""Decides: what a value is without what was never meant to be in it: quotes, line ends and spaces around it.
+"""Removal of unintended quotes, whitespace and line endings around option values.
 
-`docker run --env-file`, and a list in a compose file, keep the quotes that a shell would take away; an editor of
-Windows leaves a carriage return. Taken as they are, they make another name, or a new and empty data dir.
+`docker run --env-file` and Compose lists keep quotes that a shell would remove, and Windows editors leave carriage
+returns. Taken literally, they would select a different name, or a new and empty data directory.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: What opens a quotation, and what ends it. Word processors write the curved ones.
+#: Opening and closing quotation marks, including the typographic ones that word processors insert.
 _QUOTES: Final = {'"': '"', "'": "'", "\u201c": "\u201d", "\u2018": "\u2019", "\u201e": "\u201c", "\u00ab": "\u00bb"}
 _MARKS: Final = frozenset(_QUOTES) | frozenset(_QUOTES.values())
-#: Beside what Python takes for space: byte order marks, and spaces and joiners without a width.
+#: Invisible characters that `str.strip` keeps: the byte order mark, zero-width characters and NUL.
 _INVISIBLE: Final = "\ufeff\u200b\u200c\u200d\u2060\0"
 
 
 def unwrap(text: str) -> str:
-    """Raises ValueError for a quotation that does not end, since nobody can say where the value does."""
+    """Strip whitespace and quotes from a value, or from each item of a list.
+
+    Raises ValueError for an unmatched quote.
+    """
     text = trim(text)
     if not text or (text[0] not in _MARKS and text[-1] not in _MARKS):
         return text
@@ -26,20 +29,20 @@ def unwrap(text: str) -> str:
     if all(_is_quoted(part) for part in parts):
         return ",".join(trim(part[1:-1]) for part in parts)
     if text[0] in _QUOTES:
-        raise ValueError(f"{text} begins with a quote that does not end: write the value without quotes")
+        raise ValueError(f"{text} has an opening quote but no closing quote; remove it")
     if text[-1] == '"':
-        raise ValueError(f"{text} ends with a quote that does not begin: write the value without quotes")
+        raise ValueError(f"{text} has a closing quote but no opening quote; remove it")
     return text
 
 
 def unquote(text: str) -> str:
-    """The same for passwords and prefixes of keys, where a space or a lone quote may be meant."""
+    """Strip only line endings and a matching pair of quotes, for values in which spaces and lone quotes matter."""
     text = text.rstrip("\r\n")
     return text[1:-1] if _is_quoted(text) else text
 
 
 def trim(text: str) -> str:
-    """Without spaces, line ends and what cannot be seen, at both ends."""
+    """Strip whitespace and invisible characters from both ends."""
     while text != (shorter := text.strip().strip(_INVISIBLE)):
         text = shorter
     return text

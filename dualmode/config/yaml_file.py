@@ -1,8 +1,7 @@
-"""Decides: options from the text of a YAML file with etcd's keys.
+"""Options from a YAML file in etcd's format.
 
-Keys are the names of flags; the nested groups of etcd (client-transport-security, peer-transport-security,
-socket-options, discovery-config) have their own. What etcd ignores silently is a fault here: unknown keys, and keys
-that stand twice.
+Keys are flag names, except in etcd's nested groups (client-transport-security, peer-transport-security, socket-options
+and discovery-config). Unknown and duplicate keys are errors here, although etcd ignores them.
 """
 
 from __future__ import annotations
@@ -14,7 +13,7 @@ import yaml
 
 from dualmode.config.file_text import lookalike
 from dualmode.config.given import Given, Reading, Source, hint
-from dualmode.config.numbers import parse_whole
+from dualmode.config.numbers import parse_integer
 from dualmode.config.option import Option
 from dualmode.config.options import BY_PLACE, YAML_GROUPS
 
@@ -23,32 +22,32 @@ _QUOTED_OR_TAB = re.compile(r"""\"(?:[^"\\]|\\.)*"|'[^']*'|\t""", re.DOTALL)
 
 
 def parse_file(text: str, path: str) -> Reading:
-    """Reads the whole file; `path` is only for the sources' names."""
+    """Parse the YAML document `text`, collecting errors in the result. `path` is used only in messages."""
     reading = Reading()
     try:
         root = yaml.compose(_without_tabs(text), yaml.SafeLoader)
     except yaml.YAMLError as error:
-        reading.faults.append(f"{path}: not YAML: {_cause(error, text)}")
+        reading.errors.append(f"{path}: invalid YAML: {_cause(error, text)}")
         return reading
     except RecursionError:
-        reading.faults.append(f"{path}: nested too deeply")
+        reading.errors.append(f"{path}: nested too deeply")
         return reading
     if root is None:
-        reading.notices.append(f"{path}: there is nothing in it")
+        reading.notices.append(f"{path}: the file is empty")
         return reading
     if isinstance(root, yaml.MappingNode):
         _read_group(root, (), path, reading)
-        _tell_contradictions(reading)
+        _report_conflicts(reading)
     else:
         found = lookalike(text, root.end_mark.line + 1)
-        reading.faults.append(f"{path}: {found or 'expected keys and values (name: default)'}")
+        reading.errors.append(f"{path}: {found or 'expected keys and values (name: default)'}")
     return reading
 
 
 def _without_tabs(text: str) -> str:
-    """With spaces for the tabs that YAML allows between words, and within braces everywhere: PyYAML takes none.
+    """Replace the tabs that YAML allows but PyYAML rejects with spaces.
 
-    Tabs before the first word of a line stay, where YAML too wants spaces, and so does all that is quoted.
+    Tabs in quoted strings are kept. So are tabs in block indentation, which YAML forbids too.
     """
     if "\t" not in text:
         return text
@@ -58,7 +57,7 @@ def _without_tabs(text: str) -> str:
 
 
 def _spaced(line: str) -> str:
-    """One line, up to the first quote, and at its end."""
+    """Replace the tabs before the line's first quote with spaces, and strip trailing tabs."""
     if line.lstrip(" ")[:1] in ("", "\t"):
         return line
     head = re.split("[\"']", line, maxsplit=1)[0]
@@ -67,32 +66,32 @@ def _spaced(line: str) -> str:
 
 
 def _read_group(mapping: yaml.MappingNode, group: tuple[str, ...], path: str, reading: Reading) -> None:
-    """`group` is empty for the top of the file. Groups nest no deeper than the table says."""
+    """Read the options in `mapping` into `reading`. `group` is the mapping's key path, empty at the top level."""
     known = {place[-1] for place in BY_PLACE.keys() | YAML_GROUPS if place[:-1] == group}
     for key, node, where in _pairs(mapping, path, group, reading):
-        place = (*group, key.lower())  # Go's decoder does not look at letter case either
+        place = (*group, key.lower())  # Go's decoder is also case-insensitive.
         if place in YAML_GROUPS:
             if isinstance(node, yaml.MappingNode):
                 _read_group(node, place, path, reading)
             elif node.tag != _NULL:
-                reading.faults.append(f"{where}: expected a group of keys")
+                reading.errors.append(f"{where}: expected a group of keys")
         elif place in BY_PLACE:
             _take(BY_PLACE[place], node, where, reading)
         else:
-            reading.faults.append(f"{where}: unknown key{hint(key, sorted(known))}")
+            reading.errors.append(f"{where}: unknown key{hint(key, sorted(known))}")
 
 
 def _pairs(
     mapping: yaml.MappingNode, path: str, group: tuple[str, ...], reading: Reading
 ) -> Iterator[tuple[str, yaml.Node, str]]:
-    """Key, value and where they stand; a key that stands twice is a fault and comes once."""
+    """Yield each key with its value and location. A duplicate key is recorded as an error and skipped."""
     seen: dict[str, int] = {}
     for key_node, node in mapping.value:
         line = key_node.start_mark.line + 1
         key = key_node.value if isinstance(key_node, yaml.ScalarNode) else "?"
         where = f"{path} line {line}, {'.'.join((*group, key))}"
         if key.lower() in seen:
-            reading.faults.append(f"{where}: stands in line {seen[key.lower()]} already")
+            reading.errors.append(f"{where}: duplicate key, first set on line {seen[key.lower()]}")
             continue
         seen[key.lower()] = line
         yield key, node, where
@@ -100,18 +99,18 @@ def _pairs(
 
 def _take(option: Option, node: yaml.Node, where: str, reading: Reading) -> None:
     if node.tag == _NULL:
-        return  # a key without a value gives none, as in etcd's own sample file
+        return  # an empty value means unset, as in etcd's sample file
     text = _text(option, node)
     if text is None:
-        reading.faults.append(f"{where}: expected a {option.kind.name}, not a nested value")
+        reading.errors.append(f"{where}: expected a {option.kind.name}, not a nested value")
         return
     reading.given.append(Given(option, text, Source("file", where)))
 
 
 def _text(option: Option, node: yaml.Node) -> str | None:
-    """The value as a flag would have it, or None when it is neither a scalar nor a list of scalars.
+    """Return the node's value as flag text, or None if it is neither a scalar nor a list of scalars.
 
-    It is taken as it is written: what YAML would make of a name such as 01 or 0767704 is another name.
+    Scalars are taken literally, because YAML's type conversion would alter names such as 01 or 0767704.
     """
     if isinstance(node, yaml.SequenceNode):
         items = node.value
@@ -121,19 +120,19 @@ def _text(option: Option, node: yaml.Node) -> str | None:
     value = str(node.value)
     if option.kind.from_number is not None and node.style is None:
         try:
-            return option.kind.from_number(parse_whole(value))
+            return option.kind.from_number(parse_integer(value))
         except ValueError:
-            return value  # text such as 10s; the kind has its word on it
+            return value  # text such as 10s, which the option's parser validates
     return value
 
 
-def _tell_contradictions(reading: Reading) -> None:
-    """An option that two keys name, as one in a group and its flat one, or an older name, must not have two values."""
+def _report_conflicts(reading: Reading) -> None:
+    """Record an error for each option that two keys, such as an alias and its name, set to different values."""
     first: dict[str, Given] = {}
     for one in reading.given:
         other = first.setdefault(one.option.name, one)
         if one.text != other.text:
-            reading.faults.append(f"{one.source}: {other.source} gives --{one.option.name} another value")
+            reading.errors.append(f"{one.source}: {other.source} sets --{one.option.name} to a different value")
 
 
 def _cause(error: yaml.YAMLError, text: str) -> str:
@@ -144,5 +143,5 @@ def _cause(error: yaml.YAMLError, text: str) -> str:
     if "'\\t'" in problem:
         return f"line {mark.line + 1} begins with a tab: YAML is indented with spaces"
     if "'`'" in problem:
-        return f"line {mark.line + 1} begins with a `, which web pages put around a file: leave it out"
+        return f"line {mark.line + 1} starts with a backtick; remove the Markdown code fence"
     return lookalike(text, mark.line + 1) or f"line {mark.line + 1}: {problem}"

@@ -13,7 +13,7 @@ from dualmode.config.values import Values
 
 def _values(line: str, command: str = "") -> Values:
     reading = parse_flags(line.split(), BY_NAME)
-    assert reading.faults == []
+    assert reading.errors == []
     return Values(command, reading.given)
 
 
@@ -44,7 +44,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ),
         ("--initial-advertise-peer-urls=", "--initial-advertise-peer-urls must name at least one URL"),
         ("--name=", "--name must not be empty"),
-        ("--name=a=b", "--name must not be empty, nor hold '=' or ','"),
+        ("--name=a=b", "--name must not be empty or contain '=' or ','"),
         (
             "--discovery=http://d/t --initial-cluster=default=http://localhost:2380",
             "multiple discovery or bootstrap flags are set",
@@ -52,7 +52,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ("--discovery-srv=a --discovery-endpoints=b:1 --discovery-token=t", "multiple discovery or bootstrap flags"),
         ("--discovery-endpoints=b:1", "both --discovery-endpoints and --discovery-token must be set"),
         ("--discovery-token=t", "both --discovery-endpoints and --discovery-token must be set"),
-        ("--initial-cluster=a=http://h:1,b=http://h:1", "--initial-cluster gives http://h:1 to both a and b"),
+        ("--initial-cluster=a=http://h:1,b=http://h:1", "--initial-cluster assigns http://h:1 to both a and b"),
         ("--heartbeat-interval=0", "--heartbeat-interval must be >0 (set to 0ms)"),
         ("--election-timeout=0", "--election-timeout must be >0 (set to 0ms)"),
         (
@@ -82,22 +82,22 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ),
         (
             f"{_CLIENT}http://127.0.0.1:2380",
-            "--listen-client-urls http://127.0.0.1:2380 and --listen-peer-urls http://localhost:2380 want the same",
+            "--listen-client-urls http://127.0.0.1:2380 and --listen-peer-urls http://localhost:2380 use the same",
         ),
         (
             f"{_CLIENT}http://127.0.0.1:1,http://0.0.0.0:1",
-            "--listen-client-urls http://0.0.0.0:1 and --listen-client-urls http://127.0.0.1:1 want the same port",
+            "--listen-client-urls http://0.0.0.0:1 and --listen-client-urls http://127.0.0.1:1 use the same port",
         ),
-        ("--listen-metrics-urls=http://[::]:2379", "and --listen-metrics-urls http://[::]:2379 want the same port"),
-        ("--listen-metrics-urls=unix:///a --listen-peer-urls=unix:///a", "want the same port"),
-        ("--client-cert-allowed-cn=a", "allowed names need --client-cert-auth: no certificate is asked for"),
-        ("--peer-cert-allowed-hostname=a", "allowed names need --peer-client-cert-auth: no certificate is asked for"),
+        ("--listen-metrics-urls=http://[::]:2379", "and --listen-metrics-urls http://[::]:2379 use the same port"),
+        ("--listen-metrics-urls=unix:///a --listen-peer-urls=unix:///a", "use the same port"),
+        ("--client-cert-allowed-cn=a", "allowed names require --client-cert-auth"),
+        ("--peer-cert-allowed-hostname=a", "allowed names require --peer-client-cert-auth"),
         ("--auto-tls --self-signed-cert-validity=0", "--self-signed-cert-validity must be at least 1 (year)"),
         ("--max-txn-ops=0", "--max-txn-ops must be at least 1"),
         ("--max-learners=0", "--max-learners must be at least 1"),
         ("--max-request-bytes=0", "--max-request-bytes must be at least 1"),
-        ("--unlimited-clients=backup,10.0.0.300", '"10.0.0.300" is no address and no network'),
-        ("--unlimited-clients=10.1.0.0/33", '"10.1.0.0/33" is no address and no network'),
+        ("--unlimited-clients=backup,10.0.0.300", '"10.0.0.300" is not a valid IP address or network'),
+        ("--unlimited-clients=10.1.0.0/33", '"10.1.0.0/33" is not a valid IP address or network'),
         ("--corrupt-check-time=-1s", "--corrupt-check-time must not be negative"),
         ("--grpc-keepalive-timeout=-1s", "--grpc-keepalive-timeout must not be negative"),
         ("--auto-compaction-retention=x", 'error parsing CompactionRetention: invalid duration "x"'),
@@ -107,8 +107,8 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
             'error parsing CompactionRetention: "5m" is not a number of revisions',
         ),
         ("--auth-token=paper", 'unknown token type "paper", it must be simple or jwt'),
-        ("--auth-token=jwt", "jwt needs sign-method=... and pub-key=... or priv-key=..."),
-        ("--auth-token=jwt,sign-method=RS256", "jwt needs sign-method"),
+        ("--auth-token=jwt", "jwt requires sign-method=... and pub-key=... or priv-key=..."),
+        ("--auth-token=jwt,sign-method=RS256", "jwt requires sign-method"),
         ("--feature-gates=Nonsense=true", "unrecognized feature gate: Nonsense"),
         ("--feature-gates=LeaseCheckpoint", "missing bool value for feature gate: LeaseCheckpoint"),
         ("--feature-gates=LeaseCheckpoint=maybe", "invalid value of LeaseCheckpoint"),
@@ -119,11 +119,11 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
     ],
 )
 def test_faults_of_a_member(line: str, fault: str) -> None:
-    faults = check(_values(line), Mode.MEMBER)
-    assert len(faults) == 1
-    assert fault in faults[0]
+    errors = check(_values(line), Mode.MEMBER)
+    assert len(errors) == 1
+    assert fault in errors[0]
     # The source comes first, and is the flag that was given.
-    assert any(faults[0].startswith(flag.partition("=")[0]) for flag in line.split())
+    assert any(errors[0].startswith(flag.partition("=")[0]) for flag in line.split())
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_faults_of_a_member(line: str, fault: str) -> None:
     [
         ("--endpoints=", "--endpoints must name at least one member"),
         ("--endpoints=127.0.0.1:23790", "endpoint http://127.0.0.1:23790 is where this proxy itself listens"),
-        ("--client-cert-allowed-cn=a", "allowed names need --client-cert-auth: no certificate is asked for"),
+        ("--client-cert-allowed-cn=a", "allowed names require --client-cert-auth"),
         ("--proxy-user=somebody", "--proxy-user must be NAME:PASSWORD"),
         ("--cert=a", "--cert and --key must both be present, --key is missing"),
         ("--resolver-prefix=p --advertise-client-urls=http://a:1", "invalid resolver-ttl 0"),
@@ -143,9 +143,9 @@ def test_faults_of_a_member(line: str, fault: str) -> None:
     ],
 )
 def test_faults_of_a_proxy(line: str, fault: str) -> None:
-    faults = check(_values(line, "proxy"), Mode.PROXY)
-    assert len(faults) == 1
-    assert fault in faults[0]
+    errors = check(_values(line, "proxy"), Mode.PROXY)
+    assert len(errors) == 1
+    assert fault in errors[0]
 
 
 @pytest.mark.parametrize(
@@ -184,7 +184,7 @@ def test_what_only_a_member_needs_is_not_asked_of_a_proxy() -> None:
 
 def test_a_faulty_value_is_not_checked_against_others() -> None:
     values = _values("--heartbeat-interval=x --election-timeout=1")
-    assert len(values.faults) == 1
+    assert len(values.errors) == 1
     assert check(values, Mode.MEMBER) == []
 
 

@@ -36,7 +36,7 @@ def test_unknown_ones_are_noticed_and_nothing_more() -> None:
         {"ETCD_NAEM": "a", "ETCD_SERVICE_HOST": "h", "DUALMODE_QQQ": "", "HOME": "/", "ETCDCTL_API": "3"}
     )
     assert reading.given == []
-    assert reading.faults == []
+    assert reading.errors == []
     assert reading.notices == [
         "DUALMODE_QQQ: unrecognized environment variable",
         "ETCD_NAEM: unrecognized environment variable, did you mean ETCD_NAME?",
@@ -57,15 +57,15 @@ def test_quotes_around_nothing_are_nothing() -> None:
     [
         (
             "/data # on its own disk",
-            "ETCD_DATA_DIR: /data # on its own disk holds a comment: in a file",
+            "ETCD_DATA_DIR: /data # on its own disk contains a comment",
         ),
-        ("/data\rETCD_NAME=a", "ETCD_DATA_DIR: holds a carriage return: save the file of variables with"),
+        ("/data\rETCD_NAME=a", "ETCD_DATA_DIR: contains a carriage return"),
     ],
 )
 def test_what_files_of_variables_do_not_take_away(text: str, fault: str) -> None:
     reading = read_environment({"ETCD_DATA_DIR": text})
     assert reading.given == []
-    assert reading.faults[0].startswith(fault)
+    assert reading.errors[0].startswith(fault)
 
 
 def test_a_quoted_hash_is_a_hash() -> None:

@@ -33,11 +33,11 @@ from dualmode.config.options import BY_NAME
 def test_parses(line: str, given: list[tuple[str, str]]) -> None:
     reading = parse_flags(line.split(), BY_NAME)
     assert [(one.option.name, one.text) for one in reading.given] == given
-    assert reading.faults == []
+    assert reading.errors == []
 
 
 @pytest.mark.parametrize(
-    ("line", "faults"),
+    ("line", "errors"),
     [
         ("--nmae=a", ["flag provided but not defined: --nmae, did you mean --name?"]),
         ("--zzzzzzzzz", ["flag provided but not defined: --zzzzzzzzz"]),
@@ -57,8 +57,8 @@ def test_parses(line: str, given: list[tuple[str, str]]) -> None:
         ]),
     ],
 )  # fmt: skip
-def test_faults(line: str, faults: list[str]) -> None:
-    assert parse_flags(line.split(), BY_NAME).faults == faults
+def test_faults(line: str, errors: list[str]) -> None:
+    assert parse_flags(line.split(), BY_NAME).errors == errors
 
 
 def test_sources_name_the_spelling_that_was_used() -> None:
@@ -71,4 +71,4 @@ def test_sources_name_the_spelling_that_was_used() -> None:
 def test_every_word_is_taken_or_told(words: list[str]) -> None:
     reading = parse_flags(words, BY_NAME)
     if words and words != ["--"]:
-        assert reading.given or reading.faults
+        assert reading.given or reading.errors

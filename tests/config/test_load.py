@@ -66,10 +66,10 @@ def test_all_faults_at_once_each_with_its_source(tmp_path: Path) -> None:
     assert _faults(loaded) == [
         "flag provided but not defined: --xyzzy",
         f"{path} line 1, nmae: unknown key, did you mean name?",
-        f'{path} line 2, snapshot-count: "many" is not a whole number',
+        f'{path} line 2, snapshot-count: "many" is not an integer',
         "ETCD_MAX_TXN_OPS: -1 is negative",
         "--listen-client-urls: expected IP in URL for binding (http://example.org:1); "
-        "http://0.0.0.0:1 is all addresses of this machine",
+        "use http://0.0.0.0:1 to listen on all interfaces",
         "--listen-client-urls: --advertise-client-urls is required when --listen-client-urls is set explicitly",
         "--heartbeat-interval, ETCD_ELECTION_TIMEOUT: --election-timeout[1000ms] should be at least as 5 times "
         "as --heartbeat-interval[400ms]",
@@ -84,9 +84,9 @@ def test_files_that_cannot_be_read(tmp_path: Path) -> None:
         f"--config-file: cannot read {missing}: No such file or directory"
     ]
     assert _faults(load("", [], {"ETCD_CONFIG_FILE": str(binary)})) == [
-        f"ETCD_CONFIG_FILE: {binary}: it begins as UTF-16 and does not go on as such"
+        f"ETCD_CONFIG_FILE: {binary}: the file starts as UTF-16 but is not valid UTF-16; save it as UTF-8"
     ]
-    assert "longer than" in _faults(load("", [f"--config-file={long}"], {}))[0]
+    assert "larger than" in _faults(load("", [f"--config-file={long}"], {}))[0]
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
@@ -112,7 +112,7 @@ def test_what_surrounds_a_value_is_not_part_of_it(quoted: str) -> None:
 
 def test_a_quote_that_does_not_end_is_told() -> None:
     assert _faults(load("", [], {"ETCD_DATA_DIR": '"/var/lib/etcd'})) == [
-        'ETCD_DATA_DIR: "/var/lib/etcd begins with a quote that does not end: write the value without quotes'
+        'ETCD_DATA_DIR: "/var/lib/etcd has an opening quote but no closing quote; remove it'
     ]
 
 
@@ -130,9 +130,9 @@ def test_spaces_of_a_prefix_of_keys_and_of_a_password_are_kept() -> None:
 def test_notices_of_what_does_nothing() -> None:
     loaded = load("member", ["--enable-v2", "--endpoints=a:1"], {"ETCD_NAMESPACE": "n", "ETCD_LOGGER": "zap"})
     assert loaded.notices_for(Mode.MEMBER) == [
-        "--endpoints means nothing to a member",
-        "ETCD_LOGGER is accepted and does nothing: logs always use zap's field names",
-        "--enable-v2 is accepted and does nothing: the v2 API is not supported, as in etcd 3.6",
+        "--endpoints has no effect on a member",
+        "ETCD_LOGGER is ignored: logs always use zap's field names",
+        "--enable-v2 is ignored: the v2 API is not supported, as in etcd 3.6",
     ]
     loaded.settings(Mode.MEMBER)
 
@@ -141,13 +141,13 @@ def test_notices_of_values_that_do_nothing() -> None:
     loaded = load("", ["--feature-gates=PriorityRequest=true,LeaseCheckpoint=true", "--bcrypt-cost=3"], {})
     loaded.settings(Mode.MEMBER)
     assert loaded.notices_for(Mode.MEMBER) == [
-        "--feature-gates: PriorityRequest is accepted and does nothing",
-        "--bcrypt-cost: bcrypt knows no cost of 3: 10 is used",
+        "--feature-gates: PriorityRequest is accepted but has no effect",
+        "--bcrypt-cost: 3 is outside bcrypt's range of 4 to 31; using 10",
     ]
 
 
 def test_the_value_of_an_ignored_option_must_be_one() -> None:
-    assert _faults(load("", ["--backend-batch-limit=x"], {})) == ['--backend-batch-limit: "x" is not a whole number']
+    assert _faults(load("", ["--backend-batch-limit=x"], {})) == ['--backend-batch-limit: "x" is not an integer']
 
 
 def test_help_beside_a_fault() -> None:

@@ -22,7 +22,7 @@ def started(line: str = "", environ: dict[str, str] | None = None) -> tuple[Memb
     return settings, loaded.notices_for(Mode.MEMBER)
 
 
-def faults(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
+def errors(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
     loaded: Loaded = load("", shlex.split(line), environ or {})
     with pytest.raises(ConfigError) as caught:
         loaded.settings(Mode.MEMBER)
@@ -95,42 +95,41 @@ def test_a_flag_and_its_variable() -> None:
 def test_a_list_in_a_compose_file_with_colons() -> None:
     settings, notices = started(environ={"ETCD_NAME: node0": ""})
     assert settings.name == "default"
-    assert notices == ["ETCD_NAME: node0: no variable: a list of a compose file has ETCD_NAME=node0"]
+    assert notices == ["ETCD_NAME: node0: invalid variable name; in a Compose list, write ETCD_NAME=node0"]
 
 
 def test_a_backslash_too_many_in_a_unit_of_systemd() -> None:
     """It joins the next line of the unit to the command."""
-    (fault,) = faults("--client-cert-auth Restart=on-failure")
-    assert "is it a line of a systemd unit, and the one before ends in a backslash?" in fault
+    (fault,) = errors("--client-cert-auth Restart=on-failure")
+    assert "it looks like a systemd setting; check for a stray backslash before it" in fault
 
 
 def test_backslashes_that_a_shell_has_doubled() -> None:
-    (fault,) = faults("--name m1 '\\' --data-dir d")
-    assert "must be the last sign of its line" in fault
+    (fault,) = errors("--name m1 '\\' --data-dir d")
+    assert "a single backslash at the very end of the line" in fault
 
 
 def test_a_command_from_a_web_page() -> None:
-    assert "write -- instead" in faults("\u2013name m1")[0]
+    assert "write -- instead" in errors("\u2013name m1")[0]
 
 
 def test_a_command_in_an_environment_file() -> None:
     """systemd runs none there, and etcd makes a directory of that name."""
     _, notices = started(environ={"ETCD_NAME": "$(hostname -s)"})
-    assert notices == ["ETCD_NAME: $(hostname -s) holds a placeholder that nobody has filled in"]
+    assert notices == ["ETCD_NAME: $(hostname -s) contains an unexpanded placeholder"]
 
 
 @pytest.mark.parametrize("host", ["$(POD_IP)", "etcd", "{{ ip }}"])
 def test_names_and_placeholders_to_listen_at(host: str) -> None:
     line = f"--advertise-client-urls=http://a:1 --listen-client-urls='http://{host}:2379'"
-    assert any(host in fault for fault in faults(line))
+    assert any(host in fault for fault in errors(line))
 
 
 def test_an_address_that_is_everywhere_is_advertised() -> None:
     """Clients that ask for the members then try to connect to themselves."""
     _, notices = started("--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://0.0.0.0:2379")
     assert notices == [
-        "--advertise-client-urls: http://0.0.0.0:2379 tells others to connect to themselves: "
-        "name an address of this machine"
+        "--advertise-client-urls: http://0.0.0.0:2379 is a wildcard address; advertise an address that others can reach"
     ]
 
 
@@ -140,34 +139,34 @@ _CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth"
 @pytest.mark.parametrize(
     ("line", "notice"),
     [
-        (_CERTIFICATES, "--cert-file, --key-file, --client-cert-auth: of no effect at http://localhost:2379"),
-        ("--peer-auto-tls", "--peer-auto-tls: of no effect at http://localhost:2380"),
+        (_CERTIFICATES, "--cert-file, --key-file, --client-cert-auth: no effect on http://localhost:2379"),
+        ("--peer-auto-tls", "--peer-auto-tls: no effect on http://localhost:2380"),
         ("--client-cert-auth=false", None),
         (f"{_CERTIFICATES} --listen-client-urls=https://[::1]:1 --advertise-client-urls=https://[::1]:1", None),
         (
             f"{_CERTIFICATES} --listen-client-urls=https://[::1]:1,unix:///s --advertise-client-urls=https://[::1]:1",
-            "--cert-file, --key-file, --client-cert-auth: of no effect at unix:///s",
+            "--cert-file, --key-file, --client-cert-auth: no effect on unix:///s",
         ),
     ],
 )
 def test_certificates_where_clients_come_without_tls(line: str, notice: str | None) -> None:
     """The member asks nobody for the certificates that its command line speaks of."""
     _, notices = started(line)
-    assert notices == ([f"{notice}, where there is no TLS"] if notice else [])
+    assert notices == ([f"{notice}, where TLS is not used"] if notice else [])
 
 
 def test_a_whitelist_of_more_than_names() -> None:
     """Requests are looked up by the name of the host, and none has such a one."""
     _, notices = started("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")
     assert notices == [
-        f"--host-whitelist: {name} lets nobody in: write a name without scheme, port and *"
+        f"--host-whitelist: {name} matches no host; omit schemes, ports and wildcards"
         for name in ("a.org:2379", "https://a.org", "*.a.org")
     ]
 
 
 def test_more_streams_than_there_are() -> None:
     _, notices = started("--max-concurrent-streams=4294967295")
-    assert notices == ["--max-concurrent-streams: never more than 16384 are open at once"]
+    assert notices == ["--max-concurrent-streams: capped at the maximum of 16384"]
 
 
 def test_variables_of_a_service_called_etcd() -> None:
@@ -204,8 +203,8 @@ def test_a_duration_in_the_file_without_its_unit(tmp_path: Path) -> None:
     settings, notices = started(f"--config-file={file}")
     assert settings.serving.keepalive_interval_seconds == 5
     assert notices == [
-        f"{file} line 1, warning-apply-duration: 5ns is next to nothing; a number alone counts nanoseconds: "
-        "write 10s or 100ms"
+        f"{file} line 1, warning-apply-duration: 5ns is under 1 microsecond; a bare number means nanoseconds, "
+        "so add a unit"
     ]
 
 

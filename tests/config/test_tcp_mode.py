@@ -42,9 +42,9 @@ def test_what_cannot_be_kept_is_refused(flag: str, told: str) -> None:
 
 
 def test_tls_is_not_ours() -> None:
-    faults = faults_of("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
-    assert len(faults) == 3
-    assert "where TLS is not ours: write http://127.0.0.1:1" in faults[-1]
+    errors = faults_of("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
+    assert len(errors) == 3
+    assert "where TLS is not ours: write http://127.0.0.1:1" in errors[-1]
 
 
 def test_a_promise_of_the_environment_is_refused_as_well() -> None:
@@ -83,10 +83,10 @@ def test_endpoints_are_needed_without_the_sub_command() -> None:
 @pytest.mark.parametrize(
     ("flags", "notices"),
     [
-        (["--mode=tcp", "--share-watches=false"], ["--share-watches means nothing with --mode tcp"]),
+        (["--mode=tcp", "--share-watches=false"], ["--share-watches has no effect with --mode tcp"]),
         (["--mode=tcp", "--cacert=f", "--trusted-ca-file=f"],
-         ["--trusted-ca-file means nothing with --mode tcp", "--cacert means nothing with --mode tcp"]),
-        (["--retry-delay=1s"], ["--retry-delay means nothing with --mode http"]),
+         ["--trusted-ca-file has no effect with --mode tcp", "--cacert has no effect with --mode tcp"]),
+        (["--retry-delay=1s"], ["--retry-delay has no effect with --mode http"]),
         ([], []),
     ],
 )  # fmt: skip

@@ -96,7 +96,7 @@ def test_there_are_samples() -> None:
 def test_samples_load(path: Path) -> None:
     mode = Mode.PROXY if "proxy" in path.name else Mode.MEMBER
     reading = parse_file(path.read_text(encoding="utf-8"), path.name)
-    assert reading.faults == []
+    assert reading.errors == []
     assert [one.option.name for one in reading.given if mode not in one.option.modes or one.option.ignored] == []
     loaded = load(mode, [f"--config-file={path}"], {})
     loaded.settings(mode)

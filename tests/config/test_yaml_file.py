@@ -13,7 +13,7 @@ from dualmode.config.yaml_file import parse_file
 
 def _given(text: str) -> dict[str, str]:
     reading = parse_file(textwrap.dedent(text), "f.yml")
-    assert reading.faults == []
+    assert reading.errors == []
     return {one.option.name: one.text for one in reading.given}
 
 
@@ -105,9 +105,10 @@ def test_names_that_only_the_file_has() -> None:
 
 def test_two_keys_of_one_option_must_agree() -> None:
     text = "cert-file: a\nclient-transport-security: {cert-file: %s}\n"
-    assert parse_file(text % "a", "f.yml").faults == []
-    assert parse_file(text % "b", "f.yml").faults == [
-        "f.yml line 2, client-transport-security.cert-file: f.yml line 1, cert-file gives --cert-file another value"
+    assert parse_file(text % "a", "f.yml").errors == []
+    assert parse_file(text % "b", "f.yml").errors == [
+        "f.yml line 2, client-transport-security.cert-file: f.yml line 1, cert-file sets --cert-file "
+        "to a different value"
     ]
 
 
@@ -139,7 +140,7 @@ def test_nothing_is_given(text: str) -> None:
 
 
 def test_a_file_with_nothing_in_it_is_told() -> None:
-    assert parse_file("# name: a\n", "f.yml").notices == ["f.yml: there is nothing in it"]
+    assert parse_file("# name: a\n", "f.yml").notices == ["f.yml: the file is empty"]
 
 
 @pytest.mark.parametrize(
@@ -171,7 +172,7 @@ def test_sources_have_lines() -> None:
     ("text", "fault"),
     [
         ("nmae: a", "f.yml line 1, nmae: unknown key, did you mean name?"),
-        ("name: a\nname: b", "f.yml line 2, name: stands in line 1 already"),
+        ("name: a\nname: b", "f.yml line 2, name: duplicate key, first set on line 1"),
         ("client-transport-security: {cert-fiel: a}",
          "f.yml line 1, client-transport-security.cert-fiel: unknown key, did you mean cert-file?"),
         ("client-transport-security: a", "f.yml line 1, client-transport-security: expected a group of keys"),
@@ -181,39 +182,39 @@ def test_sources_have_lines() -> None:
         ("- a", "f.yml: expected keys and values (name: default)"),
         ("a", "f.yml: expected keys and values (name: default)"),
         ("name:\u00a0a\ndata-dir: b",
-         "f.yml: not YAML: line 1: a non-breaking space (U+00A0) in place of an ordinary character"),
+         "f.yml: invalid YAML: line 1: a non-breaking space (U+00A0) in place of an ordinary character"),
         ("# a\u00a0b\nname:\u00a0a", "f.yml: line 2: a non-breaking space (U+00A0) in place of an ordinary character"),
         ("discovery-config: {clinet: {}}", "f.yml line 1, discovery-config.clinet: unknown key, did you mean client?"),
         (
             "```yaml\nname: a\n```",
-            "f.yml: not YAML: line 1 begins with a `, which web pages put around a file: leave it out",
+            "f.yml: invalid YAML: line 1 starts with a backtick; remove the Markdown code fence",
         ),
-        ("name: a: b", "f.yml: not YAML: line 1: mapping values are not allowed here"),
+        ("name: a: b", "f.yml: invalid YAML: line 1: mapping values are not allowed here"),
         (
             "socket-options:\n\treuse-port: true",
-            "f.yml: not YAML: line 2 begins with a tab: YAML is indented with spaces",
+            "f.yml: invalid YAML: line 2 begins with a tab: YAML is indented with spaces",
         ),
-        ("name: *x", "f.yml: not YAML: line 1: found undefined alias 'x'"),
-        ("a: b\n--- \nc: d", "f.yml: not YAML: line 2: but found another document"),
+        ("name: *x", "f.yml: invalid YAML: line 1: found undefined alias 'x'"),
+        ("a: b\n--- \nc: d", "f.yml: invalid YAML: line 2: but found another document"),
         ("[" * 1000, "f.yml: nested too deeply"),
-        ("name: \x01", "f.yml: not YAML: unacceptable character #x0001: special characters are not allowed"),
+        ("name: \x01", "f.yml: invalid YAML: unacceptable character #x0001: special characters are not allowed"),
     ],
 )  # fmt: skip
 def test_faults(text: str, fault: str) -> None:
     reading = parse_file(text, "f.yml")
-    assert reading.given == [] or fault.endswith("already")
-    assert reading.faults == [fault]
+    assert reading.given == [] or fault.endswith("first set on line 1")
+    assert reading.errors == [fault]
 
 
 def test_all_faults_at_once() -> None:
-    assert len(parse_file("a: 1\nb: 2\nclient-transport-security: {c: 3}\n", "f.yml").faults) == 3
+    assert len(parse_file("a: 1\nb: 2\nclient-transport-security: {c: 3}\n", "f.yml").errors) == 3
 
 
 def test_a_document_that_refers_to_itself_ends() -> None:
-    assert len(parse_file("&a name: *a", "f.yml").faults + parse_file("name: &a [*a]", "f.yml").faults) >= 1
+    assert len(parse_file("&a name: *a", "f.yml").errors + parse_file("name: &a [*a]", "f.yml").errors) >= 1
 
 
 @given(st.text(alphabet="name: -[]{}&*#'\"\n\t|>?!%@0a\x00\ud7ff", max_size=40))
 def test_any_text_is_read_or_told(text: str) -> None:
     reading = parse_file(text, "f.yml")
-    assert all(fault.startswith("f.yml") for fault in reading.faults)
+    assert all(fault.startswith("f.yml") for fault in reading.errors)

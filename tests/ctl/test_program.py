@@ -39,7 +39,7 @@ def test_variables_keep_the_quotes_of_their_file(capsys, monkeypatch):
     assert '"127' not in told, "the quotes belong to the file"
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1')
     assert run("get", "a") == 1
-    assert "begins with a quote that does not end" in capsys.readouterr().err
+    assert "has an opening quote but no closing quote" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("timeout", ["0", "-1s", "1ns"])

@@ -162,7 +162,7 @@ def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatc
     dualmode("--enable-v2 --proxy=on", ETCD_NAEM="x")
     assert told == [
         "ETCD_NAEM: unrecognized environment variable, did you mean ETCD_NAME?",
-        "--enable-v2 is accepted and does nothing: the v2 API is gone, as from etcd 3.6",
+        "--enable-v2 is ignored: the v2 API is not supported, as in etcd 3.6",
         "found notes in the data dir, which is not ours",
         "--proxy does nothing: default.etcd is the data dir of a member",
     ]
@@ -204,7 +204,7 @@ def test_config_shows_and_starts_nothing(dualmode: Dispatcher) -> None:
     rows = {row["name"]: row for row in json.loads(dualmode.out)}
     assert rows["name"]["value"] == "p"
     assert rows["endpoints"]["value"] == "http://127.0.0.1:2379"
-    assert dualmode.err == "notice: --enable-v2 is accepted and does nothing: the v2 API is gone, as from etcd 3.6\n"
+    assert dualmode.err == "notice: --enable-v2 is ignored: the v2 API is not supported, as in etcd 3.6\n"
     assert list(dualmode.directory.iterdir()) == []
 
 

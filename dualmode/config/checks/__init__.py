@@ -1,1 +1,1 @@
-"""Decides: what is asked of the options before anything starts, by subject."""
+"""Validation rules for options, grouped by subject."""

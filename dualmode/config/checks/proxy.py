@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.config import tcp_mode
-from dualmode.config.checks.registry import Checks, Faults
+from dualmode.config.checks.registry import Checks, Errors
 from dualmode.config.option import PROXY
 from dualmode.config.resolve import advertised_by_proxy, member_peer_urls, proxy_discovery_url
 from dualmode.config.values import Values
@@ -17,20 +17,20 @@ _checks = CHECKS.of
 
 
 @_checks("endpoints", "initial-cluster", "discovery", "discovery-srv", "initial-advertise-peer-urls", modes=PROXY)
-def _somewhere_to_forward(values: Values) -> Faults:
+def _somewhere_to_forward(values: Values) -> Errors:
     if not (values["endpoints"] or values["discovery-srv"] or proxy_discovery_url(values) or member_peer_urls(values)):
         yield "--endpoints must name at least one member"
 
 
 @_checks("discovery", "endpoints", "initial-cluster", "discovery-srv", modes=PROXY)
-def _discovery_url(values: Values) -> Faults:
+def _discovery_url(values: Values) -> Errors:
     url = proxy_discovery_url(values)
     if url and not url.startswith(("http://", "https://")):
         yield f"--discovery must be an http or https URL, not {url!r}"
 
 
 @_checks("endpoints", "listen-client-urls", modes=PROXY)
-def _no_loop(values: Values) -> Faults:
+def _no_loop(values: Values) -> Errors:
     own = {url.address for url in values["listen-client-urls"]}
     for url in values["endpoints"]:
         if url.address in own:
@@ -38,7 +38,7 @@ def _no_loop(values: Values) -> Faults:
 
 
 @_checks("cache-bytes", "share-watches", "namespace", modes=PROXY)
-def _cache_needs_watches(values: Values) -> Faults:
+def _cache_needs_watches(values: Values) -> Errors:
     if values["cache-bytes"] and not values["share-watches"]:
         yield "--cache-bytes needs --share-watches, which tells it what has changed"
     if values["cache-bytes"] and values["namespace"]:
@@ -46,20 +46,20 @@ def _cache_needs_watches(values: Values) -> Faults:
 
 
 @_checks("proxy-user", modes=PROXY)
-def _own_user(values: Values) -> Faults:
+def _own_user(values: Values) -> Errors:
     name, _, password = values["proxy-user"].partition(":")
     if values["proxy-user"] and not (name and password):
         yield "--proxy-user must be NAME:PASSWORD"
 
 
 @_checks("user-credentials", "client-cert-auth", "trusted-ca-file", modes=PROXY)
-def _credentials_need_certificates(values: Values) -> Faults:
+def _credentials_need_certificates(values: Values) -> Errors:
     if values["user-credentials"] and not (values["client-cert-auth"] or values["trusted-ca-file"]):
         yield "--user-credentials needs --client-cert-auth and --trusted-ca-file: users are named by certificates"
 
 
 @_checks("advertise-client-url", modes=PROXY)
-def _advertised_by_proxy(values: Values) -> Faults:
+def _advertised_by_proxy(values: Values) -> Errors:
     for address in values["advertise-client-url"]:
         try:
             parse_address(address)
@@ -68,7 +68,7 @@ def _advertised_by_proxy(values: Values) -> Faults:
 
 
 @_checks("resolver-prefix", "resolver-ttl", "advertise-client-url", "advertise-client-urls", modes=PROXY)
-def _resolver(values: Values) -> Faults:
+def _resolver(values: Values) -> Errors:
     prefix, ttl_seconds = values["resolver-prefix"], values["resolver-ttl"]
     if prefix and ttl_seconds < 1:
         yield f"invalid resolver-ttl {ttl_seconds}"
@@ -82,12 +82,12 @@ _OF_TCP_MODE: Final = ("mode", *tcp_mode.REFUSED, "listen-client-urls", "listen-
 
 
 @_checks(*_OF_TCP_MODE, "discovery", "discovery-srv", "initial-cluster", "initial-advertise-peer-urls", modes=PROXY)
-def _tcp_mode(values: Values) -> Faults:
+def _tcp_mode(values: Values) -> Errors:
     if values["mode"] == "tcp":
-        yield from tcp_mode.faults(values)
+        yield from tcp_mode.errors(values)
 
 
 @_checks("retry-delay", modes=PROXY)
-def _retry_delay(values: Values) -> Faults:
+def _retry_delay(values: Values) -> Errors:
     if values["retry-delay"] <= 0:
         yield "--retry-delay must be more than 0"

@@ -1,4 +1,4 @@
-"""Decides: what a check is: it looks at a few options, and gives a line for each fault."""
+"""Registry of checks. A check examines a few options and yields a message for each error."""
 
 from __future__ import annotations
 
@@ -8,28 +8,28 @@ from dataclasses import dataclass
 from dualmode.config.option import MEMBER, Mode
 from dualmode.config.values import Values
 
-Faults = Iterator[str]
+Errors = Iterator[str]
 
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """`run` is asked when all `options` hold what was meant, in these modes."""
+    """A validation function, which runs in the given `modes` if all its `options` parsed successfully."""
 
     options: tuple[str, ...]
     modes: tuple[Mode, ...]
-    run: Callable[[Values], Faults]
+    run: Callable[[Values], Errors]
 
 
 class Checks:
-    """Those of one subject, in the order in which they stand there."""
+    """The checks of one subject, in order of registration."""
 
     def __init__(self) -> None:
         self.all: list[Check] = []
 
-    def of(self, *options: str, modes: tuple[Mode, ...] = MEMBER) -> Callable[[Callable[[Values], Faults]], None]:
-        """Takes a function as a check of these options."""
+    def of(self, *options: str, modes: tuple[Mode, ...] = MEMBER) -> Callable[[Callable[[Values], Errors]], None]:
+        """Return a decorator that registers a function as a check of `options`."""
 
-        def register(run: Callable[[Values], Faults]) -> None:
+        def register(run: Callable[[Values], Errors]) -> None:
             self.all.append(Check(options, modes, run))
 
         return register
