@@ -24,6 +24,7 @@ from typing import Final
 
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
+from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory
 
 FORMAT: Final = 1
@@ -246,7 +247,7 @@ def write_durably(path: Path, text: str) -> None:
     with temporary.open("w", encoding="utf-8") as file:
         file.write(text)
         file.flush()
-        os.fsync(file.fileno())
+        platform.sync_file(file.fileno())
     temporary.rename(path)
     _sync(path.parent)
 
@@ -255,6 +256,6 @@ def _sync(directory: Path) -> None:
     """Sync the entries of `directory` to disk."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
-        os.fsync(descriptor)
+        platform.sync_file(descriptor)
     finally:
         os.close(descriptor)

@@ -110,7 +110,7 @@ def notify_systemd(address: str, state: str) -> str:
     """Sends one datagram as sd_notify(3) has it; `@` begins an abstract address. Gives what failed, or an empty text:
     a supervisor that does not listen is no reason to stop."""
     try:
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as sender:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)
     except (OSError, ValueError) as error:
         return str(error)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import stat
 
+from dualmode.runtime import platform
+
 
 def rereadable(path: str) -> str:
     """The path, or for a pipe that of a copy in memory, which lives as long as this process."""
@@ -15,7 +17,4 @@ def rereadable(path: str) -> str:
             data = pipe.read()
     except (OSError, ValueError):
         return path  # who needs it says what is wrong with it
-    copy = os.memfd_create("piped")
-    with open(copy, "wb", closefd=False) as file:
-        file.write(data)
-    return f"/proc/self/fd/{copy}"
+    return platform.private_copy(data)

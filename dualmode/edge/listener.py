@@ -14,6 +14,7 @@ import trio
 
 from dualmode.edge.address import ListenSocket
 from dualmode.errors import StartError
+from dualmode.runtime import platform
 from dualmode.urls import Url
 
 #: Connections waiting in the kernel for our accept: a cluster's worth of clients that reconnect at once.
@@ -151,9 +152,7 @@ def keep_alive(sock: socket.socket | trio.socket.SocketType) -> None:
     """Lets the kernel find out that a peer is gone without a word."""
     if sock.family == socket.AF_UNIX:
         return
-    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, TCP_KEEPALIVE_SECONDS)
-    sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, TCP_KEEPALIVE_SECONDS)
+    platform.enable_keepalive(sock, TCP_KEEPALIVE_SECONDS)
 
 
 def _listen(sock: socket.socket) -> None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import struct
 from collections import deque
 from collections.abc import Awaitable, Callable
 from itertools import islice
@@ -23,15 +22,11 @@ import trio
 from dualmode import limits
 from dualmode.edge.tls.session import TlsSession
 from dualmode.errors import PeerError
+from dualmode.runtime import platform
 from dualmode.runtime.waking import Signal
 
 #: Pieces of it handed to the kernel in one call: below every system's IOV_MAX.
 PIECES_PER_SEND: Final = 64
-#: What Linux tells of a connection (`struct tcp_info`): its state, and since when no data has come.
-_TCP_INFO_BYTES: Final = 56
-_SILENT_MILLISECONDS: Final = struct.Struct("=I")
-_SILENT_AT: Final = 52
-_CLOSE_WAIT: Final = 8
 #: Pieces that together are no longer than this are joined: copying them costs less than keeping them apart.
 SMALL_PIECE_BYTES: Final = 4 * 1024
 
@@ -106,12 +101,8 @@ class SocketStream:
     def has_been_left(self, patience_seconds: float) -> bool:
         """Whether the peer has closed its half, read or not, and has sent nothing for so long. It may still read, but
         most who did that are gone. The kernel knows, also where this process was held up meanwhile."""
-        try:
-            info = self.sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO_BYTES)
-        except OSError:  # not TCP
-            return False
-        (silent_milliseconds,) = _SILENT_MILLISECONDS.unpack_from(info, _SILENT_AT)
-        return info[0] == _CLOSE_WAIT and silent_milliseconds >= patience_seconds * 1000
+        idle_seconds = platform.half_closed_idle_seconds(self.sock)
+        return idle_seconds is not None and idle_seconds >= patience_seconds
 
     def discard(self) -> bool:
         """Throws away what has come. False at the end of the peer's half, however it came."""

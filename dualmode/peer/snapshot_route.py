@@ -23,7 +23,7 @@ from dualmode.peer.codec import decode_message
 from dualmode.peer.identity_headers import answer_fields
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
-from dualmode.runtime import log
+from dualmode.runtime import log, platform
 from dualmode.runtime.waking import Signal
 
 #: Message part of a snapshot between members (etcd 3.6.14): the JSON of the membership, not the database.
@@ -176,7 +176,7 @@ class _Intake:
             while piece:
                 await trio.to_thread.run_sync(_write_all, descriptor, piece)
                 piece = await self._next()
-            await trio.to_thread.run_sync(os.fsync, descriptor)
+            await trio.to_thread.run_sync(platform.sync_file, descriptor)
         finally:
             os.close(descriptor)
 

@@ -5,7 +5,6 @@ A file has its name only once it is verified: `20261220T013000Z-r1234.db`, with 
 
 from __future__ import annotations
 
-import os
 import re
 from contextlib import suppress
 from datetime import UTC, datetime
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from dualmode.ctl.backups.retention import KeepRule
+from dualmode.runtime import platform
 from dualmode.storage.wal.files import sync_directory
 
 _NAME: Final = re.compile(r"([0-9]{8}T[0-9]{6}Z)-r([0-9]+)\.db(\.age)?(.*)", re.DOTALL)
@@ -79,7 +79,7 @@ def _named(folder: Path) -> list[_Named]:
 def take_in(folder: Path, part: Path, name: str) -> Path:
     """Gives a verified file its name, for good."""
     with open(part, "rb") as file:
-        os.fsync(file.fileno())
+        platform.sync_file(file.fileno())
     path = part.replace(folder / name)
     sync_directory(folder)
     return path

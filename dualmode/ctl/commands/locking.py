@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ctypes
 import os
 import signal
 import subprocess
@@ -20,10 +19,9 @@ from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import CommandError, bad_arguments
 from dualmode.ctl.output import keys as output
+from dualmode.runtime import platform
 
 _DEFAULT_TTL_SECONDS: Final = 10
-#: prctl(2): the signal that a process gets when its parent dies.
-_PR_SET_PDEATHSIG: Final = 1
 #: What Go gives for a command that a signal has ended.
 _ENDED_BY_SIGNAL: Final = 255
 
@@ -76,10 +74,11 @@ async def _run(
 
 def _start(words: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
     """From the main thread: the kernel takes the end of the thread that has started it for the parent's."""
-    prctl, ourselves = ctypes.CDLL(None).prctl, os.getpid()
+    signal_on_parent_death, ourselves = platform.parent_death_signal(), os.getpid()
 
     def die_with_us() -> None:
-        prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
+        if signal_on_parent_death is not None:
+            signal_on_parent_death(signal.SIGTERM)
         if os.getppid() != ourselves:
             os.kill(os.getpid(), signal.SIGTERM)
 

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from dualmode.errors import StartError
+from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory
 
 _YEAR = datetime.timedelta(days=365)
@@ -84,5 +85,5 @@ def _write(file: Path, data: bytes, mode: int) -> None:
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
         stream.write(data)
         stream.flush()
-        os.fsync(stream.fileno())
+        platform.sync_file(stream.fileno())
     os.replace(temporary, file)

@@ -7,7 +7,6 @@ cluster id: by that the members of the old cluster refuse it, whatever address i
 
 from __future__ import annotations
 
-import os
 import secrets
 import shutil
 from dataclasses import dataclass
@@ -21,6 +20,7 @@ from dualmode.member.replica import store_directories
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.snapshots.restoring import Tell, check_is_free, made_or_removed
 from dualmode.peer.codec import encode_conf_state
+from dualmode.runtime import platform
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, made_aside, newest_run, sync_directory
 
@@ -73,7 +73,7 @@ def _copy(files: list[Path], target: Path) -> None:
     target.mkdir(mode=0o700)
     for file in files:
         with open(shutil.copyfile(file, target / file.name), "rb") as copied:
-            os.fsync(copied.fileno())
+            platform.sync_file(copied.fileno())
     sync_directory(target)
 
 

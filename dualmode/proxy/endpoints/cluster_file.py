@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from dualmode.errors import StartError, StorageError
+from dualmode.runtime import platform
 from dualmode.urls import Url, parse_url
 
 
@@ -74,7 +75,7 @@ class ClusterFile:
             with os.fdopen(descriptor, "w") as file:
                 file.write(json.dumps(fields))
                 file.flush()
-                os.fsync(file.fileno())
+                platform.sync_file(file.fileno())
             making.replace(self.path)
         except OSError as error:
             raise StorageError(f"cannot write {self.path}: {error.strerror}") from error

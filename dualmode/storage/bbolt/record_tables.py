@@ -7,7 +7,6 @@ store takes them in their order.
 from __future__ import annotations
 
 import multiprocessing
-import os
 import signal
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -18,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.errors import StorageError
+from dualmode.runtime import platform
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.leaf_reader import Data, LeafPlace
 from dualmode.storage.bbolt.reader import BboltFile
@@ -62,7 +62,7 @@ def write_at_once(
     """All runs, by several processes where there are so many records for each. They are forked, so no thread may be at
     work in this one. `told` hears how many records are done. Raises `StorageError`."""
     record_count = sum(place.element_count for place in mapped.bbolt.leaf_places(b"key"))
-    processes = min(len(os.sched_getaffinity(0)), RESTORE_PROCESSES, record_count // records_for_process)
+    processes = min(platform.usable_cpu_count(), RESTORE_PROCESSES, record_count // records_for_process)
     if processes < 2:
         return _gathered(write_runs(mapped.bbolt, folder, RESTORE_LONG_RUN_RECORDS), told)
     runs = _runs(mapped.bbolt, min(RESTORE_LONG_RUN_RECORDS, record_count // processes + 1))

@@ -1,0 +1,224 @@
+"""System calls that differ between Linux and other POSIX systems.
+
+Each function detects the feature that it needs instead of checking the name of the system. Sandboxes and some Python
+builds lack Linux calls too, and the tests can exercise every fallback on Linux by removing those calls.
+
+The module can be imported on Windows, where only the clients are supported.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import select
+import selectors
+import socket
+import struct
+import sys
+from typing import TYPE_CHECKING, Final, Protocol
+
+from dualmode.errors import StartError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    import trio
+
+if sys.platform != "win32":
+    import fcntl
+
+_UNSUPPORTED: Final = (errno.EOPNOTSUPP, errno.ENOTSUP, errno.EINVAL, errno.ENOSYS, errno.ENOTTY)
+_PR_SET_PDEATHSIG: Final = 1
+#: Linux's `struct tcp_info`: the connection state, and the milliseconds since data was last received.
+_TCP_INFO: Final = struct.Struct("=B51xI")
+_CLOSE_WAIT: Final = 8
+
+#: Poll event: there is something to read. It has the value of EPOLLIN.
+READABLE: Final = 0x1
+#: Poll event: the peer has closed its half of the connection. It has the value of EPOLLRDHUP; only epoll reports it.
+PEER_CLOSED: Final = 0x2000
+
+_are_syncs_enabled = True
+
+
+def require_posix(action: str) -> None:
+    """Raise `StartError` if this system cannot run servers. `action` completes the words "cannot ..."."""
+    if os.name != "posix":
+        raise StartError(
+            f"cannot {action} on Windows: only dualmode's Python clients are supported here. "
+            "Run the server in WSL or on another machine, and connect with dualmode.Client"
+        )
+
+
+def disable_syncs() -> None:
+    """Make `sync_file` and `sync_data` do nothing, for a process whose data is discarded when it exits."""
+    global _are_syncs_enabled
+    _are_syncs_enabled = False
+
+
+def sync_file(descriptor: int) -> None:
+    """Wait until the content and metadata of a file or directory are on stable storage."""
+    if not _are_syncs_enabled:
+        return
+    # On macOS fsync() leaves the data in the drive's cache, where a power failure loses it.
+    if sys.platform != "win32" and (full_sync := getattr(fcntl, "F_FULLFSYNC", None)) is not None:
+        try:
+            fcntl.fcntl(descriptor, full_sync)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:  # Network file systems do not implement it.
+                raise
+    os.fsync(descriptor)
+
+
+def sync_data(descriptor: int) -> None:
+    """Wait until the content of a file is on stable storage, without its timestamps if the system allows that."""
+    if _are_syncs_enabled and hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
+        os.fdatasync(descriptor)
+    else:
+        sync_file(descriptor)
+
+
+def allocate(descriptor: int, size_bytes: int) -> None:
+    """Extend a file to `size_bytes`, reserving the disk space if the system and the file system can."""
+    if hasattr(os, "posix_fallocate"):
+        try:
+            os.posix_fallocate(descriptor, 0, size_bytes)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    os.ftruncate(descriptor, size_bytes)
+
+
+def lock_file(descriptor: int) -> None:
+    """Take the exclusive lock that etcd takes on its files, so that neither program opens the other's.
+
+    The lock belongs to the open file, not to the process. Raises `OSError` (EAGAIN or EACCES) if it is held.
+    """
+    if hasattr(fcntl, "F_OFD_SETLK") and not hasattr(fcntl, "F_FULLFSYNC"):  # macOS has another `struct flock`.
+        fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, struct.pack("hhqqixxxx", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0))
+    else:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+
+
+def usable_cpu_count() -> int:
+    """Return the number of CPUs that this process may run on."""
+    return len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
+
+
+def open_descriptor_count() -> int:
+    """Return the number of file descriptors that this process has open."""
+    return len(os.listdir("/dev/fd"))
+
+
+def private_copy(content: bytes) -> str:
+    """Return the path of a file with `content` that only this user can read and that lasts until the process exits."""
+    if hasattr(os, "memfd_create"):  # Preferred, because a private key then never reaches a disk.
+        descriptor = os.memfd_create("copy")
+        path = f"/proc/self/fd/{descriptor}"
+    else:
+        import atexit
+        import tempfile
+
+        descriptor, path = tempfile.mkstemp(prefix="dualmode-")
+        atexit.register(os.unlink, path)
+    with open(descriptor, "wb", closefd=False) as file:
+        file.write(content)
+    return path
+
+
+def parent_death_signal() -> Callable[[int], object] | None:
+    """Return a function that makes the kernel send a signal to its caller when the caller's parent dies.
+
+    Returns None if the system has no such feature.
+    """
+    import ctypes
+
+    prctl = getattr(ctypes.CDLL(None), "prctl", None)
+    return None if prctl is None else lambda number: prctl(_PR_SET_PDEATHSIG, number)
+
+
+def enable_keepalive(sock: socket.socket | trio.socket.SocketType, interval_seconds: int) -> None:
+    """Make the kernel probe an idle TCP connection every `interval_seconds`."""
+    sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name in ("TCP_KEEPIDLE", "TCP_KEEPALIVE", "TCP_KEEPINTVL"):  # macOS calls the first one TCP_KEEPALIVE.
+        if hasattr(socket, name):
+            sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), interval_seconds)
+
+
+def half_closed_idle_seconds(sock: socket.socket) -> float | None:
+    """Return how long ago a peer that has closed its half of a TCP connection last sent data.
+
+    Returns None if the peer has not closed its half, or if the system does not report it.
+    """
+    if not (hasattr(socket, "TCP_INFO") and hasattr(socket, "TCP_USER_TIMEOUT")):  # The BSDs have another layout.
+        return None
+    try:
+        state, idle_milliseconds = _TCP_INFO.unpack(
+            sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
+        )
+    except OSError:  # Not a TCP socket.
+        return None
+    return idle_milliseconds / 1000 if state == _CLOSE_WAIT else None
+
+
+def wait_readable(descriptor: int, timeout_seconds: float | None = None) -> bool:
+    """Wait until `descriptor` is readable or its peer has closed it. Return False if the timeout passes first."""
+    # select() fails for descriptors above 1023. eventlet removes poll(), but its select() has no such limit.
+    if hasattr(select, "poll"):
+        poller = select.poll()
+        poller.register(descriptor, select.POLLIN)
+        return bool(poller.poll(None if timeout_seconds is None else max(0, timeout_seconds) * 1000))
+    return bool(select.select([descriptor], [], [], timeout_seconds)[0])
+
+
+class PollSet(Protocol):
+    """The part of `select.epoll` that servers use: a set of sockets that is itself readable when one of them is."""
+
+    @property
+    def closed(self) -> bool: ...
+    def fileno(self) -> int: ...
+    def register(self, descriptor: int, events: int, /) -> None: ...
+    def unregister(self, descriptor: int, /) -> None: ...
+    def poll(self, timeout_seconds: float, max_events: int, /) -> list[tuple[int, int]]: ...
+    def close(self) -> None: ...
+
+
+def new_poll_set() -> PollSet:
+    """Return an empty `PollSet`: epoll if the system has it, otherwise kqueue or /dev/poll."""
+    return select.epoll() if hasattr(select, "epoll") else _SelectorPollSet()
+
+
+class _SelectorPollSet:
+    """A `PollSet` on the system's default selector. It reports only `READABLE`."""
+
+    def __init__(self) -> None:
+        self._selector = selectors.DefaultSelector()
+        self._first = 0
+        self.closed = False
+
+    def fileno(self) -> int:
+        descriptor: int = self._selector.fileno()  # type: ignore[attr-defined,unused-ignore]
+        return descriptor
+
+    def register(self, descriptor: int, events: int, /) -> None:
+        # As with epoll, a socket may be closed without `unregister`. The selector still lists its number then.
+        if descriptor in self._selector.get_map():
+            self._selector.unregister(descriptor)
+        self._selector.register(descriptor, selectors.EVENT_READ)
+
+    def unregister(self, descriptor: int, /) -> None:
+        self._selector.unregister(descriptor)
+
+    def poll(self, timeout_seconds: float, max_events: int, /) -> list[tuple[int, int]]:
+        ready = [(key.fd, READABLE) for key, _ in self._selector.select(timeout_seconds)]
+        if len(ready) <= max_events:
+            return ready
+        # Rotate, so that the sockets at the end of a long list do not starve.
+        self._first = (self._first + max_events) % len(ready)
+        return (ready[self._first :] + ready[: self._first])[:max_events]
+
+    def close(self) -> None:
+        self.closed = True
+        self._selector.close()
