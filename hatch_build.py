@@ -31,7 +31,7 @@ UNITS_FOR_EACH_CORE = 4
 GLIBC = "2.17"
 PLATFORM = "manylinux_2_17_{machine}.manylinux2014_{machine}"
 MACHINES = ("x86_64", "aarch64")
-TOOLS = ["mypy[mypyc]>=1.14", "setuptools", "types-protobuf>=5.29", "types-PyYAML>=6.0"]
+TOOLS = ["mypy[mypyc]>=1.14", "setuptools", "types-protobuf>=5.29", "types-psutil>=6.0", "types-PyYAML>=6.0"]
 
 
 class CompiledHotPath(BuildHookInterface):

@@ -176,12 +176,6 @@ CLIENT_RETRY_SECONDS: Final = 0.05
 CLIENT_LONGEST_RETRY_SECONDS: Final = 1.0
 #: One call of a program, tries at other endpoints included, unless it says otherwise: longer than an election.
 CLIENT_CALL_SECONDS: Final = 10.0
-#: How long a program waits for a member of its own to serve: a machine that runs many tests may be slow.
-EMBED_START_SECONDS: Final = 60.0
-#: How long a program waits for a leader where a majority of its cluster is not there: another thread may bring it back.
-EMBED_MINORITY_SECONDS: Final = 5.0
-#: Between two looks at a cluster that is to change.
-EMBED_LOOK_SECONDS: Final = 0.02
 
 # --- Proxy ---------------------------------------------------------------------------------------------------
 

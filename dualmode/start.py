@@ -13,6 +13,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,9 +22,10 @@ from dualmode.config.help import help_text, version_text
 from dualmode.config.load import Loaded, load
 from dualmode.config.option import Mode
 from dualmode.config.resolve import data_dir
-from dualmode.config.settings import LogSettings, MemberSettings, ProxySettings
+from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.errors import StartError
-from dualmode.runtime.garbage_collection import freeze_memory, quick_imports
+from dualmode.runtime import platform
+from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
 
 if TYPE_CHECKING:
     from dualmode import lifecycle
@@ -50,8 +52,9 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     if loaded.asks_for("version"):
         print(version_text())
         return 0
+    platform.require_posix("run a member or a proxy")
     choice = choose(loaded)
-    with quick_imports("rich" if _writes_json(choice.settings.log) else ""):
+    with collector_paused():
         from dualmode.runtime import log  # structlog takes longer to import than all of the above
 
     log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
@@ -101,36 +104,38 @@ def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:
     )
 
 
-def run(settings: MemberSettings | ProxySettings) -> int:
-    """Runs a mode with its settings."""
-    with quick_imports():
+def run(settings: MemberSettings | ProxySettings, on_ready: Callable[[], None] = lambda: None) -> int:
+    """Run a member or a proxy until it stops, and return the exit code. `on_ready` is called once it serves clients."""
+    with collector_paused():
         from dualmode import lifecycle
 
-        start = start_of(settings)
+        run_mode = _import_mode(settings)
+
+    async def start(*, ready: Callable[[], None]) -> None:
+        def announce() -> None:
+            if isinstance(settings, MemberSettings):
+                freeze_memory()
+            ready()
+            on_ready()
+
+        await run_mode(ready=announce)
+
     return lifecycle.run(start)
 
 
-def start_of(settings: MemberSettings | ProxySettings) -> lifecycle.Start:
-    """What runs a mode with its settings."""
+def _import_mode(settings: MemberSettings | ProxySettings) -> lifecycle.Start:
+    """Import the mode that `settings` belong to, and return its entry point bound to them."""
     if isinstance(settings, MemberSettings):
         from dualmode.member.start import run as run_member
 
-        def settled(ready: Callable[[], None]) -> None:
-            freeze_memory()
-            ready()
-
-        return lambda *, ready: run_member(settings, ready=lambda: settled(ready))
+        return partial(run_member, settings)
     if settings.relays_bytes:
         from dualmode.proxy.tcp.start import run as run_gateway
 
-        return lambda *, ready: run_gateway(settings, ready=ready)
+        return partial(run_gateway, settings)
     from dualmode.proxy.start import run as run_proxy
 
-    return lambda *, ready: run_proxy(settings, ready=ready)
-
-
-def _writes_json(settings: LogSettings) -> bool:
-    return settings.form == "json" or (settings.form == "auto" and not sys.stderr.isatty())
+    return partial(run_proxy, settings)
 
 
 def _is_on_terminal(outputs: Sequence[str]) -> bool:

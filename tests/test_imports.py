@@ -1,5 +1,7 @@
-"""Modules form no circle, not even for the sake of a type."""
+"""The package has no import cycles, even for type checking, and defers its expensive imports."""
 
+import subprocess
+import sys
 from graphlib import TopologicalSorter
 
 import grimp
@@ -10,3 +12,11 @@ def test_no_module_needs_itself_by_way_of_others() -> None:
     needs = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     needs["dualmode"] = set()  # what it offers to programs is imported when they ask for it
     TopologicalSorter(needs).prepare()  # raises CycleError, which names them
+
+
+def test_a_member_starts_without_the_libraries_that_it_seldom_needs():
+    program = "import sys, dualmode.lifecycle, dualmode.member.start; print(*sys.modules)"
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    loaded = set(result.stdout.split())
+    assert "dualmode.member.start" in loaded
+    assert loaded.isdisjoint({"httpx", "h11", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})

@@ -33,6 +33,7 @@ SUPPORTED = range(11, 15)
 MACHINES = ("x86_64", "aarch64")
 BUILD = (
     *("hatchling>=1.27", "mypy[mypyc]>=1.14", "setuptools>=70", "types-protobuf>=5.29", "types-PyYAML>=6.0"),
+    "types-psutil>=6.0",
     "ziglang>=0.13",
 )
 CLIENT = ROOT / "packages" / "client"

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from importlib import import_module
 
 from dualmode.ctl.command_line.commands import Command
-from dualmode.runtime.garbage_collection import quick_imports
+from dualmode.runtime.garbage_collection import collector_paused
 
 
 class LazyCommands(Mapping[str, Command]):
@@ -18,7 +18,7 @@ class LazyCommands(Mapping[str, Command]):
 
     def __getitem__(self, name: str) -> Command:
         module, attribute = self._places[name].split(".")
-        with quick_imports():
+        with collector_paused():
             found: Command = getattr(import_module(f"dualmode.ctl.commands.{module}"), attribute)
         return found
 

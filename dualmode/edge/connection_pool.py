@@ -12,7 +12,7 @@ from typing import Any, Final, Generic, Protocol, TypeVar
 
 import trio
 
-from dualmode.runtime.lazy_imports import import_aside
+from dualmode.runtime.lazy_imports import import_in_thread
 
 #: To say goodbye to peers; they notice without it.
 PEER_CLOSE_SECONDS: Final = 0.5
@@ -59,7 +59,7 @@ class KeptConnections(Generic[Http]):
     async def for_call(self, context: Any) -> AsyncIterator[Http]:
         """What a call is made with, and its answer read, by a handshake with `context` if there has to be one."""
         if self._pool is None:
-            await import_aside("httpx")
+            await import_in_thread("httpx")
         before = pool = self._pool
         if pool is None or pool.context is not context:
             pool = self._pool = _Pool(self._make(context), context)

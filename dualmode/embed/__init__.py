@@ -1,1 +1,1 @@
-"""Members inside a Python program: in a process of their own (`member`), or in the program's trio nursery."""
+"""Members that a Python program runs, either in separate processes or in its own trio nursery."""

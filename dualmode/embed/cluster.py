@@ -1,10 +1,10 @@
-"""Does: several members that are one cluster, for tests of what happens when some of them fail.
+"""A cluster of embedded members, for testing how a program behaves when members fail.
 
     with dualmode.Cluster() as cluster, cluster.client() as etcd:
         cluster.leader.kill()
         etcd.put("hello", "world")
 
-Members reach each other through relays of this program, so that one of them can be cut off (`relays.py`).
+The members reach each other through relays in this program, so that one of them can be isolated; see `relays.py`.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, NoReturn, Unpack
 
-from dualmode import limits
 from dualmode.client.public.asynchronous import AsyncClient
 from dualmode.client.public.synchronous import Client
 from dualmode.client.status import CallError as EtcdError
 from dualmode.embed import monitoring
-from dualmode.embed.member import Member, wait_until
+from dualmode.embed.launcher import LAUNCHER
+from dualmode.embed.member import START_TIMEOUT_SECONDS, Member, kept_alive_by, wait_until
 from dualmode.embed.options import MemberOptions
 from dualmode.embed.plan import Plan
 from dualmode.embed.ports import Port
@@ -28,31 +28,36 @@ from dualmode.embed.relays import Relays
 from dualmode.embed.tls import PEERS, scheme_of
 from dualmode.errors import PERMISSION_DENIED, USER_EMPTY, StartError
 
-#: A member of a cluster that does not say how it is within this is passed over.
-EMBED_ANSWER_SECONDS: Final = 1.0
-#: What each member has of its own. Their data is temporary, since it names the ports of this run.
-_CHOSEN: Final = frozenset(
+#: A member that does not respond to a status request within this time is skipped.
+_PROBE_TIMEOUT_SECONDS: Final = 1.0
+#: The cluster sets these options. Data directories are always temporary, because they record the ports of this run.
+_SET_BY_CLUSTER: Final = frozenset(
     {"name", "data_dir", "wal_dir", "initial_cluster", "listen_peer_urls", "initial_advertise_peer_urls"}
 )
-#: What several members cannot share either.
-_OF_ONE: Final = frozenset({"listen_client_urls", "advertise_client_urls", "config_file"})
+#: Several members cannot share these options.
+_SINGLE_MEMBER_ONLY: Final = frozenset({"listen_client_urls", "advertise_client_urls", "config_file"})
 
 
 class Cluster:
-    """`size` members on free ports, with temporary data. The keyword arguments are options of every one.
+    """A cluster of `size` members on free ports, with temporary data directories.
 
-    As a context manager it serves when the block begins: its member list then names exactly these members.
+    The keyword arguments are options for every member. As a context manager, the cluster is ready when the block begins
+    and is closed when the block ends.
     """
 
     def __init__(self, size: int = 3, **options: Unpack[MemberOptions]) -> None:
-        """Raises TypeError for an option that there is not, or that the cluster chooses, ValueError for a size below 1.
-        Nothing is started yet."""
+        """Configure the members without starting them.
+
+        Raises `TypeError` for an unknown option or one that the cluster sets itself, and `ValueError` if `size` is
+        below 1.
+        """
         if size < 1:
             raise ValueError(f"a cluster has at least one member, not {size}")
-        if own := (_CHOSEN | _OF_ONE if size > 1 else _CHOSEN).intersection(options):
-            raise TypeError(f"a cluster chooses for its members itself: {', '.join(sorted(own))}")
+        if own := (_SET_BY_CLUSTER | _SINGLE_MEMBER_ONLY if size > 1 else _SET_BY_CLUSTER).intersection(options):
+            raise TypeError(f"a cluster sets these options itself: {', '.join(sorted(own))}")
+        LAUNCHER.prepare()
         self.members: list[Member] = []
-        self._signs_itself = bool(options.get("auto_tls") and not options.get("cert_file"))
+        self._is_self_signed = bool(options.get("auto_tls") and not options.get("cert_file"))
         self._relays = Relays(lambda: {member.name: member.pid for member in self.members})
         names = [f"m{number}" for number in range(1, size + 1)]
         scheme = scheme_of(options, PEERS)
@@ -66,48 +71,55 @@ class Cluster:
                 "initial_advertise_peer_urls": advertised[name],
                 "initial_cluster": advertised,
             }
-            self.members.append(Member._of(Plan(chosen, [listening[name]])))
-            self.members[-1]._hindrance = partial(self._hindrance_of, self.members[-1])
+            self.members.append(Member._from_plan(Plan(chosen, [listening[name]])))
+            self.members[-1]._obstacle = partial(self._obstacle_for, self.members[-1])
 
     def __repr__(self) -> str:
         running = sum(member.is_running for member in self.members)
         return f"<dualmode.Cluster of {len(self.members)} members, {running} running>"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a cluster belongs to the process that made it: give others its endpoints")
+        raise TypeError("a cluster belongs to the process that created it: pass its endpoints to other processes")
 
-    def start(self, timeout: float = limits.EMBED_START_SECONDS) -> Cluster:
-        """Starts all that do not run, and returns when the cluster serves. Who is frozen or cut off stays so, and is
-        not waited for. Raises StartError."""
+    def start(self, timeout: float = START_TIMEOUT_SECONDS) -> Cluster:
+        """Start every member that is not running, wait until the cluster is ready, and return it.
+
+        Frozen and isolated members stay as they are and are not waited for. Raises `StartError` if there is no quorum,
+        a member exits, or `timeout` seconds pass.
+        """
         for member in self.members:
             if not member.is_running:
                 member.launch()
-        wanted = [member for member in self.members if not self._kept_away(member)]
+        wanted = [member for member in self.members if not self._injected_failure(member)]
         if 2 * len(wanted) <= len(self.members):
-            raise StartError(f"the cluster has no majority: {self._lost_majority()}")
+            raise StartError(f"the cluster has no quorum: {self._missing_for_quorum()}")
         self._wait_started(wanted, timeout)
         for member in wanted:
             self._wait_joined(member, timeout)
         for member in wanted:
             if not member.is_running:
-                raise StartError(f"member {member.name!r} has ended:\n{member.log()}")
+                raise StartError(f"member {member.name!r} has exited:\n{member.log()}")
         return self
 
     def _wait_started(self, members: list[Member], timeout: float) -> None:
-        """Until each serves. Raises StartError, also as soon as one has ended: the others may wait for it."""
+        """Wait until all `members` are ready.
+
+        Raises `StartError` as soon as one exits, as the others may depend on it.
+        """
 
         def is_settled() -> bool:
-            states = [member._serves_within(0) for member in members]
+            states = [member._is_ready_within(0) for member in members]
             return False in states or None not in states
 
         with suppress(TimeoutError):
             wait_until(is_settled, timeout, "started")
-        late = [member for member in members if not member._serves_within(0)]
-        for member in sorted(late, key=lambda member: member.is_running):  # who has ended knows why
-            member._give_up(f"did not serve within {timeout:g} s")
+        late = [member for member in members if not member._is_ready_within(0)]
+        # A member that has exited has the cause in its log.
+        for member in sorted(late, key=lambda member: member.is_running):
+            member._fail_start(f"was not ready within {timeout:g} s")
 
     def _wait_joined(self, member: Member, timeout: float) -> None:
-        """Until it names all members, or has ended. Raises StartError, at once where no waiting helps."""
+        """Wait until `member` lists all members or exits. Raises `StartError` at once if the membership has changed."""
         found: list[str] = []
 
         def is_settled() -> bool:
@@ -117,32 +129,32 @@ class Cluster:
 
         names = sorted(one.name for one in self.members)
         try:
-            with _client_of(member) as etcd:
-                wait_until(is_settled, timeout, f"member {member.name!r} did not name all others")
+            with _probe_client(member) as etcd:
+                wait_until(is_settled, timeout, f"member {member.name!r} did not list all members")
         except TimeoutError as error:
-            raise StartError(f"the cluster did not come together: {error}") from None
+            raise StartError(f"the cluster did not form: {error}") from None
         if found != names and member.is_running:
-            raise StartError(f"somebody was added or removed, the members are now: {', '.join(found)}")
+            raise StartError(f"the membership has changed; the members are now: {', '.join(found)}")
 
-    def _kept_away(self, member: Member) -> str:
-        """By this program: how, or empty."""
+    def _injected_failure(self, member: Member) -> str:
+        """Return how this program has frozen or isolated `member`, or an empty string."""
         if member._is_frozen:
             return "is frozen"
-        return "is cut off" if len(self.members) > 1 and self._relays.is_cut_off(member.name) else ""
+        return "is isolated" if len(self.members) > 1 and self._relays.is_isolated(member.name) else ""
 
-    def _lost_majority(self) -> str:
-        """Who is missing where the others are too few to elect anybody; empty where they are enough."""
-        states = {one.name: self._kept_away(one) if one.is_running else "does not run" for one in self.members}
+    def _missing_for_quorum(self) -> str:
+        """Describe the unavailable members if the rest are no quorum; otherwise return an empty string."""
+        states = {one.name: self._injected_failure(one) if one.is_running else "is not running" for one in self.members}
         missing = [f"{name} {state}" for name, state in states.items() if state]
         return ", ".join(missing) if 2 * len(missing) >= len(self.members) else ""
 
-    def _hindrance_of(self, member: Member) -> str:
-        """Why one that is started cannot serve; empty where it can."""
-        state = self._kept_away(member)
-        return f"it {state}" if state else self._lost_majority()
+    def _obstacle_for(self, member: Member) -> str:
+        """Return why `member` cannot serve although it has been started, or an empty string."""
+        state = self._injected_failure(member)
+        return f"it {state}" if state else self._missing_for_quorum()
 
     def close(self) -> None:
-        """Ends all members; their data goes."""
+        """Stop all members and remove their data."""
         for member in self.members:
             member.close()
         self._relays.close()
@@ -159,99 +171,108 @@ class Cluster:
 
     @property
     def leader(self) -> Member:
-        """Who leads now; waits for an election that is under way. Raises TimeoutError when nobody is elected."""
+        """The current leader. Waits for an election in progress, and raises `TimeoutError` if none is elected."""
         found: list[Member] = []
 
         def look() -> bool:
-            found.extend(filter(_leads, self.members))
+            found.extend(filter(_is_leader, self.members))
             return bool(found)
 
-        wait_until(look, limits.EMBED_START_SECONDS, "no leader was elected", self._lost_majority)
+        wait_until(look, START_TIMEOUT_SECONDS, "no leader was elected", self._missing_for_quorum)
         return found[0]
 
     @property
     def followers(self) -> list[Member]:
-        """The members that run and do not lead."""
+        """The running members other than the leader."""
         leader = self.leader
         return [member for member in self.members if member is not leader and member.is_running]
 
-    def cut_off(self, member: Member) -> None:
-        """It hears nothing of the other members, nor they of it; clients still reach it. Raises ValueError for a member
-        that the cluster has not made: nothing of it goes through here."""
+    def isolate(self, member: Member) -> None:
+        """Partition `member` from the other members until `heal`. Clients can still reach it.
+
+        Raises `ValueError` if the member does not belong to this cluster.
+        """
         if member not in self.members:
-            raise ValueError(f"{member} is none of {self}")
-        self._relays.cut_off(member.name)
+            raise ValueError(f"{member} is not a member of {self}")
+        self._relays.isolate(member.name)
+
+    #: The former name of `isolate`.
+    cut_off = isolate
 
     def heal(self) -> None:
-        """All members reach each other again."""
+        """End all partitions, so that the members reach each other again."""
         self._relays.heal()
 
     @property
     def endpoints(self) -> list[str]:
-        """Where clients are served."""
+        """The client URLs of all members."""
         return [member.url for member in self.members]
 
     def _client_files(self) -> dict[str, Any]:
         files = self.members[0]._plan.client_files
-        if self._signs_itself:  # each member with a certificate of its own
+        if self._is_self_signed:  # Each member has its own certificate.
             own = [Path(member._plan.client_files["ca_file"]) for member in self.members]
             files["ca_file"] = own[0].with_name("cluster.pem")
             if not files["ca_file"].exists():
-                _write_whole(files["ca_file"], own)
+                _concatenate_atomically(files["ca_file"], own)
         return files
 
     def client(self, **options: Any) -> Client:
-        """A client of all members; the arguments are those of `Client`."""
-        return Client(*self.endpoints, **{**self._client_files(), **options})
+        """Return a `Client` of all members. The keyword arguments are passed to `Client`."""
+        return kept_alive_by(Client(*self.endpoints, **{**self._client_files(), **options}), self)
 
     def async_client(self, **options: Any) -> AsyncClient:
-        """The same for asyncio and trio."""
-        return AsyncClient(*self.endpoints, **{**self._client_files(), **options})
+        """Return an `AsyncClient` of all members. The keyword arguments are passed to `AsyncClient`."""
+        return kept_alive_by(AsyncClient(*self.endpoints, **{**self._client_files(), **options}), self)
 
 
-def _write_whole(file: Path, parts: list[Path]) -> None:
-    """It appears when it is complete: clients of other threads may read it. Raises RuntimeError when a part is not
-    there yet."""
+def _concatenate_atomically(file: Path, parts: list[Path]) -> None:
+    """Write the concatenation of `parts` to `file` atomically, because other threads may be reading it.
+
+    Raises `RuntimeError` if a part does not exist yet.
+    """
     made = file.with_name(f"{file.name}.{threading.get_ident()}")
     try:
         made.write_bytes(b"".join(part.read_bytes() for part in parts))
     except FileNotFoundError:
-        raise RuntimeError("the members sign their certificates when they start: start the cluster first") from None
+        raise RuntimeError("the members generate their certificates when they start: start the cluster first") from None
     made.replace(file)
 
 
-def _client_of(member: Member) -> Client:
-    """For a look at it. The port is ours, so its certificate need not prove anything: it may be for another name."""
-    return member.client(timeout=EMBED_ANSWER_SECONDS, insecure=True)
+def _probe_client(member: Member) -> Client:
+    """Return a client for status checks. It skips verification: the port is reserved, and any name may be certified."""
+    return member.client(timeout=_PROBE_TIMEOUT_SECONDS, insecure=True)
 
 
 def _names_known_to(member: Member, etcd: Client) -> list[str]:
-    """Of the members of its cluster, in order; none where that is told to users only, and it is in a cluster. Raises
-    EtcdError as long as it is in none."""
+    """Return the sorted names of the members that `member` knows, or an empty list if that requires authentication.
+
+    Raises `EtcdError` while the member has no quorum.
+    """
     try:
         return sorted(one.name for one in etcd.members())
     except EtcdError as error:
-        if _is_for_users(error) and monitoring.is_with_a_majority(*_how_to_ask(member)):
+        if _needs_authentication(error) and monitoring.has_quorum(*_probe_arguments(member)):
             return []
         raise
 
 
-def _leads(member: Member) -> bool:
-    """Whether it says so and a majority agrees: one that was cut off believes for a while that it leads still."""
+def _is_leader(member: Member) -> bool:
+    """Return whether `member` leads and has a quorum. An isolated leader reports itself as leader for a while."""
     if member._is_frozen or not member.is_running:
         return False
     try:
-        with _client_of(member) as etcd:
+        with _probe_client(member) as etcd:
             status = etcd.status()
             return status.leader_id == status.member_id and bool(etcd.members())
     except EtcdError as error:
-        return _is_for_users(error) and monitoring.leads(*_how_to_ask(member))
+        return _needs_authentication(error) and monitoring.leads(*_probe_arguments(member))
 
 
-def _is_for_users(error: EtcdError) -> bool:
-    """Whether a program was refused that names no user, or one by its certificate who may not ask that."""
+def _needs_authentication(error: EtcdError) -> bool:
+    """Return whether the call was refused because it had no user, or the certificate's user lacks permission."""
     return error.message in (USER_EMPTY.message, PERMISSION_DENIED.message)
 
 
-def _how_to_ask(member: Member) -> tuple[str, dict[str, Any], float]:
-    return member.url, member._plan.client_files, EMBED_ANSWER_SECONDS
+def _probe_arguments(member: Member) -> tuple[str, dict[str, Any], float]:
+    return member.url, member._plan.client_files, _PROBE_TIMEOUT_SECONDS

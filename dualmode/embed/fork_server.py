@@ -1,12 +1,17 @@
-"""Does: the process that members are forked from: `python -m dualmode.embed.fork_server DESCRIPTOR PROGRAM`.
+"""The process that forks embedded servers: `python -m dualmode.embed.fork_server DESCRIPTOR PID MODE...`.
 
-Imports are most of a member's start. They are made here once; a member is then a fork, which serves in a tenth of the
-time and shares the memory. Each request on the socket is one member: the request's number, its temporary directory and
-its flags, and the descriptors of its line to the program and of its log. The answer repeats the request's number, since
-whoever asked may have been interrupted meanwhile, and has the process's number, or why there is none.
+Imports are most of a member's start-up time. The fork server does them once; a forked member then serves in a tenth of
+the time and shares that memory. `launcher.py` is the other end.
 
-This process ends with the program, however that ended, and its members end with it: a thread in each waits for that. A
-program that is killed cannot clean up, so a member removes its temporary directory itself.
+A request is one byte on the control socket with two descriptors attached: a status socket and the log file. The status
+socket carries one line of JSON to the fork server, and these lines back:
+
+    pid NUMBER      the process has been forked
+    error TEXT      it cannot be forked
+    ready           it serves clients
+    exit CODE       it has exited; a negative code is a signal
+
+The fork server exits when its parent does, for whatever reason, and the forked servers exit with the fork server.
 """
 
 from __future__ import annotations
@@ -20,165 +25,183 @@ import signal
 import socket
 import sys
 import threading
-import time
+from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import Final, NoReturn, TypedDict
 
-from dualmode.client.readiness import open_process, wait_readable
-from dualmode.runtime.garbage_collection import quick_imports
+from dualmode.runtime.garbage_collection import collector_paused
 
-if TYPE_CHECKING:
-    from dualmode.config.settings import MemberSettings, ProxySettings
-
-#: The options of such a member, as one message.
-EMBED_REQUEST_BYTES: Final = 64 * 1024
-
-#: Without a pidfd (an old kernel, a sandbox) the parent is looked at this often.
-_LOOK_SECONDS: Final = 0.5
-READY: Final = b"ready\n"
+#: The parent's own children may keep the control socket open, so its exit is detected by polling.
+_PARENT_CHECK_SECONDS: Final = 0.1
+_REQUEST_TIMEOUT_SECONDS: Final = 60.0
 
 
-def serve(requests: socket.socket, program: int) -> None:
-    """Forks members until the program has ended: `program` is its process."""
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # ^C is the program's
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # nobody asks here how a member ended
-    try:
-        with quick_imports("rich"):
-            for module in ("main", "start", "lifecycle", "runtime.log", "member.start"):
-                import_module(f"dualmode.{module}")
-    except Exception as error:  # a package that is missing, or is not for this Python
-        if _wait(requests, program) and (message := requests.recv(EMBED_REQUEST_BYTES)):
-            _answer(requests, json.loads(message)[0], 0, f"{type(error).__name__}: {error}")
-        return
-    gc.freeze()  # the collector of a member would copy these pages by looking at them
-    newest: dict[str, int] = {}  # temporary directory -> the member that had it last
-    try:
-        _fork_members(requests, program, newest)
-    finally:
-        for directory, number in newest.items():
-            _kill(number)
-            shutil.rmtree(directory, ignore_errors=True)
+class Request(TypedDict):
+    """The description of a server to fork."""
+
+    arguments: list[str]
+    environment: dict[str, str]
+    #: A directory that is removed when the parent exits, or an empty string. Its files are never synced.
+    temporary_directory: str
 
 
-def _fork_members(requests: socket.socket, program: int, newest: dict[str, int]) -> None:
-    while _wait(requests, program):
-        message, descriptors, _, _ = socket.recv_fds(requests, EMBED_REQUEST_BYTES, 2)
-        if not message:
-            return
-        request, directory, flags = json.loads(message)
-        if directory in newest:  # it has ended, unless the program does not know of it
-            _kill(newest[directory])
-        number = os.fork()
-        if number == 0:
-            requests.close()
-            _become_member(directory, flags, *descriptors)
+class ForkServer:
+    """Fork a server for each request on `control`, until the process `parent_pid` exits."""
+
+    def __init__(self, control: socket.socket, parent_pid: int) -> None:
+        self._control = control
+        self._parent_pid = parent_pid
+        self._import_error = ""
+        self._status_sockets: dict[int, socket.socket] = {}
+        #: The last process that used each temporary directory.
+        self._directory_users: dict[str, int] = {}
+        # Only this process keeps the write end open, so a child reads end-of-file when this process is gone.
+        self._lifeline, self._lifeline_writer = os.pipe()
+        self._signals, self._signal_writer = os.pipe()
+
+    def preload(self, modes: Sequence[str]) -> None:
+        """Import what the given modes need. A failure is reported in response to each request."""
+        try:
+            with collector_paused():
+                for module in ("main", "start", "lifecycle", *(f"{mode}.start" for mode in modes)):
+                    import_module(f"dualmode.{module}")
+        except Exception as error:  # A dependency is missing, or was built for another Python.
+            self._import_error = f"{type(error).__name__}: {error}"
+        gc.freeze()  # Otherwise a child's garbage collector would touch, and so copy, the shared pages.
+
+    def serve(self) -> None:
+        """Handle requests until the parent exits, then remove the temporary directories."""
+        os.set_blocking(self._signal_writer, False)
+        signal.set_wakeup_fd(self._signal_writer, warn_on_full_buffer=False)
+        signal.signal(signal.SIGCHLD, lambda number, frame: None)
+        poller = select.poll()
+        for descriptor in (self._control.fileno(), self._signals):
+            poller.register(descriptor, select.POLLIN)
+        try:
+            while os.getppid() == self._parent_pid:
+                ready = dict(poller.poll(_PARENT_CHECK_SECONDS * 1000))
+                if self._signals in ready:
+                    os.read(self._signals, 4096)
+                    for pid in list(self._status_sockets):
+                        self._reap(pid, os.WNOHANG)
+                if self._control.fileno() in ready:
+                    message, descriptors, _, _ = socket.recv_fds(self._control, 1, 2)
+                    if not message:
+                        return
+                    self._handle(socket.socket(fileno=descriptors[0]), descriptors[1])
+        finally:
+            for directory, pid in self._directory_users.items():
+                self._kill(pid)
+                shutil.rmtree(directory, ignore_errors=True)
+
+    def _handle(self, status: socket.socket, log: int) -> None:
+        try:
+            status.settimeout(_REQUEST_TIMEOUT_SECONDS)
+            with status.makefile("rb") as lines:
+                request: Request = json.loads(lines.readline())
+            if self._import_error:
+                raise OSError(self._import_error)
+            self._fork(request, status, log)
+        except (OSError, ValueError) as error:  # ValueError: the requester was interrupted while it wrote.
+            _report(status, f"error {' '.join(str(error).split())}")
+            status.close()
+        finally:
+            os.close(log)
+
+    def _fork(self, request: Request, status: socket.socket, log: int) -> None:
+        directory = request["temporary_directory"]
+        if directory in self._directory_users:  # It can still run if the requester was interrupted.
+            self._kill(self._directory_users[directory])
+        pid = os.fork()
+        if pid == 0:
+            signal.set_wakeup_fd(-1)
+            for inherited in (self._control, *self._status_sockets.values()):
+                inherited.close()
+            for descriptor in (self._lifeline_writer, self._signals, self._signal_writer):
+                os.close(descriptor)
+            _run_child(request, status, log, self._lifeline)
+        self._status_sockets[pid] = status
         if directory:
-            newest[directory] = number
-        for descriptor in descriptors:
-            os.close(descriptor)
-        _answer(requests, request, number)
+            self._directory_users[directory] = pid
+        _report(status, f"pid {pid}")
+
+    def _kill(self, pid: int) -> None:
+        if pid in self._status_sockets:  # Once a child is reaped, its pid may belong to another process.
+            os.kill(pid, signal.SIGKILL)
+            self._reap(pid, 0)
+
+    def _reap(self, pid: int, options: int) -> None:
+        reaped, wait_status = os.waitpid(pid, options)
+        if reaped:
+            with self._status_sockets.pop(pid) as status:
+                _report(status, f"exit {os.waitstatus_to_exitcode(wait_status)}")
 
 
-def _answer(requests: socket.socket, request: int, number: int, fault: str = "") -> None:
-    with suppress(ConnectionError):  # the program has ended meanwhile
-        requests.send(json.dumps([request, number, fault]).encode())
-
-
-def _kill(number: int) -> None:
-    """Ends a member and waits for that. One that has ended is no child any more, and its number may be another's."""
-    with suppress(ChildProcessError, ProcessLookupError):
-        os.waitpid(number, os.WNOHANG)
-        os.kill(number, signal.SIGKILL)
-        os.waitpid(number, 0)
-
-
-def _wait(requests: socket.socket, program: int) -> bool:
-    """Until there is a request; False when the program has ended. Its forked children may hold the socket open."""
-    poller = select.poll()
-    poller.register(requests, select.POLLIN)
-    handle = open_process(program)
-    if handle is not None:
-        poller.register(handle, select.POLLIN)
+def _report(status: socket.socket, line: str) -> bool:
+    """Send one status line. Return False if the requester has closed the socket."""
     try:
-        while os.getppid() == program:
-            ready = poller.poll(_LOOK_SECONDS * 1000 if handle is None else None)
-            if any(descriptor == requests.fileno() for descriptor, _ in ready):
-                return True
+        status.sendall(line.encode() + b"\n")
+    except OSError:
         return False
-    finally:
-        if handle is not None:
-            os.close(handle)
+    return True
 
 
-def _become_member(directory: str, flags: list[str], line: int, log: int) -> NoReturn:
-    """In the fork: serves until it is told to stop. `line` says to the program that it serves, and by its end that it
-    has ended."""
+def _run_child(request: Request, status: socket.socket, log: int, lifeline: int) -> NoReturn:
+    """Run the requested command in the forked process, and exit with its code."""
+    from dualmode import start
     from dualmode.main import main
-    from dualmode.start import start_of
+    from dualmode.runtime import platform
+
+    def report_ready() -> None:
+        if not _report(status, "ready"):  # The requester was interrupted, so nothing else would stop this server.
+            os.kill(os.getpid(), signal.SIGTERM)
 
     code = 1
     try:
         os.setpgid(0, 0)
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
         signal.signal(signal.SIGINT, signal.default_int_handler)
-        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # the kernel's word to a stopped process whose parent has died
+        signal.signal(signal.SIGHUP, signal.SIG_IGN)  # The kernel sends it to a stopped process whose parent dies.
         for standard in (1, 2):
             os.dup2(log, standard)
         os.close(log)
-        threading.Thread(target=_end_with, args=(os.getppid(), directory), name="parent", daemon=True).start()
-
-        def run_mode(settings: MemberSettings | ProxySettings) -> int:
-            from dualmode import lifecycle
-
-            start = start_of(settings)
-
-            async def tells(*, ready: object) -> None:
-                await start(ready=lambda: _tell(line))
-
-            return lifecycle.run(tells, {})
-
+        os.environ.clear()
+        os.environ.update(request["environment"])
+        sys.argv[1:] = request["arguments"]
+        directory = request["temporary_directory"]
+        threading.Thread(target=_exit_with_parent, args=(lifeline, directory), name="parent", daemon=True).start()
         if directory:
             with suppress(FileExistsError):
                 os.mkdir(directory, 0o700)
-            # Data that is gone after a crash need not reach the disk.
-            os.fsync = os.fdatasync = _nothing  # type: ignore[assignment]
-        code = main(["member", *flags], {}, run_mode)
+            platform.disable_syncs()
+        code = main(request["arguments"], os.environ, partial(start.run, on_ready=report_ready))
+    except BaseException:
+        sys.excepthook(*sys.exc_info())
     finally:
         sys.stdout.flush()
         sys.stderr.flush()
-        os._exit(code)  # what the template would do at its exit is not a member's
+        os._exit(code)  # The exit handlers belong to the fork server.
 
 
-def _nothing(descriptor: object) -> None:
-    """In place of a wait for the disk."""
-
-
-def _tell(line: int) -> None:
-    try:
-        os.write(line, READY)
-    except BrokenPipeError:  # whoever wanted this member was interrupted: nobody knows of it
+def _exit_with_parent(lifeline: int, temporary_directory: str) -> None:
+    """Block until the fork server is gone, then stop this process and remove its temporary directory."""
+    os.read(lifeline, 1)
+    if not temporary_directory:
         os.kill(os.getpid(), signal.SIGTERM)
-
-
-def _end_with(parent: int, directory: str) -> None:
-    """Waits for the parent's end, in a thread."""
-    handle = open_process(parent)
-    if handle is not None and os.getppid() == parent:
-        wait_readable(handle)
-    while os.getppid() == parent:
-        time.sleep(_LOOK_SECONDS)
-    if not directory:
-        os.kill(os.getpid(), signal.SIGTERM)  # in order: its data stays
         return
-    # Renamed first: the store still writes, and would make the directory anew.
-    gone = f"{directory}.gone"
+    # Rename it first, because the store is still writing and would create files in it again.
+    renamed = f"{temporary_directory}.gone"
     with suppress(OSError):
-        os.rename(directory, gone)
-    for path in (gone, directory):
+        os.rename(temporary_directory, renamed)
+    for path in (renamed, temporary_directory):
         shutil.rmtree(path, ignore_errors=True)
     os._exit(1)
 
 
 if __name__ == "__main__":
-    serve(socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2]))
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is meant for the parent.
+    server = ForkServer(socket.socket(fileno=int(sys.argv[1])), int(sys.argv[2]))
+    server.preload(sys.argv[3:])
+    server.serve()

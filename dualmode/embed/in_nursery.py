@@ -1,11 +1,11 @@
-"""Does: a member in the program's own trio loop, as one task of a nursery.
+"""Run a member as a task in the program's own trio event loop.
 
     async with trio.open_nursery() as nursery:
         url = await nursery.start(dualmode.run_member)
         async with dualmode.AsyncClient(url) as etcd: ...
         nursery.cancel_scope.cancel()
 
-For programs that are made of trio and want one process. Whatever blocks the loop stops the member too.
+This suits trio programs that want a single process. Anything that blocks the loop also blocks the member.
 """
 
 from __future__ import annotations
@@ -28,8 +28,11 @@ from dualmode.runtime import log
 async def run_member(
     *, task_status: trio.TaskStatus[str] = trio.TASK_STATUS_IGNORED, **options: Unpack[MemberOptions]
 ) -> None:
-    """Serves until cancelled, and closes in order. The keyword arguments are those of `Member`; `nursery.start` gives
-    the URL for clients. Raises ConfigError, StartError, and later whatever ended the member."""
+    """Run a member until it is cancelled, then shut it down gracefully.
+
+    The keyword arguments are those of `Member`, and `nursery.start` returns the client URL. Raises `ConfigError` or
+    `StartError` if the member cannot start, and later any error that stops it.
+    """
     chosen: dict[str, Any] = dict(options)
     plan = Plan(chosen)
     try:

@@ -1,173 +1,182 @@
-"""Does: starts members from the template process, and holds on to them: `fork_server.py` is the other end."""
+"""Start servers through the fork server and track their processes. `fork_server.py` describes the protocol."""
 
 from __future__ import annotations
 
-import itertools
 import json
+import math
 import os
-import signal
 import socket
 import subprocess
 import sys
 import threading
 import time
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from dualmode import limits
-from dualmode.client.readiness import open_process, wait_readable
 from dualmode.errors import StartError
+from dualmode.runtime import platform
 
-ANSWER_BYTES: Final = 64 * 1024
+if TYPE_CHECKING:
+    from dualmode.embed.fork_server import Request
+
+#: Several threads may wait for one process. A thread notices within this time that another has read its status line.
+_RECHECK_SECONDS: Final = 0.05
+#: The first request waits for the fork server's imports, which can be slow on a busy machine.
+_FORK_TIMEOUT_SECONDS: Final = 120.0
 
 
-class Template:
-    """The process that members are forked from; one per program, made when it is first wanted."""
+class Launcher:
+    """The owner of one fork server, which is started when it is first needed and preloads `modes`."""
 
-    def __init__(self) -> None:
+    def __init__(self, modes: Sequence[str]) -> None:
+        self._modes = modes
         self._lock = threading.Lock()
-        self._requests: socket.socket | None = None
+        self._control: socket.socket | None = None
         self._process: subprocess.Popen[bytes] | None = None
-        self._numbers = itertools.count()
+        if hasattr(os, "register_at_fork"):
+            os.register_at_fork(after_in_child=self._leave_to_parent)
 
     def prepare(self) -> None:
-        """Lets it begin with its imports, which take the better part of a second."""
+        """Start the fork server without waiting, so that its imports overlap with the caller's work."""
         with self._lock:
-            self._ready()
+            self._connect()
 
-    def fork(self, directory: str, flags: list[str], log: int) -> Process:
-        """A new member. Raises StartError."""
-        ours, theirs = os.pipe()
+    def fork(
+        self, arguments: Sequence[str], environment: Mapping[str, str], log: int, temporary_directory: str = ""
+    ) -> Process:
+        """Start `dualmode ARGUMENTS` with its output in the descriptor `log`. Raises `StartError` on failure."""
+        request: Request = {
+            "arguments": list(arguments),
+            "environment": dict(environment),
+            "temporary_directory": temporary_directory,
+        }
+        status, remote = socket.socketpair()
         try:
-            with self._lock:
-                return Process(self._ask(directory, flags, [theirs, log]), ours)
+            with suppress(ConnectionError):  # `Process` reports that the fork server is gone.
+                with remote, self._lock:
+                    socket.send_fds(self._connect(), [b"f"], [remote.fileno(), log])
+                status.sendall(json.dumps(request).encode() + b"\n")
+            return Process(status)
         except BaseException:
-            os.close(ours)  # by which a member that is there nevertheless learns that nobody wants it
+            status.close()  # A server that has been forked nevertheless notices this and stops.
             raise
-        finally:
-            os.close(theirs)
 
-    def _ask(self, directory: str, flags: list[str], descriptors: list[int]) -> int:
-        """The number of the member's process."""
-        requests = self._ready()
-        request = next(self._numbers)
-        try:
-            socket.send_fds(requests, [json.dumps([request, directory, flags]).encode()], descriptors)
-            while answer := requests.recv(ANSWER_BYTES):
-                answered, number, fault = json.loads(answer)
-                if fault:
-                    raise StartError(f"this Python cannot run members: {fault}")
-                if answered == request:  # others are for somebody who was interrupted before they came
-                    return int(number)
-        except ConnectionError:
-            pass
-        raise StartError("the process that members are forked from has ended; what it said is on the standard error")
-
-    def leave_to_parent(self) -> None:
-        """In a forked child: it makes one of its own when it wants one."""
-        self._lock = threading.Lock()  # a thread of the parent may have held the old one
+    def _leave_to_parent(self) -> None:
+        """Forget the parent's fork server in a forked child, which starts its own if it needs one."""
+        self._lock = threading.Lock()  # A thread of the parent may have held the old one.
         if self._process is not None:
-            self._process.returncode = 0  # or Python complains that it was not waited for
+            self._process.returncode = 0  # Otherwise Python warns that the process was not waited for.
         self._process = None
 
-    def _ready(self) -> socket.socket:
-        if self._requests is not None:
+    def _connect(self) -> socket.socket:
+        platform.require_posix("start a member")
+        if self._control is not None:
             if self._process is not None and self._process.poll() is None:
-                return self._requests
-            self._requests.close()
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with theirs:
-            self._process = subprocess.Popen(  # noqa: S603 - our own program
-                [sys.executable, "-P", "-m", "dualmode.embed.fork_server", str(theirs.fileno()), str(os.getpid())],
+                return self._control
+            self._control.close()
+        self._control, remote = socket.socketpair()
+        command = [sys.executable, "-P", "-m", "dualmode.embed.fork_server", str(remote.fileno()), str(os.getpid())]
+        # This program may have found dualmode where a new interpreter would not look. -P keeps the current directory
+        # out of the path, so that a `json.py` there cannot break a member.
+        import_path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
+        with remote:
+            self._process = subprocess.Popen(  # noqa: S603  # The command is this package's own module.
+                [*command, *self._modes],
                 stdin=subprocess.DEVNULL,
-                pass_fds=(theirs.fileno(),),
+                pass_fds=(remote.fileno(),),
                 process_group=0,
-                env=_environment(),
+                env={**os.environ, "PYTHONPATH": import_path},
             )
-        self._requests = ours
-        return ours
+        return self._control
 
 
 class Process:
-    """A member's process. `line` says that it serves, and by its end that it has ended."""
+    """A forked server, observed through its status socket."""
 
-    def __init__(self, pid: int, line: int) -> None:
-        self.pid = pid
-        self._line: int | None = line
-        self._handle = open_process(pid)
-        self._has_ended = self._is_ready = False
-        self._reading = threading.Lock()
+    def __init__(self, status: socket.socket) -> None:
+        """Wait until the process has been forked. Raises `StartError` if that fails."""
+        self.pid = 0
+        #: None while the process runs, or if the fork server exited first. A negative code is a signal.
+        self.exit_code: int | None = None
+        self._status = status
+        self._owner_pid = os.getpid()
+        self._reading = threading.RLock()
+        self._partial_line = b""
+        self._error = ""
+        self._has_exited = self._is_ready = False
+        if not self._wait_for(lambda: bool(self.pid) or self._has_exited, _FORK_TIMEOUT_SECONDS):
+            raise StartError(f"the fork server did not start a member within {_FORK_TIMEOUT_SECONDS:g} s")
+        if self._error:
+            raise StartError(f"this Python cannot run members: {self._error}")
+        if not self.pid:
+            raise StartError("the fork server that starts members has exited; see the standard error for the cause")
 
-    def wait_ready(self, timeout: float) -> bool | None:
-        """True once it serves, False when it has ended before, None when neither has come in time."""
-        if not self._is_ready and not self._listen(timeout):
-            return None
-        return self._is_ready
+    def wait_ready(self, timeout_seconds: float) -> bool | None:
+        """Return True once the server is ready, False if it exits first, or None if the timeout passes."""
+        return self._is_ready if self._wait_for(lambda: self._is_ready or self._has_exited, timeout_seconds) else None
+
+    def wait(self, timeout_seconds: float | None) -> bool:
+        """Wait until the process has exited. Return False if the timeout passes first."""
+        return self._wait_for(lambda: self._has_exited, timeout_seconds)
 
     def is_running(self) -> bool:
+        """Return whether the process exists. A process that is stopped by a signal counts as running."""
         return not self.wait(0)
 
-    def wait(self, timeout: float | None) -> bool:
-        """Whether it has ended, at the latest after so many seconds."""
-        if self._handle is not None:
-            self._has_ended = self._has_ended or wait_readable(self._handle, timeout)
-            return self._has_ended
-        deadline = float("inf") if timeout is None else time.monotonic() + timeout
-        while not self._has_ended:
-            try:
-                os.kill(self.pid, 0)
-            except OSError:  # of a stranger that has got its number one may know nothing
-                self._has_ended = True
-            else:
-                left = deadline - time.monotonic()
-                self._listen(max(0, min(left, limits.EMBED_LOOK_SECONDS)))
-                if left <= 0:
-                    break
-        return self._has_ended
-
-    def _listen(self, timeout: float) -> bool:
-        """Whether the line has said something in time. One thread reads: others would wait for what has been read."""
-        was_ready = self._is_ready
-        if self._line is None or not self._reading.acquire(timeout=max(0, timeout)):
-            return False
-        try:
-            if self._is_ready != was_ready:
-                return True
-            if not wait_readable(self._line, timeout):
-                return False
-            if os.read(self._line, 16):
-                self._is_ready = True
-            else:
-                self._has_ended = True
-            return True
-        finally:
-            self._reading.release()
-
-    def send(self, number: int) -> None:
-        """A signal; nothing when it has ended."""
-        if self.wait(0):
-            return
-        with suppress(ProcessLookupError):
-            if self._handle is not None and hasattr(signal, "pidfd_send_signal"):
-                signal.pidfd_send_signal(self._handle, number)
-            else:
+    def send_signal(self, number: int) -> None:
+        """Send a signal, unless the process has exited."""
+        if self.is_running():
+            with suppress(ProcessLookupError):
                 os.kill(self.pid, number)
 
-    def forget(self) -> None:
-        """After its end. Once: the numbers belong to other files of the program from then on."""
-        line, handle = self._line, self._handle
-        self._line, self._handle = None, None
-        for descriptor in (line, handle):
-            if descriptor is not None:
-                os.close(descriptor)
+    def _wait_for(self, condition: Callable[[], bool], timeout_seconds: float | None) -> bool:
+        deadline = math.inf if timeout_seconds is None else time.monotonic() + timeout_seconds
+        while True:
+            self._update()
+            if condition():
+                return True
+            wait_seconds = min(deadline - time.monotonic(), _RECHECK_SECONDS)
+            if wait_seconds <= 0:
+                return False
+            descriptor = self._status.fileno()
+            if descriptor < 0 or os.getpid() != self._owner_pid:
+                time.sleep(wait_seconds)
+            else:
+                with suppress(OSError):  # Another thread has closed the socket.
+                    platform.wait_readable(descriptor, wait_seconds)
+
+    def _update(self) -> None:
+        """Process the status lines that have arrived."""
+        if os.getpid() != self._owner_pid:  # A forked child must not consume its parent's lines.
+            try:
+                os.kill(self.pid, 0)
+            except OSError:
+                self._has_exited = True
+            return
+        with self._reading:
+            while not self._has_exited and platform.wait_readable(self._status.fileno(), 0):
+                try:
+                    data = self._status.recv(4096)
+                except ConnectionError:
+                    data = b""
+                *lines, self._partial_line = (self._partial_line + data).split(b"\n")
+                for line in lines:
+                    self._note(*line.decode().partition(" ")[::2])
+                if not data or self.exit_code is not None:
+                    self._has_exited = True
+                    self._status.close()
+
+    def _note(self, event: str, value: str) -> None:
+        if event == "pid":
+            self.pid = int(value)
+        elif event == "ready":
+            self._is_ready = True
+        elif event == "exit":
+            self.exit_code = int(value)
+        else:
+            self._error = value
 
 
-TEMPLATE = Template()
-os.register_at_fork(after_in_child=TEMPLATE.leave_to_parent)
-
-
-def _environment() -> dict[str, str]:
-    """The program's, with its import path: a program may have found us where a new interpreter would not look. (With -P
-    that adds nothing of its own: a `json.py` in the current folder is no business of a member.)"""
-    path = os.pathsep.join(entry or os.getcwd() for entry in sys.path)
-    return {**os.environ, "PYTHONPATH": path}
+#: The launcher of this program's embedded members.
+LAUNCHER: Final = Launcher(["member"])

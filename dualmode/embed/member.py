@@ -1,10 +1,10 @@
-"""Does: a member in a process of its own, as an object of a Python program.
+"""A member that runs in its own process and is controlled by a Python program.
 
     with dualmode.Member() as member:
         with member.client() as etcd:
             etcd.put("hello", "world")
 
-The process ends with the program, however that ends: see `fork_server.py`.
+The process exits when the program does, for whatever reason; see `fork_server.py`.
 """
 
 from __future__ import annotations
@@ -15,26 +15,31 @@ import threading
 import time
 import weakref
 from collections.abc import Callable
-from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, Unpack
+from typing import IO, TYPE_CHECKING, Any, Final, NoReturn, TypeVar, Unpack
 
-from dualmode import limits
 from dualmode.client.core.interruptions import is_of_signal_handler
-from dualmode.embed.launcher import TEMPLATE, Process
+from dualmode.embed.launcher import LAUNCHER, Process
 from dualmode.errors import StartError
 
-if TYPE_CHECKING:  # what a program needs of these it loads while the template does its own imports
+if TYPE_CHECKING:  # Imported on first use, so that these imports overlap with the fork server's.
     from dualmode.client.public.asynchronous import AsyncClient
     from dualmode.client.public.synchronous import Client
     from dualmode.embed.options import MemberOptions
     from dualmode.embed.plan import Plan
 
+_Client = TypeVar("_Client")
+
+START_TIMEOUT_SECONDS: Final = 60.0
+#: How long a wait continues without a quorum, in case another thread is about to restore it.
+_OBSTACLE_GRACE_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.02
 _LOG_BYTES: Final = 64 * 1024
-#: While a member starts, its cluster is asked this often whether it can.
+#: While a member starts, its cluster is checked this often for a lost quorum.
 _SLICE_SECONDS: Final = 0.5
 
 
-class Held:
-    """What belongs to a member outside of this program's memory."""
+class _Resources:
+    """The process, ports, directory and log file of a member."""
 
     def __init__(self, plan: Plan, log: IO[bytes]) -> None:
         self.process: Process | None = None
@@ -42,79 +47,81 @@ class Held:
         self._log = log
 
     def clean_up(self, owner: int) -> None:
-        """At `close`, when nobody knows the member any more, or at the program's end; not in a forked child."""
+        """Stop the process and release everything, unless this is a forked child of the process `owner`.
+
+        Runs on `close`, when the member is garbage collected, or when the program exits.
+        """
         if os.getpid() != owner:
             return
         if self.process is not None:
-            self.process.send(signal.SIGKILL if self._plan.directory else signal.SIGTERM)
-            self.process.send(signal.SIGCONT)
+            self.process.send_signal(signal.SIGKILL if self._plan.directory else signal.SIGTERM)
+            self.process.send_signal(signal.SIGCONT)
             self.process.wait(None)
-            self.process.forget()
         self._plan.release()
         self._log.close()
 
 
 class Member:
-    """A member of etcd that this program owns.
+    """An etcd member that this program owns, running in a separate process.
 
-    Without arguments it is a cluster of its own on free ports, with a temporary data dir that goes when it is closed.
-    The keyword arguments are the options of `dualmode member`. As a context manager it serves when the block begins and
-    is closed at its end.
+    By default it is a single-member cluster on free ports, with a temporary data directory that `close` removes. The
+    keyword arguments are the options of `dualmode member`. As a context manager, it is ready when the block begins and
+    is closed when the block ends.
     """
 
     def __init__(self, **options: Unpack[MemberOptions]) -> None:
-        """Raises TypeError for an option that there is not. Nothing is started yet."""
-        TEMPLATE.prepare()
+        """Configure the member without starting it. Raises `TypeError` for an unknown option."""
+        LAUNCHER.prepare()
         from dualmode.embed.plan import Plan
 
-        self._hold(Plan(dict(options)))
+        self._initialize(Plan(dict(options)))
 
     @classmethod
-    def _of(cls, plan: Plan) -> Member:
-        """For a cluster, which plans its members itself."""
+    def _from_plan(cls, plan: Plan) -> Member:
+        """Create a member from a plan that a cluster has made."""
         member = cls.__new__(cls)
-        member._hold(plan)
+        member._initialize(plan)
         return member
 
-    def _hold(self, plan: Plan) -> None:
-        import tempfile  # as the above
+    def _initialize(self, plan: Plan) -> None:
+        import tempfile  # Imported late for the same reason as the modules above.
 
         self._plan = plan
         self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115 - closed with the member
-        #: What outlives this object until it is cleaned up.
-        self._held = Held(plan, self._log)
+        #: Kept in a separate object so that the finalizer does not keep the member alive.
+        self._resources = _Resources(plan, self._log)
         self._owner = os.getpid()
         self._is_frozen = False
         self._launching = threading.Lock()
-        #: Of one of a cluster: why it cannot serve, as far as the cluster knows.
-        self._hindrance: Callable[[], str] = str
-        #: What is left of the log when its file is closed.
-        self._last_words = ""
-        self._end = weakref.finalize(self, self._held.clean_up, self._owner)
+        #: Returns the reason why the member's cluster keeps it from serving, or an empty string.
+        self._obstacle: Callable[[], str] = str
+        #: The end of the log, saved before its file is closed.
+        self._final_log = ""
+        self._finalizer = weakref.finalize(self, self._resources.clean_up, self._owner)
 
     def __repr__(self) -> str:
         return f"<dualmode.Member {self.name!r} at {self.url}, {'running' if self.is_running else 'not running'}>"
 
     def __reduce__(self) -> NoReturn:
-        """Where processes are not forked, what they are given is pickled."""
-        raise TypeError("a member belongs to the process that made it: give others its url")
+        """Refuse to be pickled, which would happen when the member is passed to a spawned process."""
+        raise TypeError("a member belongs to the process that created it: pass its url to other processes")
 
     @property
     def name(self) -> str:
-        """As other members know it."""
+        """The name of the member in its cluster."""
         return self._plan.name
 
     @property
     def _process(self) -> Process | None:
-        """None before the first start."""
-        return self._held.process
+        """The member's process, or None before the first start."""
+        return self._resources.process
 
-    # --- Its life --------------------------------------------------------------------------------------------
+    def start(self, timeout: float = START_TIMEOUT_SECONDS) -> Member:
+        """Start, restart or thaw the member, wait until it is ready, and return it.
 
-    def start(self, timeout: float = limits.EMBED_START_SECONDS) -> Member:
-        """Starts it, also after `stop` or `kill`, thaws it if it is frozen, and returns when it serves. Raises
-        StartError with what it said."""
-        import dualmode.client.public.synchronous  # noqa: F401 - nearly everybody wants it next, and the template is busy yet
+        Raises `StartError`, with the member's log, if it exits or is not ready within `timeout` seconds.
+        """
+        import dualmode.client.public.synchronous  # noqa: F401  # Import it while the fork server is still busy.
 
         self.launch()
         self.thaw()
@@ -122,96 +129,99 @@ class Member:
         return self
 
     def launch(self) -> None:
-        """Starts it without waiting: the members of a new cluster serve only together."""
+        """Start the member without waiting, so that all members of a new cluster can start together."""
         self._check_owner()
-        if not self._end.alive:
-            raise RuntimeError(f"member {self.name!r} is closed, and its data may be gone: make a new one")
-        with self._launching:  # threads that want it started get one process
+        if not self._finalizer.alive:
+            raise RuntimeError(f"member {self.name!r} is closed, and its data may be gone: create a new one")
+        with self._launching:  # Concurrent calls must start only one process.
             if self.is_running:
                 return
-            if self._process is not None:
-                self._process.forget()
-                self._held.process = None
+            self._resources.process = None
             self._log.seek(0)
             self._log.truncate()
             self._is_frozen = False
-            self._held.process = TEMPLATE.fork(self._plan.directory, self._plan.flags, self._log.fileno())
+            self._resources.process = LAUNCHER.fork(
+                ["member", *self._plan.flags], _member_environment(), self._log.fileno(), self._plan.directory
+            )
 
-    def wait_ready(self, timeout: float = limits.EMBED_START_SECONDS) -> None:
-        """Until it serves. Raises StartError."""
-        fault, slice_seconds = "", min(timeout, _SLICE_SECONDS)
+    def wait_ready(self, timeout: float = START_TIMEOUT_SECONDS) -> None:
+        """Wait until the member serves clients. Raises `StartError` if it exits or `timeout` seconds pass."""
+        failure, slice_seconds = "", min(timeout, _SLICE_SECONDS)
         try:
             wait_until(
-                lambda: self._serves_within(slice_seconds) is not None, timeout, "did not serve", self._hindrance
+                lambda: self._is_ready_within(slice_seconds) is not None, timeout, "was not ready", self._obstacle
             )
         except TimeoutError as error:
-            fault = str(error)
-        if not self._serves_within(0):
-            self._give_up(fault)
+            failure = str(error)
+        if not self._is_ready_within(0):
+            self._fail_start(failure)
 
-    def _serves_within(self, timeout: float) -> bool | None:
-        """Whether its start has come to that; None when it has neither served nor ended in time."""
+    def _is_ready_within(self, timeout: float) -> bool | None:
+        """Return True once the member is ready, False if it has exited first, or None after `timeout` seconds."""
         return self._process is not None and self._process.wait_ready(timeout)
 
-    def _give_up(self, fault: str) -> NoReturn:
-        """Ends a start that has come to nothing. Raises StartError."""
-        fault = fault if self.is_running else "did not start"
+    def _fail_start(self, failure: str) -> NoReturn:
+        """Kill the member and raise `StartError` with its log."""
+        failure = failure if self.is_running else "did not start"
         self.kill()
-        raise StartError(f"member {self.name!r} {fault}:\n{self.log()}")
+        raise StartError(f"member {self.name!r} {failure}:\n{self.log()}")
 
     def stop(self) -> None:
-        """An orderly end; the data stays, and `start` goes on from there."""
+        """Shut the member down gracefully. Its data is kept for the next `start`."""
         self._check_owner()
         from dualmode.client.drivers import blocking
 
         blocking.leave(self.url)
-        self._end_by(signal.SIGTERM)
+        self._stop_with(signal.SIGTERM)
 
     def kill(self) -> None:
-        """What a crash looks like."""
-        self._end_by(signal.SIGKILL)
+        """Kill the member with SIGKILL, to simulate a crash. Its data is kept for the next `start`."""
+        self._stop_with(signal.SIGKILL)
 
     def freeze(self) -> None:
-        """It does nothing any more, as in a long pause of the machine."""
+        """Suspend the member's process, to simulate a machine that hangs."""
         self._signal(signal.SIGSTOP)
         self._is_frozen = True
 
     def thaw(self) -> None:
-        """It goes on."""
+        """Resume the member's process after `freeze`."""
         self._signal(signal.SIGCONT)
         self._is_frozen = False
 
     def close(self) -> None:
-        """Ends it for good; a temporary data dir goes too. Does nothing in a forked child: when a worker ends, all
-        `with` of the program that it was forked from end in it too."""
+        """Stop the member permanently and remove its data directory if that is temporary.
+
+        Does nothing in a forked child, so that a worker process that leaves its parent's `with` block does not stop the
+        member.
+        """
         if os.getpid() != self._owner:
             return
         if self._plan.directory:
-            self.kill()  # there is nothing to keep in order
+            self.kill()  # The data is discarded, so a graceful shutdown would only take longer.
         else:
             self.stop()
-        self._last_words = self.log()
-        self._end()
+        self._final_log = self.log()
+        self._finalizer()
 
     def wait(self, timeout: float | None = None) -> bool:
-        """Whether it does not run, at the latest after so many seconds; `log()` says why it has ended."""
+        """Wait until the member's process has exited. Return False if `timeout` seconds pass first."""
         return self._process is None or self._process.wait(timeout)
 
     @property
     def is_running(self) -> bool:
-        """Whether its process is there; a frozen one is."""
+        """Whether the member's process exists. A frozen member counts as running."""
         return self._process is not None and self._process.is_running()
 
     @property
     def pid(self) -> int:
-        """Of its process; 0 before the first start."""
+        """The ID of the member's process, or 0 before the first start."""
         return 0 if self._process is None else self._process.pid
 
     def log(self) -> str:
-        """The end of what it has said since its start."""
+        """Return the last 64 KiB that the member has logged since it was last started."""
         if self._log.closed:
-            return self._last_words
-        descriptor = self._log.fileno()  # whose place the member has too: it must not be moved
+            return self._final_log
+        descriptor = self._log.fileno()  # The member shares the file offset, so the read must not move it.
         size = os.fstat(descriptor).st_size
         return os.pread(descriptor, _LOG_BYTES, max(0, size - _LOG_BYTES)).decode(errors="replace")
 
@@ -219,17 +229,17 @@ class Member:
         if os.getpid() != self._owner:
             raise RuntimeError(f"member {self.name!r} belongs to process {self._owner}, which this one was forked from")
 
-    def _end_by(self, number: int) -> None:
+    def _stop_with(self, number: int) -> None:
         self._check_owner()
         if self._process is not None:
-            self._process.send(number)
-            self._process.send(signal.SIGCONT)  # it may be frozen
+            self._process.send_signal(number)
+            self._process.send_signal(signal.SIGCONT)  # It may be frozen.
             self._process.wait(None)
 
     def _signal(self, number: int) -> None:
         self._check_owner()
         if self._process is not None:
-            self._process.send(number)
+            self._process.send_signal(number)
 
     def __enter__(self) -> Member:
         try:
@@ -241,47 +251,62 @@ class Member:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    # --- Its clients -----------------------------------------------------------------------------------------
-
     @property
     def url(self) -> str:
-        """Where it serves clients."""
+        """The URL at which the member serves clients."""
         return self._plan.url
 
     def client(self, **options: Any) -> Client:
-        """A client of this member; the arguments are those of `Client`. Over TLS it uses the member's own files where
-        no others are named."""
+        """Return a `Client` of this member. The keyword arguments are passed to `Client`.
+
+        Over TLS the client uses the member's own certificate files unless others are given.
+        """
         from dualmode.client.public.synchronous import Client
 
-        return Client(self.url, **{**self._plan.client_files, **options})
+        return kept_alive_by(Client(self.url, **{**self._plan.client_files, **options}), self)
 
     def async_client(self, **options: Any) -> AsyncClient:
-        """The same for asyncio and trio."""
+        """Return an `AsyncClient` of this member, configured as `client` does."""
         from dualmode.client.public.asynchronous import AsyncClient
 
-        return AsyncClient(self.url, **{**self._plan.client_files, **options})
+        return kept_alive_by(AsyncClient(self.url, **{**self._plan.client_files, **options}), self)
+
+
+def kept_alive_by(client: _Client, server: object) -> _Client:
+    """Return `client`, and keep `server` from being garbage collected, which would stop it, while the client exists."""
+    weakref.finalize(client, id, server)
+    return client
+
+
+def _member_environment() -> dict[str, str]:
+    """Return this program's environment without the variables that would configure a member or notify systemd."""
+    ignored = ("ETCD_", "DUALMODE_", "NOTIFY_SOCKET")
+    return {name: value for name, value in os.environ.items() if not name.startswith(ignored)}
 
 
 def wait_until(
-    is_true: Callable[[], bool], timeout: float, what: str, hindrance: Callable[[], str] = lambda: ""
+    is_true: Callable[[], bool], timeout: float, what: str, obstacle: Callable[[], str] = lambda: ""
 ) -> None:
-    """Looks again and again. Raises TimeoutError naming `what` and what the last look met with; earlier, when the
-    `hindrance` that there is has not gone for some seconds."""
-    begun = free = time.monotonic()
+    """Poll `is_true` until it returns True, treating an exception as False.
+
+    Raises `TimeoutError`, with `what` and the last problem, after `timeout` seconds, or earlier if `obstacle` keeps
+    returning a reason for several seconds.
+    """
+    started_at = unblocked_at = time.monotonic()
     while True:
-        trouble = ""
+        problem = ""
         try:
             if is_true():
                 return
         except Exception as error:
             if is_of_signal_handler(error):
                 raise
-            trouble = str(error)
+            problem = str(error)
         now = time.monotonic()
-        if hinders := hindrance():
-            trouble = hinders
+        if blocked_by := obstacle():
+            problem = blocked_by
         else:
-            free = now
-        if now - begun > timeout or now - free > limits.EMBED_MINORITY_SECONDS:
-            raise TimeoutError(f"{what} within {now - begun:.3g} s" + (trouble and f": {trouble}"))
-        time.sleep(limits.EMBED_LOOK_SECONDS)
+            unblocked_at = now
+        if now - started_at > timeout or now - unblocked_at > _OBSTACLE_GRACE_SECONDS:
+            raise TimeoutError(f"{what} within {now - started_at:.3g} s" + (problem and f": {problem}"))
+        time.sleep(_POLL_SECONDS)

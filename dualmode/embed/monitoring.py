@@ -1,6 +1,6 @@
-"""Does: asks a member how it is by its pages for monitoring, which answer everybody.
+"""Check a member through its health and metrics endpoints, which need no authentication.
 
-Where users are turned on calls tell nothing to a program without one, and a cluster does not know the program's users.
+With authentication enabled the gRPC status calls require a user, and a `Cluster` does not know the program's users.
 """
 
 from __future__ import annotations
@@ -13,23 +13,23 @@ from urllib.parse import urlsplit
 
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 
-#: The page reads from the store as a client does, so a majority has to answer. An alarm is no sign of the contrary.
+#: The check does a linearizable read, which needs a quorum. Alarms say nothing about the quorum.
 _HEALTH: Final = "/health?exclude=NOSPACE&exclude=CORRUPT"
 
 
-def is_with_a_majority(url: str, files: Mapping[str, Any], timeout_seconds: float) -> bool:
-    """Whether the member at `url` is one of a cluster that has a leader. `files` are those of a client of it."""
+def has_quorum(url: str, files: Mapping[str, Any], timeout_seconds: float) -> bool:
+    """Return whether the member at `url` has a quorum. `files` are the TLS arguments of its clients."""
     return _page(url, _HEALTH, files, timeout_seconds) is not None
 
 
 def leads(url: str, files: Mapping[str, Any], timeout_seconds: float) -> bool:
-    """Whether it says so and a majority agrees."""
+    """Return whether the member at `url` is the leader and has a quorum."""
     metrics = _page(url, "/metrics", files, timeout_seconds) or b""
-    return b"\netcd_server_is_leader 1\n" in metrics and is_with_a_majority(url, files, timeout_seconds)
+    return b"\netcd_server_is_leader 1\n" in metrics and has_quorum(url, files, timeout_seconds)
 
 
 def _page(url: str, path: str, files: Mapping[str, Any], timeout_seconds: float) -> bytes | None:
-    """None when it does not come, or tells of a fault."""
+    """Return the body of a GET request, or None if the request fails or the status is not 200."""
     connection = _connection(url, files, timeout_seconds)
     try:
         connection.request("GET", path)
@@ -48,7 +48,7 @@ def _connection(url: str, files: Mapping[str, Any], timeout_seconds: float) -> h
     options = ClientTlsOptions(
         cert_file=files.get("cert_file", ""),
         key_file=files.get("key_file", ""),
-        insecure_skip_verify=True,  # whoever asks knows whose port it is
+        insecure_skip_verify=True,  # The caller has reserved this port for the member.
         protocols=("http/1.1",),
     )
     context = ClientTls(options).context(time.monotonic())

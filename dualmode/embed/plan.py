@@ -1,4 +1,4 @@
-"""Does: completes what a program says of a member: free ports, a temporary data dir, URLs that fit together."""
+"""Complete the options of an embedded member with free ports, a temporary data directory and matching URLs."""
 
 from __future__ import annotations
 
@@ -14,24 +14,26 @@ from dualmode.embed.ports import Port
 from dualmode.embed.tls import CLIENTS, PEERS, Side, check_urls, client_files, scheme_of
 from dualmode.errors import ConfigError, StartError
 
-#: Log files of a temporary member: the room of a large one is taken, and read, at each start.
-EMBED_SEGMENT_BYTES: Final = 4 * 1024 * 1024
+#: The WAL segment size of a temporary member. A segment is allocated and read at each start, so it is kept small.
+TEMPORARY_SEGMENT_BYTES: Final = 4 * 1024 * 1024
 
 
 class Plan:
-    """The options of one member, and what is held for it until `release`."""
+    """The options of one member, and the ports and directory that are reserved for it until `release`."""
 
     def __init__(self, options: dict[str, Any], ports: Sequence[Port] = ()) -> None:
-        """`ports` are reserved ones among the options. Raises TypeError for an option that there is not, StartError for
-        one that would do nothing."""
+        """Complete `options`. `ports` are already reserved for URLs among them.
+
+        Raises `TypeError` for an unknown option and `StartError` for one that would have no effect.
+        """
         flags_of(options)
         self.options = options
-        #: To be removed at the end; empty where the program has named a data dir. Whoever runs the member makes it: if
-        #: the program is killed before, there is nothing to remove.
+        #: The temporary directory, or an empty string if the program has chosen a data directory. The process that runs
+        #: the member creates it, so nothing is left behind if the program is killed earlier.
         self.directory = ""
         self._ports = list(ports)
         if "config_file" in options:
-            self._known = {**options, **_told_by_file(self.flags)}
+            self._known = {**options, **_settings_from_file(self.flags)}
         else:
             self._complete()
             self._known = options
@@ -43,8 +45,8 @@ class Plan:
         if "data_dir" not in options:
             self.directory = str(Path(tempfile.gettempdir(), f"dualmode-{os.urandom(8).hex()}"))
             options["data_dir"] = str(Path(self.directory, "data"))
-            options.setdefault("unsafe_no_fsync", True)  # it is gone after a crash anyway
-            options.setdefault("wal_segment_bytes", EMBED_SEGMENT_BYTES)
+            options.setdefault("unsafe_no_fsync", True)  # The data is discarded after a crash anyway.
+            options.setdefault("wal_segment_bytes", TEMPORARY_SEGMENT_BYTES)
         options.setdefault("log_level", "warn")
         self._choose_urls(CLIENTS)
         options.setdefault("advertise_client_urls", options["listen_client_urls"])
@@ -62,7 +64,7 @@ class Plan:
         self.options[side.urls] = self._free_port().url(scheme_of(self.options, side))
 
     def _with_port(self, url: str) -> str:
-        """Port 0 asks for a free one; which it is the member's clients have to know."""
+        """Return `url` with port 0 replaced by a free port, because clients must know the number."""
         place = url.strip().removesuffix("/")
         return f"{place.removesuffix(':0')}:{self._free_port().number}" if place.endswith(":0") else url
 
@@ -73,22 +75,22 @@ class Plan:
 
     @property
     def flags(self) -> list[str]:
-        """As the program `dualmode member` takes them."""
+        """The options as flags of `dualmode member`."""
         return flags_of(self.options)
 
     @property
     def url(self) -> str:
-        """Where clients are served."""
+        """The URL at which the member serves clients."""
         return _texts(self._known["advertise_client_urls"])[0]
 
     @property
     def client_files(self) -> dict[str, Any]:
-        """The arguments for TLS of a client of this program."""
+        """The TLS arguments for a client of this member."""
         directory = Path(self._known["data_dir"])
         return client_files(self._known, str(directory / "fixtures" / "client" / "cert.pem"))
 
     def release(self) -> None:
-        """Gives back the ports, and removes a temporary data dir."""
+        """Release the ports and remove the temporary directory."""
         for port in self._ports:
             port.release()
         if self.directory:
@@ -99,8 +101,8 @@ def _texts(value: str | Sequence[str]) -> list[str]:
     return value.split(",") if isinstance(value, str) else list(value)
 
 
-def _told_by_file(flags: Sequence[str]) -> dict[str, Any]:
-    """What clients have to know of a member with a configuration file. Raises StartError."""
+def _settings_from_file(flags: Sequence[str]) -> dict[str, Any]:
+    """Return the options that clients need from a member with a configuration file. Raises `StartError`."""
     from dualmode.config.load import load
     from dualmode.config.option import Mode
     from dualmode.config.settings import MemberSettings

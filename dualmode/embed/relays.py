@@ -1,8 +1,8 @@
-"""Does: relays between the members of a cluster, so that one of them can be cut off from the others.
+"""TCP relays in front of the peer ports of a cluster, which can isolate one member from the others.
 
-A thread with a loop of its own carries the bytes. Which member a connection comes from is asked of the kernel: whose
-descriptor it is, of the processes that are members. That takes long where a machine has many connections, so it is
-asked only while somebody is cut off, and never on the loop: what members say to each other would wait for it.
+A thread with its own event loop forwards the bytes. Connections may be encrypted, so the member that opened one is
+identified by asking the kernel which process owns the socket. That is slow on a machine with many connections, so it is
+done only while a member is isolated, and never on the loop.
 """
 
 from __future__ import annotations
@@ -17,66 +17,90 @@ from typing import Final
 
 from dualmode.embed.ports import Port
 
-_PIECE_BYTES: Final = 256 * 1024
-_ESTABLISHED: Final = "01"
+_CHUNK_BYTES: Final = 256 * 1024
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class _Carried:
-    """One connection: whom it leads to, its two ports at the side of who dialled, and how it is ended."""
+@dataclass(slots=True, eq=False)
+class _Connection:
+    """One relayed connection."""
 
-    name: str
+    destination: str
+    #: The local and the remote port, as the member that opened the connection sees them.
     ports: tuple[int, int]
     writers: tuple[asyncio.StreamWriter, asyncio.StreamWriter]
+    is_cut: bool = False
+
+    def abort(self) -> None:
+        for writer in self.writers:
+            writer.transport.abort()
 
 
 class Relays:
-    """One relay for each member, on a port of its own."""
+    """One relay for each member, each on its own port."""
 
-    def __init__(self, pids: Callable[[], dict[str, int]]) -> None:
-        """`pids` gives the processes of the members, by name."""
+    def __init__(self, pids: Callable[[], dict[str, int]], *, is_silent: bool = False) -> None:
+        """Start the thread. `pids` returns the process of each member, by name.
+
+        The connections of an isolated member are reset. With `is_silent` they stay open until `heal` and their bytes
+        are discarded, as behind a broken switch.
+        """
         self._pids = pids
-        self._owner = os.getpid()
+        self._is_silent = is_silent
+        self._owner_pid = os.getpid()
         self._ports: list[Port] = []
-        self._cut_off: set[str] = set()
-        self._carried: set[_Carried] = set()
+        self._isolated: set[str] = set()
+        self._connections: set[_Connection] = set()
         self._servers: list[asyncio.Server] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="dualmode relays", daemon=True)
         self._thread.start()
 
     def open(self, name: str, port: int, scheme: str = "http") -> str:
-        """The URL at which others reach the member `name`, which listens on `port`."""
+        """Add a relay to the member `name`, which listens on `port`, and return the URL of the relay."""
         reserved = Port()
         self._ports.append(reserved)
 
-        async def carry(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with suppress(asyncio.CancelledError):  # by `close`; asyncio would complain to the program
-                await self._carry(name, port, reader, writer)
+        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            with suppress(asyncio.CancelledError):  # `close` cancels it, which asyncio would log as an error.
+                await self._relay(name, port, reader, writer)
 
-        started = asyncio.start_server(carry, "127.0.0.1", reserved.number)
+        started = asyncio.start_server(relay, "127.0.0.1", reserved.number)
         self._servers.append(asyncio.run_coroutine_threadsafe(started, self._loop).result())
         return reserved.url(scheme)
 
-    def cut_off(self, name: str) -> None:
-        """Nothing passes from and to this member any more."""
-        self._run(lambda: self._cut_off.add(name))  # from now on new connections ask for themselves
-        dialled = dialled_by(self._pids())
-        self._run(lambda: self._cut(name, dialled))
+    def isolate(self, name: str) -> None:
+        """Stop all traffic to and from the member `name`."""
+        self._run(lambda: self._isolated.add(name))  # From here on, new connections check for themselves.
+        owners = connection_owners(self._pids())
 
-    def is_cut_off(self, name: str) -> bool:
-        return name in self._cut_off
+        def cut_existing() -> None:
+            for connection in self._connections:
+                if name in (connection.destination, owners.get(connection.ports)):
+                    self._cut(connection)
+
+        self._run(cut_existing)
+
+    def is_isolated(self, name: str) -> bool:
+        """Return whether the member `name` is isolated."""
+        return name in self._isolated
 
     def heal(self) -> None:
-        """Everything passes again."""
-        self._run(self._cut_off.clear)
+        """End all isolation. Connections that have lost bytes are reset."""
+
+        def reset_cut_connections() -> None:
+            self._isolated.clear()
+            for connection in self._connections:
+                if connection.is_cut:
+                    connection.abort()
+
+        self._run(reset_cut_connections)
 
     def close(self) -> None:
-        """Ends the thread. Does nothing the second time, nor in a forked child, which has none."""
-        if os.getpid() != self._owner or self._loop.is_closed():
+        """Stop the thread. This does nothing the second time, or in a forked child."""
+        if os.getpid() != self._owner_pid or self._loop.is_closed():
             return
         self._run(self._close_servers)
-        asyncio.run_coroutine_threadsafe(_cancel_others(), self._loop).result()
+        asyncio.run_coroutine_threadsafe(_cancel_other_tasks(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
         self._loop.close()
@@ -84,10 +108,10 @@ class Relays:
             port.release()
 
     def _run(self, action: Callable[[], object]) -> None:
-        if os.getpid() != self._owner:
-            raise RuntimeError(f"the cluster belongs to process {self._owner}, which this one was forked from")
+        if os.getpid() != self._owner_pid:
+            raise RuntimeError(f"the cluster belongs to process {self._owner_pid}, which this one was forked from")
         if self._loop.is_closed():
-            raise RuntimeError("the cluster is closed: make a new one")
+            raise RuntimeError("the cluster is closed: create a new one")
 
         async def act() -> None:
             action()
@@ -98,71 +122,67 @@ class Relays:
         for server in self._servers:
             server.close()
 
-    def _cut(self, name: str, dialled: dict[tuple[int, int], str]) -> None:
-        for carried in self._carried:
-            if name in (carried.name, dialled.get(carried.ports)):
-                _end(carried)
+    def _cut(self, connection: _Connection) -> None:
+        connection.is_cut = True
+        if not self._is_silent:
+            connection.abort()
 
-    async def _is_cut(self, carried: _Carried) -> bool:
-        if not self._cut_off:
+    async def _touches_isolated_member(self, connection: _Connection) -> bool:
+        if not self._isolated:
             return False
-        if carried.name in self._cut_off:
+        if connection.destination in self._isolated:
             return True
-        dialled = await asyncio.to_thread(dialled_by, self._pids())
-        return dialled.get(carried.ports) in self._cut_off
+        owners = await asyncio.to_thread(connection_owners, self._pids())
+        return owners.get(connection.ports) in self._isolated
 
-    async def _carry(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _relay(self, name: str, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            there_reader, there_writer = await asyncio.open_connection("127.0.0.1", port)
+            member_reader, member_writer = await asyncio.open_connection("127.0.0.1", port)
         except OSError:
             writer.transport.abort()
             return
         ports = writer.get_extra_info("peername")[1], writer.get_extra_info("sockname")[1]
-        carried = _Carried(name, ports, (writer, there_writer))
-        self._carried.add(carried)
+        connection = _Connection(name, ports, (writer, member_writer))
+        self._connections.add(connection)
         try:
-            if not await self._is_cut(carried):
-                await asyncio.gather(_pipe(reader, there_writer), _pipe(there_reader, writer))
+            if await self._touches_isolated_member(connection):
+                self._cut(connection)
+            await asyncio.gather(_pipe(connection, reader, member_writer), _pipe(connection, member_reader, writer))
         finally:
-            self._carried.discard(carried)
-            _end(carried)
+            self._connections.discard(connection)
+            connection.abort()
 
 
-async def _cancel_others() -> None:
-    """Of this loop: servers and connections end with their tasks."""
+async def _cancel_other_tasks() -> None:
     others = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
     for task in others:
         task.cancel()
     await asyncio.gather(*others, return_exceptions=True)
-    await asyncio.sleep(0)  # the transports close their sockets
+    await asyncio.sleep(0)  # Let the transports close their sockets.
 
 
-async def _pipe(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    with suppress(OSError):
-        while data := await reader.read(_PIECE_BYTES):
-            writer.write(data)
-            await writer.drain()
-        writer.write_eof()
+async def _pipe(connection: _Connection, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Forward one direction of a connection until it is closed."""
+    try:
+        while data := await reader.read(_CHUNK_BYTES):
+            if not connection.is_cut:
+                writer.write(data)
+                await writer.drain()
+        if not connection.is_cut:
+            writer.write_eof()
+    except OSError:
+        if not connection.is_cut:
+            connection.abort()
 
 
-def _end(carried: _Carried) -> None:
-    for writer in carried.writers:
-        writer.transport.abort()
+def connection_owners(pids: dict[str, int]) -> dict[tuple[int, int], str]:
+    """Map the local and remote port of each TCP connection of the given processes to the name of its process."""
+    import psutil
 
-
-def dialled_by(pids: dict[str, int]) -> dict[tuple[int, int], str]:
-    """The connections of members: (local port, remote port) -> name of the member."""
-    with open("/proc/net/tcp") as table:
-        rows = [line.split() for line in table]
-    ports = {f"socket:[{row[9]}]": (_port(row[1]), _port(row[2])) for row in rows if row[3] == _ESTABLISHED}
-    found = {}
+    owners = {}
     for name, pid in pids.items():
-        with suppress(OSError):  # it has ended
-            for descriptor in os.listdir(f"/proc/{pid}/fd"):
-                with suppress(OSError, KeyError):
-                    found[ports[os.readlink(f"/proc/{pid}/fd/{descriptor}")]] = name
-    return found
-
-
-def _port(address: str) -> int:
-    return int(address.rpartition(":")[2], 16)
+        with suppress(psutil.Error):  # The process has exited.
+            for connection in psutil.Process(pid).net_connections("tcp4") if pid else ():
+                if connection.raddr:
+                    owners[connection.laddr.port, connection.raddr.port] = name
+    return owners

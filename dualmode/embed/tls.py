@@ -1,7 +1,7 @@
-"""Decides: which TLS options of a member make it serve TLS, and that none of them is given in vain.
+"""Derive an embedded member's URL schemes from its TLS options, and refuse TLS options that would have no effect.
 
-The program `dualmode member` goes by its URLs, as etcd does: with `http://` files for TLS are passed over. Here the
-URLs are mostly chosen for the program, so they follow the files.
+`dualmode member` follows its URLs, as etcd does, and ignores TLS files for `http://`. The URLs of an embedded member
+are usually chosen automatically, so they follow the files instead.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dualmode.errors import StartError
 
 @dataclass(frozen=True)
 class Side:
-    """Whom a listener serves: the option with its URLs, and the options that need TLS there."""
+    """The names of the URL and TLS options of the client listeners or the peer listeners."""
 
     urls: str
     certificate: str
@@ -52,17 +52,16 @@ PEERS: Final = Side(
 
 
 def scheme_of(options: Mapping[str, Any], side: Side) -> str:
-    """`https` or `http`, for a listener whose URL is chosen here. Raises StartError for an option that would do
-    nothing."""
+    """Return `https` or `http` for an automatic URL. Raises `StartError` for a TLS option without a certificate."""
     if options.get(side.certificate) or options.get(side.automatic):
         return "https"
     if idle := _given(options, side.others):
-        raise StartError(f"{idle} needs TLS: give {side.certificate} and its key too, or {side.automatic}=True")
+        raise StartError(f"{idle} needs TLS: also set {side.certificate} and its key, or {side.automatic}=True")
     return "http"
 
 
 def check_urls(options: Mapping[str, Any], side: Side, urls: Sequence[str]) -> None:
-    """Raises StartError for an option that would do nothing, since no URL that the program has chosen is of TLS."""
+    """Raise `StartError` if a TLS option is set but none of the given `urls` uses TLS."""
     idle = _given(options, (side.certificate, side.automatic, *side.others))
     if idle and not any(url.strip().startswith(("https://", "unixs://")) for url in urls):
         raise StartError(f"{idle} needs TLS, and {side.urls} has no URL with https: {', '.join(urls)}")
@@ -73,8 +72,10 @@ def _given(options: Mapping[str, Any], names: Sequence[str]) -> str:
 
 
 def client_files(options: Mapping[str, Any], self_signed: str) -> dict[str, Any]:
-    """What a client of this program shows and believes when it says nothing else. `self_signed` is where the member
-    keeps the certificate of `auto_tls`."""
+    """Return the default TLS arguments for a client of the member with these `options`.
+
+    `self_signed` is the path of the certificate that `auto_tls` generates.
+    """
     if not options.get("cert_file"):
         return {"ca_file": self_signed} if options.get("auto_tls") else {}
     files = {"ca_file": options.get("trusted_ca_file") or options["cert_file"]}

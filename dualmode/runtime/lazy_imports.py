@@ -1,14 +1,15 @@
-"""Does: libraries that are imported when they are first used, since imports are most of a member's start.
+"""Import libraries when they are first used, because imports are most of a server's start-up time.
 
     if TYPE_CHECKING:
         import httpx
     else:
         httpx = lazily("httpx")
 
-For what a server may never need. A function that needs a library alone imports it itself.
+Use this for a library that a server may never need and that many functions of a module use. If only one function uses
+it, import it there.
 
-A large one takes longer to import than a leader has between two heartbeats. Who comes to need it while clients are
-served awaits `import_aside` first.
+Importing a large library takes longer than a heartbeat interval. Code that first needs one while the server is running
+awaits `import_in_thread` beforehand.
 """
 
 from __future__ import annotations
@@ -19,25 +20,23 @@ from types import ModuleType
 from typing import Any
 
 
-class _Lazy(ModuleType):
-    """Stands for a module until somebody asks for something in it."""
+class _LazyModule(ModuleType):
+    """A stand-in that imports the real module on first attribute access. It is never put in `sys.modules`."""
 
     def __getattr__(self, name: str) -> Any:
-        if sys.modules.get(self.__name__) is self:  # see `garbage_collection`
-            del sys.modules[self.__name__]
         found = getattr(import_module(self.__name__), name)
         setattr(self, name, found)
         return found
 
 
-async def import_aside(name: str) -> None:
-    """Imports a module in a thread, while the loop goes on; does nothing where that was done before."""
+async def import_in_thread(name: str) -> None:
+    """Import the module `name` without blocking the event loop, unless it is already imported."""
     if name not in sys.modules:
-        import trio  # which not every program has that imports lazily
+        import trio  # The clients use this module too, and may not have trio.
 
         await trio.to_thread.run_sync(import_module, name)
 
 
 def lazily(name: str) -> ModuleType:
-    """What stands for the module `name`."""
-    return _Lazy(name)
+    """Return a stand-in for the module `name` that imports it on first use."""
+    return _LazyModule(name)

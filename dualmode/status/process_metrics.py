@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import os
 import resource
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dualmode.runtime.lazy_imports import import_aside
+from dualmode.runtime import platform
+from dualmode.runtime.lazy_imports import import_in_thread
 from dualmode.status.metrics import MetricsPage
 from dualmode.status.rpc_metrics import Bindings
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 def process_page() -> MetricsPage:
     """A metrics page that has the process on it; who serves binds the rest."""
     metrics = MetricsPage(ProcessPage().render)
-    metrics.look_first(partial(import_aside, "prometheus_client"))
+    metrics.look_first(partial(import_in_thread, "prometheus_client"))
     metrics.bind(process_bindings())
     return metrics
 
@@ -26,7 +26,7 @@ def process_page() -> MetricsPage:
 def process_bindings() -> Bindings:
     """Descriptors under etcd's names."""
     return {
-        "os_fd_used": lambda: len(os.listdir("/proc/self/fd")),
+        "os_fd_used": platform.open_descriptor_count,
         "os_fd_limit": lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
     }
 

@@ -70,9 +70,9 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """The slow half of a first start, its imports, begins beside the first tests, if any test will want it."""
     is_wanted = any(_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items)
     if is_wanted and not session.config.option.collectonly and not session.config.getoption("--etcd-endpoints"):
-        from dualmode.embed.launcher import TEMPLATE
+        from dualmode.embed.launcher import LAUNCHER
 
-        TEMPLATE.prepare()
+        LAUNCHER.prepare()
 
 
 @pytest.fixture(scope="session")

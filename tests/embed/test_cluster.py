@@ -59,7 +59,7 @@ def test_who_is_kept_away_is_not_waited_for() -> None:
             etcd.put("a", "b")
         other.freeze()
         with pytest.raises(
-            dualmode.StartError, match=r"no majority: m. is (frozen, m. is cut off|cut off, m. is frozen)"
+            dualmode.StartError, match=r"no quorum: m. is (frozen, m. is isolated|isolated, m. is frozen)"
         ):
             cluster.start()
         cluster.heal()
@@ -73,7 +73,7 @@ def test_nobody_leads_without_a_majority() -> None:
     with dualmode.Cluster() as cluster:
         for follower in cluster.followers:
             follower.kill()
-        with pytest.raises(TimeoutError, match=r"no leader was elected .*: m. does not run, m. does not run"):
+        with pytest.raises(TimeoutError, match=r"no leader was elected .*: m. is not running, m. is not running"):
             _ = cluster.leader
 
 
@@ -81,12 +81,12 @@ def test_one_that_cannot_serve_alone_says_who_is_missing() -> None:
     with dualmode.Cluster() as cluster:
         for member in cluster.members:
             member.kill()
-        with pytest.raises(dualmode.StartError, match=r"did not serve within .*: m2 does not run, m3 does not run"):
+        with pytest.raises(dualmode.StartError, match=r"was not ready within .*: m2 is not running, m3 is not running"):
             cluster.members[0].start()
         cluster.start()
         cluster.cut_off(lost := cluster.followers[0])
         lost.kill()
-        with pytest.raises(dualmode.StartError, match=r"did not serve within .*: it is cut off"):
+        with pytest.raises(dualmode.StartError, match=r"was not ready within .*: it is isolated"):
             lost.start()
 
 
@@ -101,7 +101,7 @@ def test_a_cluster_says_why_one_of_it_has_not_started() -> None:
 
 def test_a_cluster_cuts_off_nobody_else() -> None:
     cluster, stranger = dualmode.Cluster(1), dualmode.Member(name="m1")
-    with pytest.raises(ValueError, match=r"'m1' .* is none of <dualmode"):
+    with pytest.raises(ValueError, match=r"'m1' .* is not a member of <dualmode"):
         cluster.cut_off(stranger)
     cluster.close()
     stranger.close()

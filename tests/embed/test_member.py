@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import pickle
 import signal
@@ -15,7 +16,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.arguments import flags_of, source
-from dualmode.embed.launcher import TEMPLATE
+from dualmode.embed.launcher import LAUNCHER
 from dualmode.embed.member import wait_until
 from dualmode.embed.ports import Port
 from tests.embed.programs import ROOT
@@ -70,7 +71,7 @@ def test_a_closed_member_stays_closed_and_leaves_other_files_alone(tmp_path: Pat
         pass
     files = [(tmp_path / str(number)).open("w") for number in range(8)]  # they get the numbers that it had
     for start in (member.start, member.__enter__):
-        with pytest.raises(RuntimeError, match="make a new one"):
+        with pytest.raises(RuntimeError, match="create a new one"):
             start()
     member.close()
     for file in files:
@@ -124,7 +125,7 @@ def test_a_forked_child_leaves_the_member_alone() -> None:
         etcd.put("a", "1")
         child = os.fork()
         if child == 0:
-            member._end()
+            member._finalizer()
             found = etcd.get("a")
             os._exit(0 if found is not None and found.text == "1" else 1)
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
@@ -166,8 +167,8 @@ def test_an_interrupted_start_is_no_answer_to_the_next() -> None:
         raise KeyboardInterrupt
 
     member = dualmode.Member()
-    assert TEMPLATE._process is not None
-    TEMPLATE._process.send_signal(signal.SIGSTOP)  # it takes the request, and answers later
+    assert LAUNCHER._process is not None
+    LAUNCHER._process.send_signal(signal.SIGSTOP)  # it takes the request, and answers later
     before = signal.signal(signal.SIGALRM, interrupt)
     try:
         signal.setitimer(signal.ITIMER_REAL, 0.3)
@@ -175,7 +176,7 @@ def test_an_interrupted_start_is_no_answer_to_the_next() -> None:
             member.start()
     finally:
         signal.signal(signal.SIGALRM, before)
-        TEMPLATE._process.send_signal(signal.SIGCONT)
+        LAUNCHER._process.send_signal(signal.SIGCONT)
     with member, dualmode.Member() as other, other.client(timeout=2) as etcd:
         etcd.put("a", "b")
         other.kill()
@@ -230,8 +231,15 @@ def test_a_closed_member_has_its_log_still() -> None:
 
 def test_what_another_process_is_given_is_where_they_are() -> None:
     cluster = dualmode.Cluster(1)
-    with pytest.raises(TypeError, match="give others its endpoints"):
+    with pytest.raises(TypeError, match="pass its endpoints"):
         pickle.dumps(cluster)
-    with pytest.raises(TypeError, match="give others its url"):
+    with pytest.raises(TypeError, match="pass its url"):
         pickle.dumps(cluster.members[0])
     cluster.close()
+
+
+def test_a_client_keeps_its_member_alive():
+    with dualmode.Member().start().client() as etcd:
+        gc.collect()
+        etcd.put("a", "b")
+        assert etcd.get("a").text == "b"

@@ -29,13 +29,13 @@ def test_relays_that_carry_something_close_in_silence(caplog: pytest.LogCaptureF
 
 def test_whom_a_connection_comes_from_is_asked_only_while_somebody_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
-    real = relays_module.dialled_by
+    real = relays_module.connection_owners
 
-    def dialled_by(pids: dict[str, int]) -> dict[tuple[int, int], str]:
+    def connection_owners(pids: dict[str, int]) -> dict[tuple[int, int], str]:
         asked.append(threading.current_thread().name)
         return real(pids)
 
-    monkeypatch.setattr(relays_module, "dialled_by", dialled_by)
+    monkeypatch.setattr(relays_module, "connection_owners", connection_owners)
     relays = Relays(lambda: {"m2": os.getpid()})
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
@@ -63,7 +63,7 @@ def test_whom_a_connection_comes_from_is_asked_only_while_somebody_is_cut_off(mo
         with dial() as early, dial() as other:
             assert passes(other)
             assert asked == []
-            relays.cut_off("m2")  # this process
+            relays.isolate("m2")  # this process
             assert not passes(early)
             with dial() as late:
                 assert not passes(late)

@@ -28,8 +28,8 @@ import grpc
 
 from tests.formats.facts import Asker
 from tests.interop.clusters import cluster as clusters
-from tests.interop.forked import ForkedProcess, Forks
-from tests.interop.processes import answers_http, environment, free_port
+from tests.interop.forked import ForkedProcess
+from tests.interop.processes import answers_http, free_port
 
 WRITERS: Final = 3
 SNAPSHOT_COUNTS: Final = (50, 5000)
@@ -60,13 +60,12 @@ class Ledger:
 class Member:
     """One, over all its lives."""
 
-    def __init__(self, name: str, directory: Path, forks: Forks) -> None:
+    def __init__(self, name: str, directory: Path) -> None:
         self.name = name
         self.data_dir = directory / name
         self.log = directory / f"{name}.log"
         self.port = free_port()
         self.peer_url = f"http://127.0.0.1:{free_port()}"
-        self._forks = forks
         self._process: ForkedProcess | None = None
         self._log_began = 0
 
@@ -84,7 +83,7 @@ class Member:
         arguments += [f"--initial-cluster={initial_cluster or f'{self.name}={self.peer_url}'}"]
         arguments += [f"--initial-cluster-state={'existing' if initial_cluster else 'new'}"]
         arguments += ["--heartbeat-interval=50", "--election-timeout=500", "--snapshot-catchup-entries=100"]
-        self._process = self._forks.start(arguments, self.log, environment())
+        self._process = ForkedProcess(arguments, self.log)
 
     @property
     def is_alive(self) -> bool:
@@ -149,9 +148,9 @@ class Client(threading.Thread):
 class Crashes:
     """One cluster, from its first member on. `counts` has what was done."""
 
-    def __init__(self, directory: Path, forks: Forks, seed: int, counts: Counter[str]) -> None:
+    def __init__(self, directory: Path, seed: int, counts: Counter[str]) -> None:
         self._draw = random.Random(seed)
-        self._made = [Member(name, directory, forks) for name in NAMES]
+        self._made = [Member(name, directory) for name in NAMES]
         self.members = self._made[:1]
         self._ledgers = [Ledger(b"%d/" % number) for number in range(WRITERS)]
         self.counts = counts
@@ -278,21 +277,20 @@ def _state(asker: Asker, revision: int) -> tuple[int, dict[bytes, int]] | None:
 def run(kills: int, seed: int, kills_per_cluster: int = 60, say: Any = lambda text: None) -> Counter[str]:
     """At least so many kills, in one cluster after the other. Raises AssertionError."""
     counts: Counter[str] = Counter()
-    with Forks(environment()) as forks:
-        while counts["kills"] < kills:
-            with tempfile.TemporaryDirectory(prefix="crashes-") as directory:
-                until = min(kills, counts["kills"] + kills_per_cluster)
-                cluster = Crashes(Path(directory), forks, seed + counts["clusters"], counts)
-                try:
-                    for _ in NAMES[1:]:
-                        cluster.round()
-                        cluster.grow()
-                    while counts["kills"] < until:
-                        cluster.round()
-                finally:
-                    cluster.stop()
-            counts["clusters"] += 1
-            say(", ".join(f"{count} {name}" for name, count in counts.items()))
+    while counts["kills"] < kills:
+        with tempfile.TemporaryDirectory(prefix="crashes-") as directory:
+            until = min(kills, counts["kills"] + kills_per_cluster)
+            cluster = Crashes(Path(directory), seed + counts["clusters"], counts)
+            try:
+                for _ in NAMES[1:]:
+                    cluster.round()
+                    cluster.grow()
+                while counts["kills"] < until:
+                    cluster.round()
+            finally:
+                cluster.stop()
+        counts["clusters"] += 1
+        say(", ".join(f"{count} {name}" for name, count in counts.items()))
     return counts
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from dualmode.runtime import log
-from dualmode.runtime.lazy_imports import import_aside, lazily
+from dualmode.runtime.lazy_imports import import_in_thread, lazily
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -58,7 +58,7 @@ class CertificateMonitor:
     async def run(self) -> None:
         """Check the files now and then daily, until cancelled."""
         while self._files:
-            await import_aside("dualmode.edge.tls.compatibility")
+            await import_in_thread("dualmode.edge.tls.compatibility")
             self._report_expiry()
             await self._report_problems()
             await trio.sleep(CHECK_INTERVAL_SECONDS)

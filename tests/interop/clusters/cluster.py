@@ -18,7 +18,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from tests.interop.clusters.relay import Relays
+from dualmode.embed.relays import Relays
 from tests.interop.processes import ServerProcess, answers_http, environment, free_port
 from tests.interop.servers import DEBIAN_ETCD, DUALMODE, ETCD, ETCDCTL
 
@@ -81,11 +81,15 @@ class Cluster:
     #: Who etcdctl logs in as, while users must: "root:pw".
     user: str = ""
     members: dict[str, ClusterMember] = field(default_factory=dict)
-    relays: Relays = field(default_factory=Relays)
+    relays: Relays = field(init=False)
 
     def __enter__(self) -> Cluster:
-        self.relays.start()
+        self.relays = Relays(self._pids, is_silent=True)
         return self
+
+    def _pids(self) -> dict[str, int]:
+        running = {name: member.process for name, member in list(self.members.items())}
+        return {name: process.pid for name, process in running.items() if process is not None and process.is_alive}
 
     def __exit__(self, *_: object) -> None:
         for member in self.members.values():
@@ -93,7 +97,7 @@ class Cluster:
                 with contextlib.suppress(ProcessLookupError, AssertionError):
                     member.signal(signal.SIGCONT)
                 member.process.kill()
-        self.relays.stop()
+        self.relays.close()
 
     @property
     def _scheme(self) -> str:
@@ -104,7 +108,7 @@ class Cluster:
     def prepare(self, name: str, program: str, flags: tuple[str, ...]) -> ClusterMember:
         """A member that does not run yet, with its addresses."""
         listen_port = free_port()
-        peer_url = f"{self._scheme}://127.0.0.1:{self.relays.open(name, listen_port)}"
+        peer_url = self.relays.open(name, listen_port, self._scheme)
         member = ClusterMember(name, program, self.directory / name, free_port(), listen_port, peer_url, flags)
         self.members[name] = member
         return member
@@ -239,7 +243,7 @@ class Cluster:
     @contextlib.contextmanager
     def cut_off(self, name: str) -> Iterator[None]:
         """No byte between this member and the others for a while."""
-        self.relays.isolate(name, self.members[name].id)
+        self.relays.isolate(name)
         try:
             yield
         finally:

@@ -1,0 +1,20 @@
+"""The collector is paused during imports and does not scan their objects afterwards."""
+
+import gc
+
+from dualmode.runtime.garbage_collection import collector_paused
+
+
+def test_the_collector_is_enabled_again_afterwards():
+    with collector_paused():
+        assert not gc.isenabled()
+    assert gc.isenabled()
+
+
+def test_the_collector_does_not_look_at_what_was_imported() -> None:
+    gc.unfreeze()  # a server that was tested before in this process has frozen what there was
+    with collector_paused():
+        kept: list[list[int]] = [[] for _ in range(10 * gc.get_threshold()[0])]
+    young = set(map(id, gc.get_objects(generation=0)))
+    assert not young.intersection(map(id, kept))
+    assert gc.get_freeze_count() == 0
