@@ -209,8 +209,6 @@ PEER_CALL_SECONDS: Final = 5.0
 PEER_BODY_BYTES: Final = 1 * MIB
 #: etcd's HealthInterval: a peer connected for so long is healthy enough for a change of members.
 HEALTHY_AFTER_SECONDS: Final = 5.0
-#: etcd's readyPercent: how much of the leader's log a learner has when it may become a voter.
-LEARNER_READY_SHARE: Final = 0.9
 #: What needs the leader asks again after so long while none is known.
 LEADER_RETRY_SECONDS: Final = 0.05
 #: etcd's monitorVersionInterval.

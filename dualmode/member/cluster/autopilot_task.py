@@ -8,7 +8,7 @@ from dualmode import limits
 from dualmode.config.settings import AutopilotSettings
 from dualmode.errors import RpcError
 from dualmode.member.cluster.autopilot import Autopilot, Promotion
-from dualmode.member.cluster.reconfiguration import ConnectedSince
+from dualmode.member.cluster.reconfiguration import ConnectedSince, is_caught_up
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
 from dualmode.runtime import log
@@ -35,9 +35,10 @@ class AutopilotTask:
         while True:
             await trio.sleep(limits.AUTOPILOT_SECONDS)
             if self._replica.is_leader:
-                await self._look()
+                await self.evaluate()
 
-    async def _look(self) -> None:
+    async def evaluate(self) -> None:
+        """Examine the cluster once, and propose the change that the autopilot chooses, if any."""
         members, node = self._cluster.members, self._replica.node
         progress = node.status().progress
         own = progress.get(node.id)
@@ -47,10 +48,7 @@ class AutopilotTask:
             node.id,
             members,
             {one.id: self._connected_since(one.id) is not None for one in members},
-            {
-                one.id: one.id in progress and progress[one.id].match >= own.match * limits.LEARNER_READY_SHARE
-                for one in members
-            },
+            {one.id: one.id in progress and is_caught_up(progress[one.id].match, own.match) for one in members},
             trio.current_time(),
         )
         if decided is None:

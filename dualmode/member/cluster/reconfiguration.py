@@ -8,9 +8,13 @@ is down is no reason to refuse what the others can carry.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Final
 
 from dualmode import errors, limits
 from dualmode.peer.member import Member
+
+#: The share of the leader's log that a learner must have, as in etcd.
+LEARNER_READY_PERCENT: Final = 90
 
 #: Since when (the loop's clock) a member is connected; None when it is not.
 ConnectedSince = Callable[[int], float | None]
@@ -50,6 +54,11 @@ def check_promotion(members: Sequence[Member], member_id: int) -> None:
     voters = [one for one in members if not one.is_learner and one.id != member_id]
     if sum(bool(one.name) for one in voters) + 1 < _majority(len(voters) + 1):
         raise errors.NOT_ENOUGH_STARTED
+
+
+def is_caught_up(match_index: int, leader_index: int) -> bool:
+    """Return whether a learner has enough of the leader's log to be promoted without delaying commits."""
+    return match_index * 100 >= leader_index * LEARNER_READY_PERCENT
 
 
 def spare_voters(voters: int, connected: int) -> int:

@@ -248,7 +248,7 @@ class ClusterService:
             raise errors.MEMBER_NOT_FOUND
         if not member.is_learner:
             raise errors.MEMBER_NOT_LEARNER
-        if progress[member_id].match < progress[node.id].match * limits.LEARNER_READY_SHARE:
+        if not reconfiguration.is_caught_up(progress[member_id].match, progress[node.id].match):
             raise errors.LEARNER_NOT_READY
 
     @property

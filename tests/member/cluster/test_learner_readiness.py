@@ -1,0 +1,56 @@
+"""A learner is promoted from 90% of the leader's log on, by request and by the autopilot."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.config.settings import AutopilotSettings
+from dualmode.member.cluster.autopilot_task import AutopilotTask
+from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
+from dualmode.member.state.cluster.conf_changes import add_change
+from dualmode.peer.member import Member
+from dualmode.raft import Message, MessageType
+from dualmode.rpc.local_calls import AwaitableReply
+from tests.member.cluster.group import until
+from tests.member.conftest import ask, running_member
+
+LEARNER = 77
+
+
+async def promote_by_request(leader: MemberServer) -> None:
+    try:
+        await leader.cluster.promote_here(LEARNER)
+    except errors.RpcError as error:
+        if error != errors.LEARNER_NOT_READY:
+            raise
+
+
+async def promote_by_autopilot(leader: MemberServer) -> None:
+    settings = AutopilotSettings(promote_after_seconds=1e-9)
+    autopilot = AutopilotTask(settings, leader.replica, leader.cluster, lambda member_id: 0.0)
+    for _ in range(2):  # The first evaluation starts the waiting time.
+        await autopilot.evaluate()
+    assert autopilot.decisions.get(("promotion", "refused")) is None
+
+
+@pytest.mark.parametrize("promote", [promote_by_request, promote_by_autopilot])
+async def test_a_learner_needs_90_of_100_entries(tmp_path: Path, promote) -> None:
+    async with running_member(tmp_path) as leader:
+        node, added = leader.replica.node, AwaitableReply()
+        learner = Member(LEARNER, ("http://learner:2380",), "learner", is_learner=True)
+        leader.replica.pending.propose_change(add_change(1, learner), added)
+        await added.result()
+        while leader.store.applied_index < 100:
+            await ask(leader, requests.PUT, pb.PutRequest(key=b"k"))
+        for match, voters in ((89, {node.id}), (90, {node.id, LEARNER})):
+            response = Message(MessageType.APPEND_RESPONSE, to=node.id, sender=LEARNER, term=node.term, index=match)
+            leader.replica.peer_messages.receive(response)
+            await until(lambda match=match: node.status().progress[LEARNER].match == match)
+            assert node.status().progress[node.id].match == 100
+            await promote(leader)
+            assert set(leader.replica.conf_state.voters) == voters
