@@ -85,9 +85,15 @@ class Peering:
             quota_bytes=member.settings.quota_bytes or 0,
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
         )
+        member.compactor.before_deletion = self._keep_compaction_hash
         self.overview = Overview(self._replica, self.client, self._answers)
         #: Its task runs only once the member takes part: before, nobody can have elected anybody.
         self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
+
+    async def _keep_compaction_hash(self, previous: int, revision: int) -> None:
+        """Hash a compaction as etcd does. That reads the whole store, so it is only done if etcd members compare it."""
+        if self.etcd_members.compare_compaction_hashes:
+            await self._member.maintenance.hasher.keep_compaction_hash(previous, revision)
 
     def mux(self) -> Mux:
         """Of the peer listener."""

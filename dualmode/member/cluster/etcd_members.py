@@ -13,6 +13,7 @@ from dualmode.member.cluster import etcd_releases
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import missing_checks, requests
 from dualmode.peer.client import PeerClient
+from dualmode.peer.identity_headers import is_before
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
@@ -45,6 +46,11 @@ class EtcdMembers:
         #: By member id: what it said when it was asked who it is, and its release if it is etcd's.
         self._known: dict[int, tuple[str, str | None]] = {}
         self._was_less = False
+
+    @property
+    def compare_compaction_hashes(self) -> bool:
+        """Whether an etcd member keeps a hash of each compaction, which etcd does since 3.5.5."""
+        return any(release is not None and not is_before(release, 3, 5, 5) for _, release in self._known.values())
 
     async def run(self) -> None:
         """Works until cancelled."""

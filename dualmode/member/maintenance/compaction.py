@@ -68,6 +68,9 @@ class Compactor:
         self._wake = WakeUp()
         self._waiting: list[PhysicalReply] = []
         self._is_deleting = False
+        #: Awaited with the previous and the new compacted revision, while the history between them is still complete.
+        self.before_deletion: Callable[[int, int], Awaitable[None]] | None = None
+        self._backend, self._target = store.backend, store.compacted
         #: Records removed, and when the last compaction ended, as Unix time (0: none has).
         self.removed = 0
         self.ended_at = 0.0
@@ -113,6 +116,10 @@ class Compactor:
         is_done = False
         while not is_done:
             await self._until_writable()
+            if self.before_deletion is not None and self._is_new_compaction():
+                await self.before_deletion(self._target, self._store.compacted)
+                await self._until_writable()
+            self._backend, self._target = self._store.backend, self._store.compacted
             began, records = trio.current_time(), self._store.state.record_count
             with suppress(NoSpaceError):  # the store says when it takes something again
                 is_done = self._store.compaction_step(self._pace.rows)
@@ -122,6 +129,14 @@ class Compactor:
             await trio.sleep(self._pace.pause_seconds(step_seconds))
             if self._store.compaction.wants_flush:
                 await self._flush()
+
+    def _is_new_compaction(self) -> bool:
+        """Return whether a compaction was requested, the previous one is finished, and the store is still the same.
+
+        A store from the leader's snapshot may be partly compacted already.
+        """
+        store = self._store
+        return store.backend is self._backend and store.compacted > self._target == store.state.compaction_finished
 
     async def _flush(self) -> None:
         async with self._store_guard:

@@ -11,7 +11,7 @@ from google_crc32c import extend as extend_crc
 from dualmode.api.key_range import prefix_end
 from dualmode.rpc.calls import Turn
 from dualmode.storage.mvcc import rows
-from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, StoreHash
+from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun, StoreHash
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
 
@@ -21,6 +21,9 @@ HASH_FIRST_ROWS: Final = 64
 HASH_STEP_ROWS: Final = 2048
 #: Hashes computed at once: each keeps a view of the store alive.
 HASHES_AT_ONCE: Final = 2
+
+#: Compaction hashes that are kept, as in etcd.
+KEPT_COMPACTION_HASHES: Final = 10
 
 _META: Final = b"meta"
 #: Rows that differ between members that hold the same.
@@ -103,13 +106,35 @@ class Hasher:
         self._most_rows = most_rows
         self._turn = turn
         self._turns = trio.Semaphore(HASHES_AT_ONCE)
+        #: By compacted revision, oldest first.
+        self._compaction_hashes: dict[int, StoreHash] = {}
 
     async def by_revision(self, revision: int) -> StoreHash:
         """HashKV at a revision (0: now). Raises COMPACTED and FUTURE_REVISION."""
+        if (kept := self._compaction_hashes.get(revision)) is not None:
+            return kept._replace(current_revision=self._store.revision)
         async with self._turns:
             run = self._store.start_hash(revision)
             await self._complete(run)
             return run.result()
+
+    async def keep_compaction_hash(self, previous: int, revision: int) -> None:
+        """Hash the history from the `previous` compaction to the one at `revision`, before any of it is deleted.
+
+        etcd computes this hash while it compacts, returns it for HashKV at `revision`, and compares the members by it.
+        """
+        view = self._store.backend.view(rows.RECORDS)
+        try:
+            run = HashRun(view, revision, previous, self._store.revision)
+            # Without live keys the result depends on etcd's patch version, and a mismatch would raise a false alarm.
+            if not run.has_live_keys or revision <= 0:
+                return
+            await self._complete(run)
+        finally:
+            view.close()
+        self._compaction_hashes[revision] = run.result()
+        if len(self._compaction_hashes) > KEPT_COMPACTION_HASHES:
+            del self._compaction_hashes[next(iter(self._compaction_hashes))]
 
     async def everything(self) -> tuple[int, int]:
         """(the hash of all that this member has stored, the revision of that)."""

@@ -54,7 +54,7 @@ class MaintenanceService:
         self._propose = propose
         self._quota_bytes = quota_bytes
         self._heartbeat_seconds = heartbeat_seconds
-        self._hasher = Hasher(replica.store, turn=turn)
+        self.hasher = Hasher(replica.store, turn=turn)
         #: One at a time, and the store is not closed meanwhile.
         self._store_guard = store_guard
         self.is_defragmenting = False
@@ -120,7 +120,7 @@ class MaintenanceService:
         call.spawn(self._hash, call)
 
     async def _hash(self, call: UnaryCall) -> None:
-        checksum, revision = await self._hasher.everything()
+        checksum, revision = await self.hasher.everything()
         answer = etcdserverpb.HashResponse(hash=checksum)
         call.reply(self._replica.applier.headers.field(revision) + bytes(answer.SerializeToString()))
 
@@ -131,10 +131,10 @@ class MaintenanceService:
 
     async def hash_by_revision(self, revision: int) -> StoreHash:
         """The same for other members. Raises COMPACTED, FUTURE_REVISION."""
-        return await self._hasher.by_revision(revision)
+        return await self.hasher.by_revision(revision)
 
     async def _hash_kv(self, call: UnaryCall, revision: int) -> None:
-        checksum, compact_revision, current = await self._hasher.by_revision(revision)
+        checksum, compact_revision, current = await self.hasher.by_revision(revision)
         answer = etcdserverpb.HashKVResponse(
             hash=checksum, compact_revision=compact_revision, hash_revision=revision if revision > 0 else current
         )

@@ -42,8 +42,9 @@ class HashRun:
         self._crc: int = extend_crc(0, _BUCKET_NAME)
         self._next_row = rows.REVISION
         self._end_row = rows.revision_row(revision + 1, 0)
+        self.has_live_keys = self._has_alive()
         #: At which revision a record at or below `compacted` must be the newest of its key to count.
-        self._newest_at = revision if self._has_alive() else compacted
+        self._newest_at = revision if self.has_live_keys else compacted
 
     def _has_alive(self) -> bool:
         for main, sub, _, _ in history.versions_at(self._view, b"", None, self._revision):

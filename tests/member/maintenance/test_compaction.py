@@ -11,6 +11,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.conftest import ask, running_member
+from tests.rpc.calling import call_unary
 
 
 async def test_a_compaction_in_the_pause_behind_the_one_before_is_done_when_answered(tmp_path: Path) -> None:
@@ -31,3 +32,20 @@ async def test_a_compaction_in_the_pause_behind_the_one_before_is_done_when_answ
             with trio.fail_after(20):
                 await outcome.result()
             assert store.state.record_count == 1
+
+
+async def test_the_hash_of_each_compaction_is_kept_as_etcd_keeps_it(tmp_path: Path) -> None:
+    """The expected values are the responses of etcd 3.5.30 after the same requests."""
+    async with running_member(tmp_path) as member:
+        member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
+        for step in ("+a", "+b", "+c", "+a", "-b", "@6", "+c", "+d", "-a", "+d", "@9"):
+            action, key = step[0], step[1:].encode()
+            if action == "+":
+                await ask(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
+            elif action == "-":
+                await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=key))
+            else:
+                request = pb.CompactionRequest(revision=int(key), physical=True)
+                await call_unary(member.kv.compact, request.SerializeToString())
+        hashes = [await member.maintenance.hash_by_revision(revision) for revision in (6, 9, 10)]
+    assert hashes == [(755366161, -1, 10), (3823519991, 6, 10), (1373776107, 9, 10)]
