@@ -125,13 +125,18 @@ class PeerClient:
             raise PeerError(f"{url}/leases/internal: {error}") from None
 
     async def hash_kv(
-        self, url: str, revision: int, cluster_id: int, caller: Mapping[str, str] | None = None
+        self,
+        url: str,
+        revision: int,
+        cluster_id: int,
+        caller: Mapping[str, str] | None = None,
+        extra_seconds: float = 0.0,
     ) -> KvHash:
         """The peer's hash up to a revision; `caller` are headers that say who asks. Raises COMPACTED, FUTURE_REVISION,
         CLUSTER_ID_MISMATCH."""
         body = json.dumps({"revision": revision}).encode()
         headers = {**(caller or {}), "X-Etcd-Cluster-ID": f"{cluster_id:x}", "Content-Type": "application/json"}
-        answer = await self._call("GET", f"{url}/members/hashkv", body, headers)
+        answer = await self._call("GET", f"{url}/members/hashkv", body, headers, extra_seconds)
         text = answer.text
         for refusal in (errors.COMPACTED, errors.FUTURE_REVISION, errors.CLUSTER_ID_MISMATCH):
             if answer.status_code != 200 and refusal.message.removeprefix("etcdserver: ") in text:
@@ -151,6 +156,13 @@ class PeerClient:
         """How a member is; None of one that has no such page, as those of etcd."""
         fields = await self._own_page(url + STATE_PATH)
         return None if fields is None else _made(lambda: MemberState.from_json(fields), url)
+
+    async def metrics(self, client_url: str) -> str:
+        """Return the Prometheus metrics that a member serves at one of its client URLs."""
+        answer = await self._call("GET", f"{client_url}/metrics")
+        if answer.status_code != 200:
+            raise PeerError(f"{client_url}/metrics: {_told(answer)}")
+        return answer.text
 
     async def watches(self, url: str) -> list[ClientWatches] | None:
         """What its clients watch; None as above."""
@@ -192,19 +204,27 @@ class PeerClient:
             raise PeerError(f"{url}: {_told(answer)}") from None
         raise refusal
 
-    async def _call(self, method: str, url: str, body: bytes = b"", headers: dict[str, str] | None = None) -> _Answer:
+    async def _call(
+        self,
+        method: str,
+        url: str,
+        body: bytes = b"",
+        headers: dict[str, str] | None = None,
+        extra_seconds: float = 0.0,
+    ) -> _Answer:
+        timeout_seconds = self._timeout_seconds + extra_seconds
         # Any connections will do without TLS; the system's authorities are long to load.
         context = self._tls.context(trio.current_time()) if url.startswith("https:") else self._connections.context
         try:
             async with self._connections.for_call(context) as http:
-                with trio.fail_after(self._timeout_seconds):
+                with trio.fail_after(timeout_seconds):
                     async with (
                         self._call_slots,
                         http.stream(method, url, content=body or None, headers=headers) as response,
                     ):
                         return await _answer(url, response, self._answer_bytes)
         except trio.TooSlowError:
-            raise PeerError(f"{url}: no answer within {self._timeout_seconds:g} s") from None
+            raise PeerError(f"{url}: no answer within {timeout_seconds:g} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise PeerError(f"{url}: {reason_of(error)}") from None
 

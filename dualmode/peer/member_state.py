@@ -11,6 +11,8 @@ from typing import Any, Final
 STATE_PATH: Final = "/dualmode/state"
 WATCHES_PATH: Final = "/dualmode/watches"
 
+_NUMBERS: Final = ("applied_index", "size_bytes", "in_use_bytes", "quota_bytes")
+
 
 @dataclass(frozen=True, slots=True)
 class MemberState:
@@ -21,6 +23,8 @@ class MemberState:
     size_bytes: int
     in_use_bytes: int
     quota_bytes: int
+    #: As of `applied_index`. None from releases that do not report it.
+    auth_revision: int | None = None
 
     def to_json(self) -> dict[str, Any]:
         """For the peer page."""
@@ -30,13 +34,15 @@ class MemberState:
             "size_bytes": self.size_bytes,
             "in_use_bytes": self.in_use_bytes,
             "quota_bytes": self.quota_bytes,
+            "auth_revision": self.auth_revision,
         }
 
     @classmethod
     def from_json(cls, fields: Any) -> MemberState:
         """Raises ValueError, KeyError or TypeError for what is none."""
-        numbers = (int(fields[name]) for name in ("applied_index", "size_bytes", "in_use_bytes", "quota_bytes"))
-        return cls(str(fields["version"]), *numbers)
+        index, size, in_use, quota = (int(fields[name]) for name in _NUMBERS)
+        auth_revision = None if fields.get("auth_revision") is None else int(fields["auth_revision"])
+        return cls(str(fields["version"]), index, size, in_use, quota, auth_revision)
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,6 +18,7 @@ from dualmode.errors import DualmodeError, PeerError, RpcError
 from dualmode.peer.codec import decode_message, encode_message
 from dualmode.peer.interface import KvHash, PeerIdentity
 from dualmode.peer.member import Member
+from dualmode.peer.member_state import MemberState
 from dualmode.raft import Message, MessageType
 from tests.sim.loop import Clock
 from tests.sim.trace import Trace
@@ -301,11 +302,16 @@ class SimulatedPeerClient:
         results: list[int] = await self._ask(url, lambda answers: answers.keep_alive(lease_ids))
         return results
 
-    async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object) -> KvHash:
+    async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
         """See PeerClient."""
         told = (errors.COMPACTED, errors.FUTURE_REVISION)
         answer: KvHash = await self._ask(url, lambda answers: answers.hash_kv(revision), told)
         return answer
+
+    async def state(self, url: str) -> MemberState:
+        """See PeerClient."""
+        state: MemberState = await self._ask(url, lambda answers: _now(answers.state()))
+        return state
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
         """See PeerClient."""

@@ -1,20 +1,20 @@
-"""Does: compares the data of members: before a member serves, now and then, and after compactions.
+"""Compare the data of the members: at start-up, periodically, and after compactions (etcd's `CorruptionChecker`).
 
-The leader does it for all and raises the alarm CORRUPT for whoever differs; from then on nobody changes anything until
-an operator has looked (etcd `CorruptionChecker`). A member that starts looks for itself first: one that differs from
-the others must not serve.
+The leader compares all members and raises the CORRUPT alarm for those that differ, which stops all writes until an
+operator intervenes. A starting member compares itself with its peers and refuses to serve if it differs.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Final
+from typing import Final, TypeVar
 
 import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError, StartError
-from dualmode.member.cluster.hash_comparison import SOMEBODY, ahead, differing
+from dualmode.member.cluster.hash_comparison import UNKNOWN_MEMBER, ahead, differing, outvoted
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
@@ -23,14 +23,25 @@ from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+from dualmode.runtime.backoff import Backoff
 from dualmode.storage.mvcc.hashing import StoreHash
+
+#: The first delay before a periodic check that missed a member is repeated. It doubles up to the check interval.
+RETRY_SECONDS: Final = 60.0
+#: How often, and how long apart, a follower is polled until it has applied what the leader had applied.
+_CATCH_UP_ATTEMPTS: Final = 10
+_CATCH_UP_POLL_SECONDS: Final = 0.2
+#: A large store takes longer to hash than a peer request may take, so peers get this multiple of the local time.
+_PEER_HASH_TIME_FACTOR: Final = 5
 
 _log = log.get("member")
 _ACTIVATE: Final = 1
 
+Result = TypeVar("Result")
+
 
 class CorruptionChecks:
-    """Of one member. `run` owns the tasks; intervals in seconds, 0: never."""
+    """The corruption checks of one member. An interval of 0 disables that check."""
 
     def __init__(
         self,
@@ -51,120 +62,220 @@ class CorruptionChecks:
         self._interval_seconds = interval_seconds
         self._compaction_interval_seconds = compaction_interval_seconds
         self._checked_compaction = replica.store.compacted
+        #: How long the last local hash took.
+        self._hash_seconds = 0.0
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Run the enabled checks whenever this member is the leader, until cancelled."""
         async with trio.open_nursery() as nursery:
             if self._interval_seconds:
                 nursery.start_soon(self._repeat, self._interval_seconds, self.check)
             if self._compaction_interval_seconds:
                 nursery.start_soon(self._repeat, self._compaction_interval_seconds, self.check_compaction)
 
-    async def _repeat(self, interval_seconds: float, check: Callable[[], Awaitable[None]]) -> None:
+    async def _repeat(self, interval_seconds: float, check: Callable[[], Awaitable[bool]]) -> None:
+        backoff, delay_seconds = Backoff(RETRY_SECONDS, interval_seconds), interval_seconds
         while True:
-            await trio.sleep(interval_seconds)
-            if self._replica.is_leader and self._others():
-                try:
-                    await check()
-                except RpcError as error:
-                    _log.warning(
-                        "the data of the members was not compared, the next check does it", error=error.message
-                    )
-
-    # --- At the start ------------------------------------------------------------------------------------------
+            await trio.sleep(delay_seconds)
+            try:
+                is_complete = not (self._replica.is_leader and self._others()) or await check()
+            except RpcError as error:
+                _log.warning("the corruption check was interrupted and will be repeated", error=error.message)
+                is_complete = False
+            if is_complete:
+                backoff.reset()
+            delay_seconds = interval_seconds if is_complete else backoff.next_delay_seconds()
 
     async def check_at_start(self) -> None:
-        """Compares this member's data with that of all others that answer. Raises StartError when it differs from most
-        of them, or nobody knows whose is right."""
-        others = self._others()
-        if not others:
+        """Compare this member with the peers that respond.
+
+        Raises StartError if it differs from the majority, or if the hashes differ and there is no majority.
+        """
+        if not self._others():
             return
-        own = await self._own(0)
-        answers = await self._ask(others, own.revision)
+        own = await self._own_hash(0)
+        hashes, _ = await self._peer_hashes(own.revision, own.compact_revision)
         own_id = self._replica.node.id
-        wrong = differing(own_id, own, answers, len(answers) + 1)
-        if own_id in wrong or SOMEBODY in wrong:
+        wrong = differing(own_id, own, hashes, len(hashes) + 1)
+        if own_id in wrong or UNKNOWN_MEMBER in wrong:
             raise StartError(
-                f"{own_id:x} found data inconsistency with peers: at revision {own.revision} the hash "
-                f"here is {own.hash}, there {[f'{one:x}: {answer.hash}' for one, answer in answers.items()]}; remove "
-                "this member, add it again, and let it start empty"
+                f"{own_id:x} found data inconsistency with peers: at revision {own.revision} the local hash is "
+                f"{own.hash} and the peers have {[f'{one:x}: {found.hash}' for one, found in hashes.items()]}; remove "
+                "this member, add it again, and start it with an empty data dir"
             )
-        _log.info("compared data with peers", revision=own.revision, peers=len(answers))
+        _log.info("compared data with peers", revision=own.revision, peers=len(hashes))
 
-    # --- By the leader -----------------------------------------------------------------------------------------
+    async def check(self) -> bool:
+        """Compare the keys and the auth revision of all members, and return whether every member's keys were compared.
 
-    async def check(self) -> None:
-        """Everything up to the present revision. Raises `RpcError` when this member ceases to lead meanwhile."""
-        own = await self._own(0)
-        answers = await self._ask(self._others(), own.revision)
+        Raises `RpcError` if this member loses the leadership during the check.
+        """
+        own = await self._own_hash(0)
+        await self._check_auth_revisions()  # This also gives lagging followers time to reach the hashed revision.
+        hashes, failures = await self._peer_hashes(own.revision, own.compact_revision)
         await self._replica.pending.wait_until_readable()
-        store = self._replica.store
-        again = await self._own(own.revision) if store.compacted == own.compact_revision else own
-        if again.hash != own.hash:
-            await self._raise_alarm(self._replica.node.id)
-            return
-        wrong = ahead(answers, store.revision, store.compacted)
-        for member_id in wrong or differing(self._replica.node.id, own, answers, self._members):
-            await self._raise_alarm(member_id)
+        store, own_id = self._replica.store, self._replica.node.id
+        again = await self._own_hash(own.revision) if store.compacted == own.compact_revision else own
+        if again.compact_revision == own.compact_revision and again.hash != own.hash:
+            await self._raise_alarm(own_id, "two hashes of the same revision differ")
+            return True
+        wrong = ahead(hashes, store.revision, store.compacted)
+        for member_id in wrong or differing(own_id, own, hashes, self._member_count):
+            await self._raise_alarm(
+                member_id, "its revision is ahead of the leader's" if wrong else "the hashes differ"
+            )
+        for member_id, found in hashes.items():
+            if found.compact_revision != own.compact_revision:
+                failures[member_id] = f"it is compacted at revision {found.compact_revision}"
+        # No alarm: a member with an unreadable store reports that itself, and the others can keep accepting writes.
+        for member_id, error in failures.items():
+            _log.error(
+                "the corruption check could not verify a member and will be repeated: see that member's health and log",
+                member_id=f"{member_id:x}",
+                error=error,
+            )
+        return not failures
 
-    async def check_compaction(self) -> None:
-        """Everything that the last compaction has left, when there was one since the last look and all have done it.
+    async def check_compaction(self) -> bool:
+        """Compare what the last compaction left, unless that was done before. Return whether nothing is left to do.
 
-        That is compared at the revision behind it. At the compacted one itself etcd gives what it has found while it
-        compacted, which counts from the compaction before.
+        The hashes are taken one revision after the compaction. For the compacted revision itself, etcd returns the hash
+        that it computed while compacting, which is lost in a restart.
         """
         compacted = self._replica.store.compacted
         if compacted <= self._checked_compaction or self._replica.store.revision == compacted:
-            return
-        own = await self._own(compacted + 1)
-        others = self._others()
-        answers = await self._ask(others, compacted + 1)
-        for member_id in differing(self._replica.node.id, own, answers, self._members):
-            await self._raise_alarm(member_id)
-        if len(answers) == len(others) and all(one.compact_revision == compacted for one in answers.values()):
+            return True
+        own = await self._own_hash(compacted + 1)
+        hashes, failures = await self._peer_hashes(compacted + 1, compacted)
+        for member_id in differing(self._replica.node.id, own, hashes, self._member_count):
+            await self._raise_alarm(member_id, "the hashes differ after a compaction")
+        if not failures and all(one.compact_revision == compacted for one in hashes.values()):
             self._checked_compaction = compacted
+        return self._checked_compaction == compacted
+
+    async def _check_auth_revisions(self) -> None:
+        """Compare the auth revisions, which HashKV does not cover.
+
+        A member drops a write that was authorized at a lower auth revision than its own, so members with different
+        revisions diverge. That cannot happen while authentication is disabled, so then the difference is only logged.
+        """
+        accounts = self._replica.applier.accounts
+        own, index = accounts.revision, self._replica.store.applied_index
+        revisions, failures = await self._ask_others(lambda member: self._auth_revision_of(member, index))
+        await self._replica.pending.wait_until_readable()
+        if accounts.revision != own:
+            return  # The peers may have responded before or after the change.
+        for member_id, error in failures.items():
+            _log.warning("cannot read a member's auth revision to compare it", member_id=f"{member_id:x}", error=error)
+        revisions[self._replica.node.id] = own
+        reason = "the auth revisions differ: " + ", ".join(f"{one:x} has {revisions[one]}" for one in sorted(revisions))
+        for member_id in outvoted(revisions, self._member_count):
+            if accounts.is_enabled:
+                await self._raise_alarm(member_id, reason)
+            else:
+                _log.error(
+                    "a member has a different auth revision: replace it before you enable authentication",
+                    member_id=f"{member_id:x}",
+                    error=reason,
+                )
+
+    async def _auth_revision_of(self, member: Member, index: int) -> int:
+        """Return the member's auth revision once it has applied `index`. Raises PeerError."""
+        for _ in range(_CATCH_UP_ATTEMPTS):
+            state = await _from_any(member.peer_urls, self._client.state)
+            if state is not None and state.auth_revision is not None:
+                if state.applied_index >= index:
+                    return state.auth_revision
+            # etcd shows both numbers only as metrics, and does not read them atomically: hence two requests, in order.
+            elif await self._metric_of(member, "etcd_server_proposals_applied_total") >= index:
+                return await self._metric_of(member, "etcd_debugging_auth_revision")
+            await trio.sleep(_CATCH_UP_POLL_SECONDS)
+        raise PeerError(f"it has not applied entry {index} yet")
+
+    async def _metric_of(self, member: Member, name: str) -> int:
+        async def read(url: str) -> int:
+            text = await self._client.metrics(url)
+            # A client URL may lead elsewhere: to a load balancer, or to this host if it is the default, localhost.
+            if f'\netcd_server_id{{server_id="{member.id:x}"}} 1' not in text:
+                raise PeerError(f"{url}/metrics belongs to another server")
+            found = re.search(rf"^{name} (\d+(?:\.\d+)?(?:e\+\d\d)?)$", text, re.MULTILINE)
+            if found is None:
+                raise PeerError(f"{url}/metrics has no {name}")
+            return int(float(found[1]))
+
+        return await _from_any(member.client_urls, read)
 
     @property
-    def _members(self) -> int:
+    def _member_count(self) -> int:
         return len(self._replica.applier.membership)
 
     def _others(self) -> list[Member]:
         own_id = self._replica.node.id
         return [one for one in self._replica.applier.membership.members() if one.id != own_id]
 
-    async def _own(self, revision: int) -> KvHash:
+    async def _own_hash(self, revision: int) -> KvHash:
+        began = trio.current_time()
         checksum, compact_revision, current = await self._hash_by_revision(revision)
+        self._hash_seconds = trio.current_time() - began
         return KvHash(current, checksum, compact_revision)
 
-    async def _ask(self, members: list[Member], revision: int) -> dict[int, KvHash]:
-        """The hashes of those who answer: one that is down, or behind, or has compacted further says nothing, nor does
-        one with the data of before a restore."""
-        answers: dict[int, KvHash] = {}
+    async def _peer_hashes(self, revision: int, compacted: int) -> tuple[dict[int, KvHash], dict[int, str]]:
+        """Return the peers' hashes at `revision`, and the errors of the peers that provided none."""
+        # Requesting the compacted revision by number would return the hash saved during the compaction.
+        requested = 0 if revision == compacted else revision
+        extra_seconds = _PEER_HASH_TIME_FACTOR * self._hash_seconds
+
+        async def hash_of(member: Member) -> KvHash:
+            caller = self._caller_fields(member.id)
+            found = await _from_any(
+                member.peer_urls,
+                lambda url: self._client.hash_kv(url, requested, self._cluster_id, caller, extra_seconds),
+            )
+            if not requested and found.revision != revision:
+                raise PeerError(f"it is at revision {found.revision}, not {revision}")
+            return found
+
+        return await self._ask_others(hash_of)
+
+    async def _ask_others(
+        self, request: Callable[[Member], Awaitable[Result]]
+    ) -> tuple[dict[int, Result], dict[int, str]]:
+        """Run `request` for all peers concurrently. Return the results and the errors, by member ID."""
+        results: dict[int, Result] = {}
+        failures: dict[int, str] = {}
 
         async def ask(member: Member) -> None:
-            for url in member.peer_urls:
-                try:
-                    caller = self._caller_fields(member.id)
-                    answers[member.id] = await self._client.hash_kv(url, revision, self._cluster_id, caller)
-                except (PeerError, RpcError) as error:
-                    _log.debug("a member gives no hash", url=url, error=str(error))
-                else:
-                    return
+            try:
+                results[member.id] = await request(member)
+            except PeerError as error:
+                failures[member.id] = str(error)
 
         async with trio.open_nursery() as nursery:
-            for member in members:
+            for member in self._others():
                 nursery.start_soon(ask, member)
-        return answers
+        return results, failures
 
-    async def _raise_alarm(self, member_id: int) -> None:
+    async def _raise_alarm(self, member_id: int, reason: str) -> None:
         if self._replica.applier.alarms.has(member_id, CORRUPT):
             return
         _log.error(
-            "data inconsistency found: the alarm CORRUPT is raised, and nothing is written. Remove this member, add it "
+            "data inconsistency found: raising the CORRUPT alarm, which stops all writes. Remove this member, add it "
             "again with an empty data dir, and then disarm the alarm",
             member_id=f"{member_id:x}",
+            error=reason,
         )
         request = etcdserverpb.AlarmRequest(action=_ACTIVATE, memberID=member_id, alarm=CORRUPT)
         reply = AwaitableReply()
         self._replica.pending.propose(requests.ALARM, request.SerializeToString(), request, reply)
         await reply.result()
+
+
+async def _from_any(urls: tuple[str, ...], request: Callable[[str], Awaitable[Result]]) -> Result:
+    """Return the result from the first URL that provides one. Raises PeerError with all errors otherwise."""
+    failures = []
+    for url in urls:
+        try:
+            return await request(url)
+        except (PeerError, RpcError) as error:
+            failures.append(str(error))
+    raise PeerError("; ".join(failures) or "it has not published its URLs")

@@ -13,21 +13,26 @@ from typing import Final
 from dualmode.peer.interface import KvHash
 
 #: In place of a member's id: the data differs, and nobody knows whose is wrong.
-SOMEBODY: Final = 0
+UNKNOWN_MEMBER: Final = 0
 
 
 def differing(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
-    """The ids of those whose data is wrong, of a cluster of so many members; `[SOMEBODY]` when that cannot be told."""
+    """Return the IDs of the outvoted members, among those that have the same compacted revision as this one."""
     hashes = {own_id: own.hash} | {
         one: answer.hash for one, answer in others.items() if answer.compact_revision == own.compact_revision
     }
-    counts = Counter(hashes.values())
+    return outvoted(hashes, members)
+
+
+def outvoted(values: Mapping[int, int], members: int) -> list[int]:
+    """Return the IDs whose value differs from the majority's; `[UNKNOWN_MEMBER]` if no value has a majority."""
+    counts = Counter(values.values())
     if len(counts) < 2:
         return []
     (most, count), *_ = counts.most_common(1)
     if count < members // 2 + 1:
-        return [SOMEBODY]
-    return sorted(one for one, found in hashes.items() if found != most)
+        return [UNKNOWN_MEMBER]
+    return sorted(one for one, found in values.items() if found != most)
 
 
 def ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) -> list[int]:

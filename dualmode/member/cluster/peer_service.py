@@ -57,7 +57,7 @@ class MemberPeerService:
     def state(self) -> MemberState:
         store = self._replica.store
         sizes = store.total_size, store.in_use_size, self._quota_bytes
-        return MemberState(ETCD_VERSION, store.applied_index, *sizes)
+        return MemberState(ETCD_VERSION, store.applied_index, *sizes, self._replica.applier.accounts.revision)
 
     def is_downgrade_enabled(self) -> bool:
         return self._replica.applier.downgrade.is_enabled

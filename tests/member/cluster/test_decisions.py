@@ -8,7 +8,7 @@ import dualmode
 from dualmode import errors
 from dualmode.errors import RpcError, StartError
 from dualmode.member.cluster.cluster_version import cluster_version_of, counts_as, has_arrived, next_version
-from dualmode.member.cluster.hash_comparison import SOMEBODY, ahead, differing
+from dualmode.member.cluster.hash_comparison import UNKNOWN_MEMBER, ahead, differing
 from dualmode.member.cluster.joining import match_members
 from dualmode.member.cluster.reconfiguration import check_addition, check_promotion, check_removal
 from dualmode.peer.interface import KvHash
@@ -143,9 +143,9 @@ def hashed(value: int, compacted: int = 5) -> KvHash:
         (hashed(1), {2: hashed(1), 3: hashed(1)}, 3, []),
         (hashed(1), {2: hashed(1), 3: hashed(9)}, 3, [3]),
         (hashed(9), {2: hashed(1), 3: hashed(1)}, 3, [1]),
-        (hashed(1), {2: hashed(9)}, 2, [SOMEBODY]),
-        (hashed(1), {2: hashed(9)}, 3, [SOMEBODY]),
-        (hashed(1), {2: hashed(8), 3: hashed(9)}, 3, [SOMEBODY]),
+        (hashed(1), {2: hashed(9)}, 2, [UNKNOWN_MEMBER]),
+        (hashed(1), {2: hashed(9)}, 3, [UNKNOWN_MEMBER]),
+        (hashed(1), {2: hashed(8), 3: hashed(9)}, 3, [UNKNOWN_MEMBER]),
         (hashed(1), {2: hashed(9, compacted=4), 3: hashed(1)}, 3, []),
         (hashed(1), {}, 3, []),
         (hashed(1), {2: hashed(1), 3: hashed(8), 4: hashed(9), 5: hashed(1)}, 5, [3, 4]),
@@ -162,7 +162,7 @@ def test_the_majority_is_never_wrong(same: int, other: int) -> None:
     if 1 + same > other:
         assert wrong == [number for number, answer in others.items() if answer.hash == 9]
     else:
-        assert 1 in wrong or wrong == [SOMEBODY]
+        assert 1 in wrong or wrong == [UNKNOWN_MEMBER]
 
 
 def test_who_is_ahead_of_a_leader_that_leads() -> None:

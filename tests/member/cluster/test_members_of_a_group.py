@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from itertools import count
 from pathlib import Path
-from typing import cast
 
 import pytest
 import trio
@@ -14,20 +12,17 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
-from dualmode.errors import PeerError, RpcError, StartError
+from dualmode.errors import RpcError
 from dualmode.member.cluster import announcing
 from dualmode.member.cluster.announcing import Announcer
-from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor, set_version
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
-from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.legacy_requests import is_legacy
 from dualmode.peer.client import PeerClient
-from dualmode.peer.interface import KvHash
-from tests.member.cluster.group import Group, ask, running, until
+from tests.member.cluster.group import ask, running, until
 
 
 def put(key: bytes) -> pb.PutRequest:
@@ -174,113 +169,6 @@ async def test_a_name_of_every_kind_arrives(tmp_path: Path) -> None:
         found = leader.replica.applier.membership.get(leader.replica.node.id)
         assert found is not None
         assert (found.name, found.client_urls) == ('ü"\\/', ())
-
-
-# --- Comparing data ---------------------------------------------------------------------------------------------
-
-
-class Hashes:
-    """A PeerClient that hears all hashes of the group; some may be tampered with."""
-
-    def __init__(self, group: Group) -> None:
-        self._group = group
-        self.tampered: dict[int, Callable[[KvHash], KvHash]] = {}
-        self.silent: set[int] = set()
-
-    async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object) -> KvHash:
-        name = url.removeprefix("http://").partition(":")[0]
-        member = self._group.members[name]
-        own_id = member.replica.node.id
-        if own_id in self.silent:
-            raise PeerError("no answer")
-        checksum, compacted, current = await member.maintenance.hash_by_revision(revision)
-        found = KvHash(current, checksum, compacted)
-        return self.tampered.get(own_id, lambda same: same)(found)
-
-
-def checks(member: MemberServer, hashes: Hashes) -> CorruptionChecks:
-    return CorruptionChecks(
-        member.replica,
-        cast(PeerClient, hashes),
-        member.opened.cluster_id,
-        member.maintenance.hash_by_revision,
-        lambda member_id: {},
-        interval_seconds=0,
-        compaction_interval_seconds=0,
-    )
-
-
-def other_hash(found: KvHash) -> KvHash:
-    return KvHash(found.revision, found.hash ^ 1, found.compact_revision)
-
-
-async def test_members_with_the_same_data_are_found_to_be_so(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
-        leader = await group.leader()
-        await ask(leader, requests.PUT, put(b"a"))
-        await ask(leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
-        await group.check_equal()
-        hashes = Hashes(group)
-        with trio.fail_after(20):
-            await checks(leader, hashes).check()
-            await checks(leader, hashes).check_compaction()
-            await checks(leader, hashes).check_at_start()
-        assert not any(leader.replica.applier.alarms.has(one, CORRUPT) for one in leader.replica.conf_state.voters)
-
-
-async def test_who_differs_gets_the_alarm_and_writes_end(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
-        leader, follower = await group.leader(), await group.follower()
-        await ask(leader, requests.PUT, put(b"a"))
-        await group.check_equal()
-        hashes = Hashes(group)
-        hashes.tampered[follower.replica.node.id] = other_hash
-        with trio.fail_after(20):
-            await checks(leader, hashes).check()
-        await group.check_equal()
-        for member in group.members.values():
-            assert member.replica.applier.alarms.has(follower.replica.node.id, CORRUPT)
-            with pytest.raises(RpcError) as caught:
-                await ask(member, requests.PUT, put(b"b"))
-            assert caught.value == errors.CORRUPT
-
-
-async def test_what_a_compaction_left_is_compared_once_something_was_written_behind_it(tmp_path: Path) -> None:
-    """At the compacted revision itself members of etcd answer with a hash that counts from the compaction before."""
-    async with running(tmp_path) as group:
-        leader, follower = await group.leader(), await group.follower()
-        hashes, asked = Hashes(group), list[int]()
-        check = checks(leader, hashes)
-        await ask(leader, requests.PUT, put(b"a"))
-        await ask(leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
-
-        def like_etcd(found: KvHash) -> KvHash:
-            asked.append(found.revision)
-            return other_hash(found)
-
-        hashes.tampered[follower.replica.node.id] = like_etcd
-        with trio.fail_after(20):
-            await check.check_compaction()
-            assert asked == []
-            await ask(leader, requests.PUT, put(b"a"))
-            await group.check_equal()
-            await check.check_compaction()
-        assert leader.replica.applier.alarms.has(follower.replica.node.id, CORRUPT)
-
-
-async def test_a_member_that_differs_does_not_start(tmp_path: Path) -> None:
-    async with running(tmp_path) as group:
-        leader, follower = await group.leader(), await group.follower()
-        await ask(leader, requests.PUT, put(b"a"))
-        await group.check_equal()
-        hashes = Hashes(group)
-        for member in group.members.values():
-            if member is not follower:
-                hashes.tampered[member.replica.node.id] = other_hash
-        with pytest.raises(StartError, match="data inconsistency with peers"):
-            await checks(follower, hashes).check_at_start()
-        hashes.silent = {member.replica.node.id for member in group.members.values()}
-        await checks(follower, hashes).check_at_start()  # nobody says anything
 
 
 # --- Leases at the leader -----------------------------------------------------------------------------------------

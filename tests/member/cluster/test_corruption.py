@@ -1,0 +1,221 @@
+"""The corruption checks of a three-member cluster: key hashes, auth revisions, and members that cannot be checked."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+import trio
+from structlog.testing import capture_logs
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import PeerError, RpcError, StartError
+from dualmode.member.cluster import corruption
+from dualmode.member.cluster.corruption import CorruptionChecks
+from dualmode.member.cluster.peer_service import MemberPeerService
+from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
+from dualmode.peer.client import PeerClient
+from dualmode.peer.interface import KvHash
+from dualmode.peer.member_state import MemberState
+from tests.member.cluster.group import Group, ask, running, until
+
+PUT = pb.PutRequest(key=b"a", value=b"v")
+
+
+class Peers:
+    """A PeerClient that calls the members of a group directly, and can alter their responses."""
+
+    def __init__(self, group: Group) -> None:
+        self._group = group
+        self.tampered: dict[MemberServer, Callable[[KvHash], KvHash]] = {}
+        self.unreachable: set[MemberServer] = set()
+        #: These report their auth revision only as a metric, as etcd does.
+        self.like_etcd: set[MemberServer] = set()
+        #: The member that responds at every client URL, if any.
+        self.load_balanced_to: MemberServer | None = None
+
+    def _member(self, url: str) -> MemberServer:
+        member = self._group.members[url.removeprefix("http://").partition(":")[0]]
+        if member in self.unreachable:
+            raise PeerError("connection refused")
+        return member
+
+    def _service(self, url: str) -> MemberPeerService:
+        member = self._member(url)
+        hashes = member.maintenance.hash_by_revision
+        return MemberPeerService(member.replica, member.cluster, member.lease, hashes, highest_cluster_version="3.7")
+
+    async def hash_kv(self, url: str, revision: int, cluster_id: int, caller: object, extra_seconds: float) -> KvHash:
+        return self.tampered.get(self._member(url), lambda same: same)(await self._service(url).hash_kv(revision))
+
+    async def state(self, url: str) -> MemberState | None:
+        return (
+            None if self._member(url) in self.like_etcd else MemberState.from_json(self._service(url).state().to_json())
+        )
+
+    async def metrics(self, url: str) -> str:
+        member = self.load_balanced_to or self._member(url)
+        return (
+            f"etcd_debugging_auth_revision {member.management.accounts.revision}\n"
+            f'etcd_server_id{{server_id="{member.replica.node.id:x}"}} 1\n'
+            f"etcd_server_proposals_applied_total {member.store.applied_index:e}\n"
+        )
+
+
+class Cluster:
+    """A group with one key, and the checks of its leader."""
+
+    def __init__(self, group: Group, leader: MemberServer, follower: MemberServer) -> None:
+        self.group, self.leader, self.follower = group, leader, follower
+        self.peers = Peers(group)
+        self.checks = self.checks_of(leader)
+
+    def checks_of(self, member: MemberServer, interval_seconds: float = 0) -> CorruptionChecks:
+        return CorruptionChecks(
+            member.replica,
+            cast(PeerClient, self.peers),
+            member.opened.cluster_id,
+            member.maintenance.hash_by_revision,
+            lambda member_id: {},
+            interval_seconds=interval_seconds,
+            compaction_interval_seconds=0,
+        )
+
+    @property
+    def alarmed(self) -> list[MemberServer | None]:
+        return [self.group.by_id(one.memberID) for one in self.leader.replica.applier.alarms.raised()]
+
+
+@pytest.fixture
+async def cluster(tmp_path: Path) -> AsyncIterator[Cluster]:
+    async with running(tmp_path) as group:
+        leader, follower = await group.leader(), await group.follower()
+        await ask(leader, requests.PUT, PUT)
+        await group.check_equal()
+        yield Cluster(group, leader, follower)
+
+
+def other_hash(found: KvHash) -> KvHash:
+    return replace(found, hash=found.hash ^ 1)
+
+
+async def test_equal_members_pass_also_with_a_kept_compaction_hash(cluster: Cluster) -> None:
+    for member in (cluster.leader, cluster.follower):
+        member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
+    await ask(cluster.leader, requests.PUT, PUT)
+    await ask(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=3))
+    await until(lambda: all(one.store.state.compaction_finished == 3 for one in cluster.group.members.values()))
+    assert await cluster.checks.check()
+    assert await cluster.checks.check_compaction()
+    await cluster.checks.check_at_start()
+    assert cluster.alarmed == []
+
+
+async def test_a_different_hash_raises_the_alarm_and_stops_writes(cluster: Cluster) -> None:
+    cluster.peers.tampered[cluster.follower] = other_hash
+    await cluster.checks.check()
+    assert cluster.alarmed == [cluster.follower]
+    await cluster.group.check_equal()
+    for member in cluster.group.members.values():
+        with pytest.raises(RpcError) as caught:
+            await ask(member, requests.PUT, PUT)
+        assert caught.value == errors.CORRUPT
+
+
+async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -> None:
+    await ask(cluster.leader, requests.COMPACTION, pb.CompactionRequest(revision=2))
+    cluster.peers.tampered[cluster.follower] = other_hash
+    await cluster.checks.check_compaction()
+    assert cluster.alarmed == []
+    await ask(cluster.leader, requests.PUT, PUT)
+    await cluster.group.check_equal()
+    await cluster.checks.check_compaction()
+    assert cluster.alarmed == [cluster.follower]
+
+
+async def test_a_member_that_differs_does_not_start(cluster: Cluster) -> None:
+    others = set(cluster.group.members.values()) - {cluster.follower}
+    cluster.peers.tampered = dict.fromkeys(others, other_hash)
+    with pytest.raises(StartError, match="data inconsistency with peers"):
+        await cluster.checks_of(cluster.follower).check_at_start()
+    cluster.peers.unreachable = others
+    await cluster.checks_of(cluster.follower).check_at_start()
+
+
+async def test_a_follower_without_a_hash_is_reported(cluster: Cluster) -> None:
+    def fail(found: KvHash) -> KvHash:
+        raise PeerError("500 block checksum mismatch")
+
+    cluster.peers.tampered[cluster.follower] = fail
+    with capture_logs() as lines:
+        assert not await cluster.checks.check()
+    [line] = [one for one in lines if one["log_level"] == "error"]
+    assert (line["member_id"], line["error"]) == (
+        f"{cluster.follower.replica.node.id:x}",
+        "500 block checksum mismatch",
+    )
+    assert cluster.alarmed == []
+
+
+async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    delays: list[float] = []
+
+    async def sleep(seconds: float) -> None:
+        if seconds < corruption.RETRY_SECONDS:
+            await trio.sleep(seconds)
+            return
+        delays.append(seconds)
+        cluster.peers.unreachable = {cluster.follower} if len(delays) < 3 else set()
+        if len(delays) == 4:
+            await trio.sleep_forever()
+
+    monkeypatch.setattr(corruption, "trio", SimpleNamespace(**vars(trio) | {"sleep": sleep}))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(cluster.checks_of(cluster.leader, interval_seconds=3600).run)
+        await until(lambda: len(delays) == 4)
+        nursery.cancel_scope.cancel()
+    assert delays == [3600, 60, 120, 3600]
+
+
+@pytest.mark.parametrize("is_etcd", [False, True])
+async def test_a_different_auth_revision_is_found(cluster: Cluster, is_etcd: bool) -> None:
+    follower, leader = cluster.follower, cluster.leader
+    if is_etcd:
+        cluster.peers.like_etcd.add(follower)
+        await leader.announcer.announce_version("3.5.0")
+        await follower.announcer.publish("etcd", [f"http://{cluster.group.name_of(follower)}:2379"])
+    await cluster.group.check_equal()
+    follower.management.accounts.revision -= 1
+    with capture_logs() as lines:
+        await cluster.checks.check()
+    assert [one["member_id"] for one in lines if "different auth revision" in one["event"]] == [
+        f"{follower.replica.node.id:x}"
+    ]
+    assert cluster.alarmed == [], "nothing is lost while authentication is disabled"
+    change = partial(ask, leader)
+    await change(requests.AUTH_USER_ADD, pb.AuthUserAddRequest(name="root", options={"no_password": True}))
+    await change(requests.AUTH_USER_GRANT_ROLE, pb.AuthUserGrantRoleRequest(user="root", role="root"))
+    await change(requests.AUTH_ENABLE, pb.AuthEnableRequest())
+    await cluster.group.check_equal()
+    await cluster.checks.check()
+    assert cluster.alarmed == [follower]
+
+
+async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> None:
+    cluster.peers.like_etcd.add(cluster.follower)
+    await cluster.leader.announcer.announce_version("3.5.0")
+    await cluster.follower.announcer.publish("etcd", ["http://localhost:2379"])
+    await cluster.group.check_equal()
+    cluster.peers.load_balanced_to = cluster.leader
+    with capture_logs() as lines:
+        await cluster.checks.check()
+    assert [one["error"] for one in lines if "error" in one] == [
+        "http://localhost:2379/metrics belongs to another server"
+    ]
