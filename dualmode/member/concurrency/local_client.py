@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from dualmode.api import concurrency, etcdserverpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.member.concurrency.local_watch import LocalWatch
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ServerStream, UnaryCall, UnaryHandler
@@ -41,6 +41,8 @@ class LocalClient:
     async def _ask(self, handler: UnaryHandler, request: Any, response: Any) -> Any:
         try:
             return response.FromString(await self._start(handler, request).result())
+        except LimitReached:
+            raise  # etcd has no such error, so there is no status code to imitate
         except RpcError as error:
             raise RpcError(Code.UNKNOWN, error.forget_raising().message) from None
 

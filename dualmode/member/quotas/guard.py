@@ -13,7 +13,7 @@ import trio
 
 from dualmode.config.settings import PrefixLimit
 from dualmode.errors import RpcError
-from dualmode.member.quotas.growth import Growth, GrowthOf
+from dualmode.member.quotas.growth import Growth, GrowthEstimate
 from dualmode.member.quotas.usage import Usage, Usages
 from dualmode.rpc.calls import Reply
 from dualmode.runtime.waking import WakeUp
@@ -30,7 +30,8 @@ class PrefixQuotas:
     def __init__(self, limits: tuple[PrefixLimit, ...], store: Store) -> None:
         self._usages = Usages(limits)
         self._store = store
-        self._growth = GrowthOf(self._usages.of, store.get)
+        #: Keys whose deletion has made room for a write in flight, and so cannot make room for another.
+        self._claimed: set[bytes] = set()
         self._uncounted = WakeUp()
         self._uncounted.set()
         #: Writes that were refused, by the option that has the limit.
@@ -44,7 +45,8 @@ class PrefixQuotas:
 
     def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
         """Before a request is proposed. Gives who is to hear its outcome. Raises `LimitReached`."""
-        growth = self._growth.request(kind, request)
+        estimate = GrowthEstimate(self._usages.of, self._store.get, self._claimed)
+        growth = estimate.of_request(kind, request)
         for usage, (keys, size_bytes) in growth.items():
             refusal = usage.refusal(keys, size_bytes)
             if refusal is not None:
@@ -52,7 +54,9 @@ class PrefixQuotas:
                 self._met.tell(refusal.option, prefix=usage.limit.prefix.decode("utf-8", "backslashreplace"))
                 raise refusal
         grows = any(keys > 0 or size_bytes > 0 for keys, size_bytes in growth.values())
-        return _Reservation(reply, growth) if grows else reply
+        if not grows and not estimate.deleted:
+            return reply
+        return _Reservation(reply, growth, estimate.deleted, self._claimed)
 
     def take(self, commits: list[Commit]) -> None:
         """A pass of the store has ended with these."""
@@ -78,9 +82,12 @@ class PrefixQuotas:
 class _Reservation:
     """The `Reply` of a write that was let in: until it is done, or has failed, others cannot have its room."""
 
-    __slots__ = ("_growth", "_reply")
+    __slots__ = ("_claimed", "_deleted", "_growth", "_reply")
 
-    def __init__(self, reply: Reply, growth: Growth) -> None:
+    def __init__(self, reply: Reply, growth: Growth, deleted: set[bytes], claimed: set[bytes]) -> None:
+        self._deleted = deleted
+        self._claimed = claimed
+        claimed |= deleted
         self._reply = reply
         self._growth = growth
         self._reserve(1)
@@ -93,7 +100,8 @@ class _Reservation:
     def _release(self) -> None:
         """Once."""
         self._reserve(-1)
-        self._growth = {}
+        self._claimed -= self._deleted
+        self._growth, self._deleted = {}, set()
 
     @property
     def is_awaited(self) -> bool:

@@ -80,7 +80,7 @@ class Usages:
 
     def of(self, key: bytes) -> list[Usage]:
         """Those that a key counts for."""
-        found = (self._by_prefix.get(key[:length]) for length in self._lengths)
+        found = (self._by_prefix.get(key[:length]) for length in self._lengths if length <= len(key))
         return [usage for usage in found if usage is not None]
 
     def take(self, commits: Iterable[Commit]) -> bool:

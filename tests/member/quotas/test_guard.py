@@ -12,6 +12,7 @@ import trio.testing
 from structlog.testing import capture_logs
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.api import v3electionpb, v3lockpb
 from dualmode.config.settings import PrefixLimit
 from dualmode.errors import LimitReached
 from dualmode.member.server import MemberServer
@@ -54,7 +55,12 @@ def put(key: bytes, value: bytes = b"", **fields: Any) -> Any:
 
 def txn(*operations: Any, failure: Any = ()) -> Any:
     def wrapped(one: Any) -> Any:
-        return pb.RequestOp(**{"request_put" if isinstance(one, pb.PutRequest) else "request_delete_range": one})
+        names = {
+            pb.PutRequest: "request_put",
+            pb.DeleteRangeRequest: "request_delete_range",
+            pb.TxnRequest: "request_txn",
+        }
+        return pb.RequestOp(**{names[type(one)]: one})
 
     return pb.TxnRequest(success=map(wrapped, operations), failure=map(wrapped, failure))
 
@@ -98,6 +104,44 @@ async def test_a_full_prefix_refuses_and_deletions_free_it(tmp_path: Path, start
         assert await is_taken(member, put(b"b/1", b"x"))
         assert member.prefix_quotas is not None
         assert member.prefix_quotas.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
+
+
+async def test_only_keys_that_are_really_deleted_make_room(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+        await until_counted(member)
+        await call(member, put(b"a/0"))
+        delete = pb.DeleteRangeRequest(key=b"a/0")
+        skipped = txn(delete)
+        skipped.compare.add(key=b"a/0", target="VERSION", version=99)
+        either = txn(delete, failure=[delete])
+        assert not await is_taken(member, txn(delete, put(b"a/1"), delete, put(b"a/2")))
+        assert not await is_taken(member, txn(skipped, put(b"a/1")))
+        assert not await is_taken(member, txn(either, delete, put(b"a/1"), put(b"a/2")))
+        first = LocalCall()
+        member.kv.txn(first, txn(either, put(b"a/1")).SerializeToString())
+        assert not await is_taken(member, txn(delete, put(b"a/2"))), "the first write has claimed the room"
+        await first.result()
+        assert await is_taken(member, txn(pb.DeleteRangeRequest(key=b"a/1"), put(b"a/0")))
+        assert await is_taken(member, txn(delete, put(b"a/2")))
+        assert known(member) == [(1, 3)]
+
+
+async def test_a_key_that_equals_a_prefix_counts_once(tmp_path: Path, start_member: StartMember) -> None:
+    limits = PrefixLimit(A, max_keys=1), PrefixLimit(b"longer/", max_keys=1)
+    async with start_member(tmp_path, prefix_limits=limits) as member:
+        await until_counted(member)
+        assert await is_taken(member, put(A))
+        assert known(member) == [(1, 2), (0, 0)]
+
+
+async def test_a_lock_over_the_quota_is_resource_exhausted(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+        await until_counted(member)
+        await call(member, put(b"a/0"))
+        with pytest.raises(LimitReached):
+            await call_unary(member.lock.lock, v3lockpb.LockRequest(name=b"a/lock").SerializeToString())
+        with pytest.raises(LimitReached):
+            await call_unary(member.election.campaign, v3electionpb.CampaignRequest(name=b"a/e").SerializeToString())
 
 
 async def test_the_log_names_a_full_prefix(tmp_path: Path, start_member: StartMember) -> None:
