@@ -71,7 +71,9 @@ class PrecheckingProposer:
         if is_txn and nested_ranges.may_fail(request, applier.accounts.is_enabled):
             asked = etcdserverpb.TxnRequest.FromString(message)
             made = nested_ranges.nested(asked)
+            reader = request.range_reader
             message, request = made.SerializeToString(), take_apart(made)
+            request.range_reader = reader
             reply = _Unnested(reply, asked)
         self._pending.propose(kind, message, request, reply, caller)
 

@@ -11,7 +11,7 @@ from typing import Any
 from dualmode.member.auth.call_access import Access, Call
 from dualmode.member.kv import long_counts
 from dualmode.member.kv.long_range import LongRange, is_cut
-from dualmode.member.kv.long_txn import LongTxn
+from dualmode.member.kv.long_txn import DeferredRanges, LongReadTxn, LongTxn, LongWriteTxn
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.record_steps import DEFAULT_BOUNDS, JSON_BOUNDS, StepBounds
 from dualmode.member.state.kv.counts import Counts, LongCountError
@@ -82,6 +82,17 @@ class LongAnswers:
         """The same for a transaction that writes nothing."""
         await self._answer(call, lambda party: self._txn_begun(call, transaction))
 
+    async def write_txn(self, call: UnaryCall, message: bytes, deferred: DeferredRanges) -> None:
+        """Read the deferred ranges of an applied transaction and send the completed response."""
+
+        async def begin(party: Party) -> LongTxn:
+            return LongWriteTxn(message, deferred, self._range_limit, _bounds_for(call))
+
+        try:
+            await self._answer(call, begin)
+        finally:
+            deferred.view.close()
+
     async def _answer(self, call: UnaryCall, begin: Callable[[Party], Awaitable[LongRange | LongTxn]]) -> None:
         party = self._access.party_of(call)
         async with self._long_work.place(party):
@@ -97,13 +108,13 @@ class LongAnswers:
         store = self._store
         self._access.check_txn(call, transaction)
         header_field = self._header_field(store.revision)
-        return LongTxn(
+        return LongReadTxn(
             store.view_at(0),
             transaction,
             store.revision,
             store.compacted,
             header_field,
-            self._range_limit.check,
+            self._range_limit,
             _bounds_for(call),
         )
 

@@ -14,7 +14,7 @@ from operator import itemgetter
 from typing import Any, Final
 
 from dualmode.member.kv import record_steps
-from dualmode.member.kv.record_steps import DEFAULT_BOUNDS, StepBounds
+from dualmode.member.kv.record_steps import DEFAULT_BOUNDS, Overlay, StepBounds
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.keys_only import without_values
 from dualmode.member.state.kv.ranges import SortOrder
@@ -58,10 +58,12 @@ class LongRange:
         check: Callable[[int, int], None],
         bounds: StepBounds = DEFAULT_BOUNDS,
         kept_bytes: int = KEPT_BYTES,
+        overlay: Overlay | None = None,
     ) -> None:
         """`revision` is 0 for what the view has newest. `total`: how many keys the interval has, if the request
         `is_cut`. `check` hears how many keys the answer has so far and how long they are, and may raise."""
         self._view = view
+        self._overlay = overlay or []
         self._request = request
         self._revision = revision
         self.header_field = header_field
@@ -78,6 +80,8 @@ class LongRange:
         self._found = 0
         #: Of the message, as far as it is measured.
         self.size_bytes = 0
+        #: The number and size of the records in the response.
+        self.sent_keys = self.sent_bytes = 0
         self._kept_bytes = kept_bytes
         self._kept: list[bytes] | None = []
         self._measuring = self._read()
@@ -116,6 +120,7 @@ class LongRange:
             piece = without_values(parts) if self._request.keys_only else b"".join(parts)
             sent_bytes += len(piece)
             self._check(sent, sent_bytes)
+            self.sent_keys, self.sent_bytes = sent, sent_bytes
             yield piece
 
     def ending(self) -> bytes:
@@ -128,10 +133,15 @@ class LongRange:
         yield from self.records()
         yield self.ending()
 
+    def _scan(self) -> Iterator[list[bytes]]:
+        request = self._request
+        steps = record_steps.records(self._view, request.key, request.range_end, self._revision, self._bounds)
+        return record_steps.overlaid(steps, self._overlay, self._bounds) if self._overlay else steps
+
     def _counted(self) -> Iterator[bytes]:
         """For a count that has to be of the view."""
-        request, self._count = self._request, 0
-        for kvs in record_steps.records(self._view, request.key, request.range_end, self._revision, self._bounds):
+        self._count = 0
+        for kvs in self._scan():
             self._count += len(kvs)
             yield b""
 
@@ -139,7 +149,7 @@ class LongRange:
         """What the interval has, without what is filtered out."""
         request = self._request
         self._count = self._found = taken = 0
-        for kvs in record_steps.records(self._view, request.key, request.range_end, self._revision, self._bounds):
+        for kvs in self._scan():
             self._count += len(kvs)
             kvs = kvs[: self._most - taken]
             taken += len(kvs)
@@ -167,7 +177,7 @@ class LongRange:
         size_bytes = 0
         places = merge(*self._runs, key=_sorted_by, reverse=order.is_descending)
         for _, key in islice(places, self._limit or None):
-            kv = record_steps.record(self._view, key, self._revision)
+            kv = record_steps.record(self._view, key, self._revision, self._overlay)
             found.append(kv)
             size_bytes += len(kv)
             if len(found) * LOOK_UP_KEYS >= self._bounds.keys or size_bytes >= self._bounds.size_bytes:

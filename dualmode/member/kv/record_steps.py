@@ -5,12 +5,14 @@ Each list is a step: a bounded number of rows and bytes. It may be empty, where 
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import Final
 
-from dualmode.storage.mvcc import history, large_records, rows
+from dualmode.storage.mvcc import history, keyvalue, large_records, rows
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import interval
 from dualmode.storage.view import View
@@ -36,13 +38,49 @@ DEFAULT_BOUNDS: Final = StepBounds()
 JSON_BOUNDS: Final = StepBounds(JSON_STEP_KEYS, JSON_STEP_BYTES)
 
 
+#: Changes to apply on top of a view, in key order: (key, KeyValue), with None for a deletion.
+Overlay = list[tuple[bytes, bytes | None]]
+_key_of_change: Final = itemgetter(0)
+
+
+def overlaid(steps: Iterator[list[bytes]], overlay: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
+    """Yield the records of `steps` with `overlay` applied."""
+    start = 0
+    for kvs in steps:
+        end = bisect_right(overlay, keyvalue.key_of(kvs[-1]), start, key=_key_of_change) if kvs else start
+        if end > start:
+            merged: dict[bytes, bytes | None] = {keyvalue.key_of(kv): kv for kv in kvs}
+            merged.update(overlay[start:end])
+            yield from _in_steps(sorted(merged.items()), bounds)
+            start = end
+        else:
+            yield kvs
+    yield from _in_steps(overlay[start:], bounds)
+
+
+def _in_steps(changes: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
+    found: list[bytes] = []
+    size_bytes = 0
+    for _, kv in changes:
+        if kv is not None:
+            found.append(kv)
+            size_bytes += len(kv)
+            if len(found) >= bounds.keys or size_bytes >= bounds.size_bytes:
+                yield found
+                found, size_bytes = [], 0
+    yield found
+
+
 def records(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
     """The KeyValues in the order of keys, at `revision` (0: as the view has them newest)."""
     return _former(view, key, range_end, revision, bounds) if revision else _newest(view, key, range_end, bounds)
 
 
-def record(view: View, key: bytes, revision: int) -> bytes:
+def record(view: View, key: bytes, revision: int, overlay: Overlay) -> bytes:
     """The KeyValue of one key that `records` has given."""
+    position = bisect_left(overlay, key, key=_key_of_change)
+    if position < len(overlay) and overlay[position][0] == key:
+        return overlay[position][1] or b""
     if not revision:
         head = view.get(rows.HEAD + key)
         assert head is not None, "a view does not change"

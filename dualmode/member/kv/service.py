@@ -13,12 +13,12 @@ from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.member.auth.call_access import Access
 from dualmode.member.kv import checks, long_counts, unsafe_branches
-from dualmode.member.kv.bounded_reads import BoundedReads
 from dualmode.member.kv.key_count import KeyNumber
 from dualmode.member.kv.long_answers import LongAnswers
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.read_caches import ReadMemory
 from dualmode.member.kv.slow_reads import SlowReads
+from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
@@ -69,7 +69,6 @@ class KvService:
         self._store = replica.store
         self._headers = replica.applier.headers
         self._memory = ReadMemory(replica.store, range_limit)
-        #: Where there is one, transactions read intervals in steps, which are counted.
         self._range_limit = range_limit
         self.counts = self._memory.counts
         self.key_number = KeyNumber(replica.store, self.counts)
@@ -167,14 +166,14 @@ class KvService:
         if request is None:
             request = decode(etcdserverpb.PutRequest, message)
             checks.check_put(request)
-        self._propose(requests.PUT, message, request, call)
+        self._propose(requests.PUT, message, request, call, call)
 
     def delete_range(self, call: UnaryCall, message: bytes) -> None:
         """Written anew for the log: clients may send a `range_end` that is there and empty, and to a member of etcd
         that reads that in an entry it means everything from the key on."""
         request = decode(etcdserverpb.DeleteRangeRequest, message)
         checks.check_delete_range(request)
-        self._propose(requests.DELETE_RANGE, request.SerializeToString(), request, call)
+        self._propose(requests.DELETE_RANGE, request.SerializeToString(), request, call, call)
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Through the log if it may write; else read like a Range."""
@@ -185,39 +184,45 @@ class KvService:
         usual = transaction_fast_path.read(message, self._max_txn_operations)
         if usual is not None and not unsafe_branches.is_unsafe(usual.failure):
             checks.check_txn(usual)
-            self._propose(requests.TXN, message, usual, call)
+            self._propose_txn(message, usual, call)
             return
         request = decode(etcdserverpb.TxnRequest, message)
         transaction = take_apart(request, self._max_txn_operations)
         checks.check_txn(transaction)
         if unsafe_branches.is_unsafe(transaction.success) or unsafe_branches.is_unsafe(transaction.failure):
-            reply = unsafe_branches.disable(request, transaction, call)
-            self._propose(requests.TXN, request.SerializeToString(), take_apart(request), call, reply)
+            reader = WriteTxnReply(call, self._store, self._range_limit, self.long_answers.write_txn)
+            reply = unsafe_branches.disable(request, transaction, reader)
+            transaction = take_apart(request)
+            transaction.range_reader = reader
+            self._propose(requests.TXN, request.SerializeToString(), transaction, call, reply)
         elif not checks.is_read_only(transaction):
-            self._propose(requests.TXN, request.SerializeToString(), transaction, call)  # see `delete_range`
+            self._propose_txn(request.SerializeToString(), transaction, call)  # see `delete_range`
         elif checks.is_serializable(transaction):
             self._answer_txn(call, message, transaction)
         else:
             self._replica.pending.when_readable(lambda: self._answer_txn(call, message, transaction), call)
 
-    def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall, reply: Reply | None = None) -> None:
+    def _propose_txn(self, message: bytes, transaction: Transaction, call: UnaryCall) -> None:
+        if transaction.puts is not None and not transaction.failure:
+            self._propose(requests.TXN, message, transaction, call, call)
+            return
+        reply = WriteTxnReply(call, self._store, self._range_limit, self.long_answers.write_txn)
+        transaction.range_reader = reply
+        self._propose(requests.TXN, message, transaction, call, reply)
+
+    def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall, reply: Reply) -> None:
         caller = self._access.named_caller_of(call) if self._accounts.is_enabled else NOBODY
         if kind != requests.PUT and self._missing_checks.checks:
-            self._propose_prechecked(kind, message, request, call if reply is None else reply, caller)
+            self._propose_prechecked(kind, message, request, reply, caller)
         else:
-            self._replica.pending.propose(kind, message, request, call if reply is None else reply, caller)
+            self._replica.pending.propose(kind, message, request, reply, caller)
 
     def _answer_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
         if self._accounts.is_enabled:
             self._access.check_txn(call, transaction)
         began = time.perf_counter()
         try:
-            reads = (
-                BoundedReads(self._store, size_bytes=0)
-                if self._range_limit.is_on
-                else BoundedReads(self._store, self._range_limit)
-            )
-            answer = self._replica.applier.read_only_txn(transaction, reads)
+            answer = self._replica.applier.read_only_txn(transaction, BoundedReads(self._store, self._range_limit))
         except LongRangeError:
             call.spawn(self.long_answers.txn, call, transaction)
             return
@@ -225,7 +230,7 @@ class KvService:
         call.reply(answer)
 
     def _answer_reads(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
-        if self._accounts.is_enabled:
+        if self._accounts.is_enabled or self._range_limit.is_on:
             self._answer_txn(call, message, take_apart(decode(etcdserverpb.TxnRequest, message)))
             return
         store, began = self._store, time.perf_counter()

@@ -1,92 +1,164 @@
-"""Decides: how much a transaction may read in one turn of the loop. What is more is read in steps (`long_txn.py`)."""
+"""The reads of a transaction: inline while they are small, and deferred to an incremental read otherwise.
+
+A transaction that writes is applied by every member, but its ranges are read only by the member that responds. Their
+revisions are validated on all members first (`transaction_run.check`), so nothing that happens here can change the
+transaction's effect.
+"""
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from collections.abc import Awaitable, Callable
+from typing import Final
 
-from dualmode.member.kv.range_limit import NO_LIMIT, RangeLimit
+from dualmode.api import etcdserverpb
+from dualmode.errors import RpcError
+from dualmode.member.kv.long_txn import DeferredRange, DeferredRanges
+from dualmode.member.kv.range_limit import RangeLimit
+from dualmode.member.kv.record_steps import STEP_BYTES, STEP_KEYS
+from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.ranges import LongRangeError
+from dualmode.rpc.calls import UnaryCall
+from dualmode.storage.mvcc.store import Store
 
-#: In one turn of the loop, all its ranges together: a millisecond or two.
+#: What a read-only transaction may read inline, over all its ranges: 1 to 2 ms of work.
 READ_KEYS: Final = 4096
 READ_BYTES: Final = 1024 * 1024
-
-
-class BoundedStore(Protocol):
-    """What is needed of the store (`storage.mvcc.Store`)."""
-
-    revision: int
-
-    @property
-    def current_revision(self) -> int: ...
-
-    @property
-    def compacted(self) -> int: ...
-
-    def get(self, key: bytes) -> bytes | None: ...
-
-    def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]: ...
-
-    def select_some(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]: ...
-
-    def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]: ...
+#: Upper bound for the tag and length that a response adds to each record.
+_FRAMING_BYTES: Final = 6
 
 
 class BoundedReads:
-    """The reads of one transaction that writes nothing, between passes. They raise `LongRangeError` once it is too
-    much."""
+    """A `ranges.ReadView` for one transaction that raises `LongRangeError` when its budget is used up.
 
-    __slots__ = ("_left_bytes", "_left_keys", "_range_limit", "_store", "current_revision", "revision")
+    It also raises as soon as the response might exceed `range_limit`. The incremental read then decides exactly.
+    """
+
+    __slots__ = ("_limit", "_max_bytes", "_max_keys", "_read_bytes", "_records", "_scanned", "_store", "revision")
 
     def __init__(
-        self,
-        store: BoundedStore,
-        range_limit: RangeLimit = NO_LIMIT,
-        keys: int = READ_KEYS,
-        size_bytes: int = READ_BYTES,
+        self, store: Store, range_limit: RangeLimit, max_keys: int = READ_KEYS, max_bytes: int = READ_BYTES
     ) -> None:
         self._store = store
-        self._range_limit = range_limit
-        self._left_keys = keys
-        self._left_bytes = size_bytes
-        self.revision = self.current_revision = store.revision
+        self._limit = range_limit
+        self._max_keys = max_keys
+        self._max_bytes = max_bytes
+        self._scanned = self._records = self._read_bytes = 0
+        self.revision = store.revision
+
+    @property
+    def current_revision(self) -> int:
+        """The revision that reads see."""
+        return self._store.current_revision
 
     def get(self, key: bytes) -> bytes | None:
-        """See `ranges.ReadView`."""
-        if self._left_bytes <= 0:
-            raise LongRangeError
+        self._check_budget()
         kv = self._store.get(key)
         if kv is not None:
-            self._left_bytes -= len(kv)
+            self._charge(1, len(kv))
         return kv
 
     def select(self, key: bytes, range_end: bytes, revision: int, limit: int) -> list[bytes]:
-        """See `ranges.ReadView`."""
-        if range_end and 0 < revision != self.revision:
-            raise LongRangeError  # nobody knows how much has changed since
+        self._check_budget()
+        store = self._store
         if not range_end:
-            return self._store.select(key, range_end, revision, limit)
-        if self._left_keys <= 0 or self._left_bytes <= 0:
-            raise LongRangeError
-        most = min(limit or self._left_keys, self._left_keys)
-        found, has_more = self._store.select_some(key, range_end, most, self._left_bytes)
-        if has_more and len(found) != limit:
-            raise LongRangeError
-        found_bytes = sum(map(len, found))
-        self._left_keys -= len(found)
-        self._left_bytes -= found_bytes
-        # Who reads up to a limit asks for one more, to see whether it is there.
-        self._range_limit.check(len(found) - (len(found) == limit), found_bytes)
+            found = store.select(key, range_end, revision, limit)
+        else:
+            self._check_revision(revision)
+            # `select_some` is bounded but ignores the writes of the open batch, which can delete what it finds.
+            pending = len(store.pending_changes(key, range_end))
+            wanted = limit + pending if limit else 0
+            left_keys = self._max_keys - self._scanned
+            left_bytes = self._max_bytes - self._read_bytes
+            found, has_more = store.select_some(key, range_end, min(wanted or left_keys, left_keys), left_bytes)
+            if (has_more and len(found) != wanted) or pending > left_keys:
+                raise LongRangeError
+            if pending:
+                found = store.select(key, range_end, 0, limit)
+        self._charge(len(found), sum(map(len, found)))
         return found
 
     def count(self, key: bytes, range_end: bytes, revision: int) -> int:
-        """See `ranges.ReadView`."""
+        store = self._store
         if not range_end:
-            return len(self._store.select(key, range_end, revision, 0))
-        if 0 < revision != self.revision or self._left_keys <= 0:
-            raise LongRangeError
-        number, rest = self._store.count_some(key, range_end, self._left_keys)
+            return len(store.select(key, range_end, revision, 0))
+        self._check_budget()
+        self._check_revision(revision)
+        number, rest = store.count_some(key, range_end, self._max_keys - self._scanned)
         if rest is not None:
             raise LongRangeError
-        self._left_keys -= number
-        return number
+        self._scanned += number
+        return store.count(key, range_end) if store.pending_changes(key, range_end) else number
+
+    def _check_revision(self, revision: int) -> None:
+        if 0 < revision != self._store.current_revision:
+            raise LongRangeError  # the amount of history to scan is unknown
+
+    def _check_budget(self) -> None:
+        if self._scanned >= self._max_keys or self._read_bytes >= self._max_bytes:
+            raise LongRangeError
+
+    def _charge(self, records: int, size_bytes: int) -> None:
+        self._scanned += records
+        self._records += records
+        self._read_bytes += size_bytes + records * _FRAMING_BYTES
+        if self._limit.is_on and not self._limit.allows(self._records, self._read_bytes):
+            raise LongRangeError
+
+
+class WriteTxnReply:
+    """The `RangeReader` and the `Reply` of a writing transaction on the member that responds.
+
+    A range that is too large to read while the entry is applied is left empty in the response, and the state that it
+    must see is pinned. `complete` then fills in those ranges and sends the response.
+    """
+
+    __slots__ = ("_call", "_complete", "_deferred", "_position", "_range_limit", "_reads", "_store")
+
+    def __init__(
+        self,
+        call: UnaryCall,
+        store: Store,
+        range_limit: RangeLimit,
+        complete: Callable[[UnaryCall, bytes, DeferredRanges], Awaitable[None]],
+    ) -> None:
+        self._call = call
+        self._store = store
+        self._range_limit = range_limit
+        self._complete = complete
+        self._reads: BoundedReads | None = None
+        self._position = -1
+        self._deferred: DeferredRanges | None = None
+
+    def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
+        store = self._store
+        self._position += 1
+        if self._reads is None:
+            # One batch can hold hundreds of transactions, so each gets only a small budget.
+            self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
+        try:
+            return ranges.execute(self._reads, request, header_field)
+        except LongRangeError:
+            pass
+        if self._deferred is None:
+            self._deferred = DeferredRanges(store.backend.view(has_twin=True))
+        # The view has everything up to the previous batch. Changes since then are read from the overlay.
+        revision = max(request.revision, 0)
+        overlay = store.pending_changes(request.key, request.range_end, revision)
+        stored_revision = revision if revision < store.state.revision else 0
+        self._deferred.by_position[self._position] = DeferredRange(request, header_field, stored_revision, overlay)
+        return header_field
+
+    @property
+    def is_awaited(self) -> bool:
+        return self._call.is_awaited
+
+    def reply(self, message: bytes) -> None:
+        if self._deferred is None:
+            self._call.reply(message)
+        else:
+            self._call.spawn(self._complete, self._call, message, self._deferred)
+
+    def fail(self, error: RpcError) -> None:
+        if self._deferred is not None:
+            self._deferred.view.close()
+        self._call.fail(error)

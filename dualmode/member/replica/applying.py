@@ -21,6 +21,7 @@ from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.conf_changes import apply_conf_change
+from dualmode.member.state.kv.transaction import SKIP_RANGES, Transaction
 from dualmode.raft import ConfState, Entry, EntryType, RawNode
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
@@ -118,8 +119,11 @@ class Passes:
 
     def _apply_request(self, entry: Entry, answers: Answers) -> None:
         decoded = requests.decode(entry.data)
-        outcome = self._applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
         forwarded = self._waiting.take_forwarded(decoded.request_id)
+        if decoded.kind == requests.TXN:  # only the member that responds reads the ranges
+            proposed = None if forwarded is None or forwarded.kind != requests.TXN else forwarded.request
+            decoded.request.range_reader = proposed.range_reader if isinstance(proposed, Transaction) else SKIP_RANGES
+        outcome = self._applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
         if forwarded is not None:
             answers.append((forwarded.reply, outcome))
 

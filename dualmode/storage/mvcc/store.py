@@ -269,6 +269,21 @@ class Store:
         records before them. A compaction may have taken some."""
         return changes.read_some(self.backend, revision, start, count)
 
+    def pending_changes(self, key: bytes, range_end: bytes, revision: int = 0) -> list[tuple[bytes, bytes | None]]:
+        """Return what the open batch has changed in the interval up to `revision` (0: so far), in key order.
+
+        Each change is a key and its KeyValue, or None if it was deleted.
+        """
+        low, high = head_rows(key, range_end or key + b"\0")
+        if not revision:
+            return [(row[1:], self._pending.written[row]) for row in self._pending.between(low, high)]
+        changed: dict[bytes, bytes | None] = {}
+        for commit in self._commits:
+            for change in commit.changes if commit.revision <= revision else ():
+                if low <= b"K" + change.key < high:
+                    changed[change.key] = None if change.is_delete else change.kv
+        return sorted(changed.items())
+
     def view_at(self, revision: int) -> View:
         """The store as it is now, for who reads its keys at `revision` (0: now) step by step while others write.
 

@@ -21,7 +21,7 @@ def test_what_is_allowed_is_read() -> None:
     assert RangeLimit(0, 1).is_on
 
 
-@pytest.mark.parametrize(("keys", "size_bytes", "option"), [(1001, 0, "max-range-keys"), (1, 5001, "max-range-bytes")])
+@pytest.mark.parametrize(("keys", "size_bytes", "option"), [(1001, 0, "max-range-keys"), (2, 5001, "max-range-bytes")])
 def test_more_is_refused_by_name(keys: int, size_bytes: int, option: str) -> None:
     heard = list[str]()
     with pytest.raises(LimitReached, match=f"--{option}") as caught:
@@ -88,3 +88,40 @@ async def test_an_answer_is_measured_whichever_way_it_is_read(
         for method, message in both(b"a3"):
             with pytest.raises(LimitReached):
                 await call_unary(method, message)
+
+
+def reading(*requests: pb.RangeRequest, write: bool = False) -> bytes:
+    operations = [pb.RequestOp(request_range=request) for request in requests]
+    puts = [pb.RequestOp(request_put=pb.PutRequest(key=b"written"))] if write else []
+    return pb.TxnRequest(success=puts + operations).SerializeToString()
+
+
+@pytest.mark.parametrize("write", [False, True])
+@pytest.mark.parametrize("fields", [{}, {"range_end": b"b"}, {"revision": 2}], ids=str)
+async def test_the_ranges_of_a_transaction_count_together(
+    tmp_path: Path, start_member: StartMember, fields: dict[str, Any], write: bool
+) -> None:
+    async with start_member(tmp_path, max_range_bytes=250) as member:
+        await call_unary(member.kv.put, pb.PutRequest(key=b"a", value=bytes(100)).SerializeToString())
+        request = pb.RangeRequest(key=b"a", **fields)
+        response = pb.TxnResponse.FromString(await call_unary(member.kv.txn, reading(request, request, write=write)))
+        assert [len(one.response_range.kvs) for one in response.responses[-2:]] == [1, 1]
+        revision = member.store.revision
+        with pytest.raises(LimitReached) as caught:
+            await call_unary(member.kv.txn, reading(request, request, request, write=write))
+        assert member.store.revision == revision + write
+        assert (f"was applied (revision {revision + 1})" in caught.value.message) == write
+
+
+@pytest.mark.parametrize("value_bytes", [1000, 1_200_000])
+async def test_pagination_passes_a_value_above_the_limit(
+    tmp_path: Path, start_member: StartMember, value_bytes: int
+) -> None:
+    async with start_member(tmp_path, max_range_bytes=250) as member:
+        for key in (b"a1", b"a2"):
+            await call_unary(member.kv.put, pb.PutRequest(key=key, value=bytes(value_bytes)).SerializeToString())
+        for fields in ({}, {"revision": 2}, {"sort_target": "MOD", "sort_order": "ASCEND"}, {"min_mod_revision": 1}):
+            request = pb.RangeRequest(key=b"a", range_end=b"b", limit=1, **fields)
+            page = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
+            [in_txn] = pb.TxnResponse.FromString(await call_unary(member.kv.txn, reading(request))).responses
+            assert [kv.key for kv in page.kvs] == [kv.key for kv in in_txn.response_range.kvs] == [b"a1"]

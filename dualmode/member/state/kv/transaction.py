@@ -8,7 +8,7 @@ answer. So it is asked here, and everything else walks plain objects. Most trans
 from __future__ import annotations
 
 import sys
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from dualmode.api import etcdserverpb
 
@@ -59,6 +59,23 @@ class Operation:
         self.request = request
 
 
+class RangeReader(Protocol):
+    """A reader for the ranges of a transaction being applied. It must not change the store or raise `RpcError`."""
+
+    def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
+        """Return the serialized RangeResponse, which starts with `header_field`."""
+
+
+class SkipRanges:
+    """The `RangeReader` of a member that does not respond to the transaction."""
+
+    def read(self, request: etcdserverpb.RangeRequest, header_field: bytes) -> bytes:
+        return header_field
+
+
+SKIP_RANGES: Final = SkipRanges()
+
+
 class Transaction:
     """What a TxnRequest holds. `puts` is there when `success` is known to be plain puts and nothing else, one or more:
     whoever can do with those pairs need not look at the operations, which are only made when somebody asks for them.
@@ -67,7 +84,7 @@ class Transaction:
     whoever checks it refuses it, and until then it has cost nothing.
     """
 
-    __slots__ = ("_success", "compares", "failure", "is_too_long", "puts")
+    __slots__ = ("_success", "compares", "failure", "is_too_long", "puts", "range_reader")
 
     def __init__(
         self,
@@ -82,6 +99,8 @@ class Transaction:
         self.failure = failure
         self.puts = puts
         self.is_too_long = is_too_long
+        #: Also used for nested transactions. None reads ranges directly from the store, without any bound.
+        self.range_reader: RangeReader | None = None
 
     @property
     def success(self) -> list[Operation]:

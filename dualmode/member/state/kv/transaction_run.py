@@ -17,7 +17,16 @@ from typing import Any, Final
 
 from dualmode import errors
 from dualmode.member.state.kv import ranges, writes
-from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Compare, Operation, Transaction
+from dualmode.member.state.kv.transaction import (
+    DELETE_RANGE,
+    PUT,
+    RANGE,
+    TXN,
+    Compare,
+    Operation,
+    RangeReader,
+    Transaction,
+)
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 
@@ -165,11 +174,18 @@ def execute(store: writes.WriteView, transaction: Transaction, path: Path) -> by
     """Pass 3: the serialised TxnResponse without its header, which tells the revision afterwards: whoever has it puts
     it in front."""
     parts: list[bytes] = []
-    _execute(store, transaction, path, 0, parts)
+    _execute(store, transaction.range_reader, transaction, path, 0, parts)
     return b"".join(parts)
 
 
-def _execute(store: writes.WriteView, transaction: Transaction, path: Path, position: int, parts: list[bytes]) -> int:
+def _execute(
+    store: writes.WriteView,
+    reader: RangeReader | None,
+    transaction: Transaction,
+    path: Path,
+    position: int,
+    parts: list[bytes],
+) -> int:
     """Adds the fields of the answer behind its header; gives the position in the path behind this transaction."""
     if path[position]:
         parts.append(SUCCEEDED)
@@ -183,13 +199,15 @@ def _execute(store: writes.WriteView, transaction: Transaction, path: Path, posi
             previous = writes.put(store, operation.request)
             answer = _inner_header(store) if previous is None else _inner_header(store) + ranges.field(previous)
             tag = b"\x12"
+        elif kind == RANGE and reader is not None:
+            answer, tag = reader.read(operation.request, _inner_header(store)), RANGE_ANSWER
         elif kind == RANGE:
             answer, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_ANSWER
         elif kind == DELETE_RANGE:
             answer, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), b"\x1a"
         else:
             inner = [NO_HEADER]
-            position = _execute(store, operation.request, path, position, inner)
+            position = _execute(store, reader, operation.request, path, position, inner)
             answer, tag = b"".join(inner), TXN_ANSWER
         parts += response(tag, answer)
     return position

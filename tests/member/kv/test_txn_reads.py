@@ -1,0 +1,116 @@
+"""The ranges of writing transactions: read only by the responding member, with the same result if they are deferred."""
+
+from __future__ import annotations
+
+import tracemalloc
+from collections.abc import Iterator
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from dualmode import errors
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import RpcError
+from dualmode.member.kv import checks
+from dualmode.member.state import requests
+from dualmode.member.state.kv.transaction import take_apart
+from dualmode.rpc.calls import Turn
+from dualmode.rpc.local_calls import LocalCall
+from dualmode.storage.backend import Backend
+from dualmode.storage.mvcc.store import Store
+from tests.member.cluster.group import running
+from tests.member.conftest import StartMember
+from tests.member.kv.test_long_range import KINDS
+from tests.member.state.conftest import Bench
+from tests.rpc.calling import call_unary
+
+
+@pytest.fixture
+def reference(tmp_path: Path) -> Iterator[Bench]:
+    """An applier that reads every range directly, one transaction per batch."""
+    backend = Backend.open(tmp_path / "reference")
+    yield Bench(Store(backend))
+    backend.close()
+
+
+def random_txn(dice: Random, revision: int, value_bytes: int, depth: int = 0) -> pb.TxnRequest:
+    request = pb.TxnRequest()
+    for _ in range(dice.randrange(1, 7)):
+        key, end = sorted(b"k%02d" % dice.randrange(30) for _ in range(2))
+        operation, choice = request.success.add(), dice.randrange(10)
+        if choice < 4:
+            operation.request_put.CopyFrom(pb.PutRequest(key=key, value=dice.randbytes(dice.randrange(value_bytes))))
+        elif choice == 4:
+            operation.request_delete_range.CopyFrom(pb.DeleteRangeRequest(key=key, range_end=key + b"\xff"))
+        elif choice == 5 and depth < 2:
+            operation.request_txn.CopyFrom(random_txn(dice, revision, value_bytes, depth + 1))
+        else:
+            fields: dict[str, Any] = dice.choice([*KINDS, {"limit": 1}, {"limit": 2, "keys_only": True}])
+            at = dice.choice([0, 0, 0, max(1, revision - dice.randrange(12))])
+            end = dice.choice([b"", end, b"l", b"\0"])
+            operation.request_range.CopyFrom(pb.RangeRequest(key=key, range_end=end, revision=at, **fields))
+    return request
+
+
+@pytest.mark.parametrize("value_bytes", [20, 60_000], ids=["mostly inline", "mostly deferred"])
+async def test_ranges_see_exactly_the_writes_before_them(
+    tmp_path: Path, start_member: StartMember, reference: Bench, value_bytes: int
+) -> None:
+    """Several transactions share a batch, and a compaction follows them before their responses are complete."""
+    dice = Random(value_bytes)
+    async with start_member(tmp_path) as member:
+        for _ in range(15):
+            batch: list[tuple[LocalCall, pb.TxnResponse]] = []
+            while len(batch) < 8:
+                request = random_txn(dice, reference.store.revision, value_bytes)
+                try:
+                    checks.check_txn(take_apart(request))
+                except RpcError:
+                    continue
+                if not checks.is_read_only(take_apart(request)):
+                    batch.append((LocalCall(), reference.apply(requests.TXN, request, pb.TxnResponse)))
+                    member.kv.txn(batch[-1][0], request.SerializeToString())
+            compaction = pb.CompactionRequest(revision=max(1, reference.store.revision - 6))
+            reference.apply(requests.COMPACTION, compaction, pb.CompactionResponse)
+            member.kv.compact(LocalCall(), compaction.SerializeToString())
+            for call, expected in batch:
+                if isinstance(expected, RpcError):
+                    with pytest.raises(RpcError, match=expected.message):
+                        await call.result()
+                else:
+                    response = pb.TxnResponse.FromString(await call.result())
+                    assert response.header.revision == expected.header.revision
+                    assert response.responses == expected.responses
+
+
+@pytest.mark.slow
+async def test_only_the_responding_member_reads(tmp_path: Path) -> None:
+    """A member that builds the response needs its size in memory. Errors still stop the write on every member."""
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=bytes(1_000_000)))
+    read = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", range_end=b"b"))
+    future = pb.RequestOp(request_range=pb.RangeRequest(key=b"a", revision=1000))
+    async with running(tmp_path, election_seconds=2.0) as group:
+        for responder in (await group.leader(), await group.follower()):
+            with pytest.raises(RpcError) as caught:
+                await call_unary(responder.kv.txn, pb.TxnRequest(success=[put, future]).SerializeToString())
+            assert caught.value == errors.FUTURE_REVISION
+            await group.check_equal()
+            call = DiscardingCall()
+            tracemalloc.start()
+            try:
+                responder.kv.txn(call, pb.TxnRequest(success=[put] + [read] * 100).SerializeToString())
+                assert int(await call.result()) > 100_000_000
+                await group.check_equal()
+                assert tracemalloc.get_traced_memory()[1] < 50_000_000
+            finally:
+                tracemalloc.stop()
+
+
+class DiscardingCall(LocalCall):
+    """A call whose result is the size of its large response."""
+
+    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
+        assert sum(map(len, pieces)) == size_bytes
+        self.reply(b"%d" % size_bytes)
