@@ -1,1 +1,1 @@
-"""Command-line tools other than the two servers."""
+"""The command-line tools: `ctl` (etcdctl), `etcdutl`, `backup`, `snapshot` and `certs`."""

@@ -1,4 +1,4 @@
-"""Decides: what a command is told besides its own words and flags."""
+"""The context that a command receives in addition to its arguments and flags."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Call:
-    """One run of a command."""
+    """The context of one command invocation."""
 
     __slots__ = ("before_dash", "load_data_dirs", "options", "program", "root")
 
@@ -23,10 +23,10 @@ class Call:
         before_dash: int | None,
         load_data_dirs: LoadDataDirs,
     ) -> None:
-        #: As it was called, `dualmode ctl`, and its commands.
+        #: The name under which the program was invoked, such as `dualmode ctl`.
         self.program = program
         self.root = root
         self.options = options
-        #: How many words stood before `--`; None without one.
+        #: The number of positional arguments before `--`, or None if there is no `--`.
         self.before_dash = before_dash
         self.load_data_dirs = load_data_dirs

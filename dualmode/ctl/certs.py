@@ -47,7 +47,7 @@ def main(arguments: Sequence[str]) -> int:
         asked.find()
         parsed = asked.flags.parse(asked.rest)
         if parsed.given.pop("help", False) or asked.command.run is None:
-            print(help_of(asked.command, asked.path, "dualmode certs"))
+            print(help_of(asked))
         else:
             asked.command.run(parsed.words, **asked.values(parsed))
     except UsageError as error:

@@ -1,4 +1,4 @@
-"""Does: the session of a command that does several things at once, on trio: it renews a lease while it waits."""
+"""The session of commands that run concurrent tasks on trio, such as renewing a lease while waiting for a lock."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 
 class ConcurrentSession(Session):
-    """One run of such a command."""
+    """A session whose connections run on trio and support streams."""
 
     @property
     def tls(self) -> ClientTlsOptions:
-        """How endpoints are verified, and what we show them."""
+        """The TLS options for verifying endpoints and authenticating to them."""
         options = self.options
         return ClientTlsOptions(
             options.cacert, options.cert, options.key, insecure_skip_verify=options.insecure_skip_tls_verify
@@ -38,7 +38,7 @@ class ConcurrentSession(Session):
 
     @asynccontextmanager
     async def connected(self, *endpoints: str) -> AsyncIterator[Cluster]:
-        """Calls and streams, whose tasks end with the block."""
+        """Yield a Cluster for calls and streams. Its connections are closed when the block exits."""
         async with trio.open_nursery() as nursery:
             cluster = self.cluster(TrioLink(nursery), *endpoints)
             yield cluster

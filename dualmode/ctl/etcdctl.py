@@ -1,4 +1,4 @@
-"""Decides: the commands of `dualmode ctl`, which a link named `etcdctl` to the program has too."""
+"""The command tree of `dualmode ctl`, also used when the program is invoked as `etcdctl`."""
 
 from __future__ import annotations
 
@@ -39,9 +39,9 @@ _COMMANDS: Final = {
 
 CTL: Final = Command(
     "ctl",
-    help="""Speaks with a running cluster, ours or etcd's: etcdctl's commands, flags, output and exit codes.
+    help="""A client for dualmode and etcd clusters, with etcdctl's commands, flags, output and exit codes.
 
-Global flags stand anywhere on the line; each has a variable: ETCDCTL_ENDPOINTS for --endpoints.""",
+Global flags may appear anywhere. Each has an environment variable, such as ETCDCTL_ENDPOINTS for --endpoints.""",
     shared_flags=GLOBAL_FLAGS,
     commands=LazyCommands(_COMMANDS),
 )

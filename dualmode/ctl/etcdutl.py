@@ -1,4 +1,4 @@
-"""Decides: the commands of a link named `etcdutl` to the program: all that needs no running member."""
+"""The command tree used when the program is invoked as `etcdutl`: the commands that need no running member."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ def _refuse_to_save(call: Call, words: tuple[str, ...]) -> None:
     raise bad_arguments("In order to download snapshot use: `etcdctl snapshot save ...`")
 
 
-_SAVE: Final = Command("save", _refuse_to_save, help="It is etcdctl's.", is_hidden=True)
+_SAVE: Final = Command("save", _refuse_to_save, help="Not available here; use `etcdctl snapshot save`.", is_hidden=True)
 
 UTL: Final = Command(
     "etcdutl",
-    help="Works on snapshots, and on the data dirs of members that do not run: etcdutl's commands, flags and output.",
-    #: All global flags are taken; these make sense.
+    help="Tools for snapshots and the data directories of stopped members, with etcdutl's commands and output.",
+    #: All global flags are accepted, but help shows only the relevant ones.
     shared_flags=[
         *(flag if flag.name in ("write-out", "print-as") else flag.hidden() for flag in GLOBAL_FLAGS),
-        duration("timeout", "Taken for etcdutl's sake: a file that is in use is refused at once.").hidden(),
+        duration("timeout", "Ignored: a file that is in use is refused immediately.").hidden(),
     ],
     commands=[
         Command(
             "snapshot",
-            help="Snapshots: the whole store in one file.",
+            help="Inspect and restore snapshot files.",
             commands=[STATUS, restore_command(needs_data_dir=True), _SAVE],
         ),
         *(HASH_KV, DEFRAG_DATA_DIR, copy_command("backup"), CHECK_DATA_DIR, MIGRATE, COMPLETION, ETCDUTL_VERSION),

@@ -1,4 +1,4 @@
-"""Decides: how a command of `ctl` ends when it cannot do what it was asked for: etcdctl's words and exit codes."""
+"""Errors of `ctl` commands, with etcdctl's messages and exit codes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.errors import AUTH_FAILED, NO_PASSWORD_USER, DualmodeError, RpcErr
 
 
 class Exit(IntEnum):
-    """What scripts look at."""
+    """etcdctl's exit codes."""
 
     OK = 0
     ERROR = 1
@@ -22,28 +22,28 @@ class Exit(IntEnum):
 
 
 class CommandError(DualmodeError):
-    """Ends the command: `Error: ...` on the standard error, and an exit code."""
+    """A failure that ends the command with `Error: ...` on standard error and the exit code `code`."""
 
     def __init__(self, message: str, code: int = Exit.ERROR, *, is_of_usage: bool = False) -> None:
         super().__init__(message)
         self.code = code
-        #: Whether other arguments would help.
+        #: Whether the failure was caused by the command's arguments.
         self.is_of_usage = is_of_usage or code in (Exit.INVALID_INPUT, Exit.BAD_FEATURE, Exit.BAD_ARGUMENTS)
 
 
 def bad_arguments(message: str) -> CommandError:
-    """The words of the command line do not fit together."""
+    """Return the error for invalid command-line arguments."""
     return CommandError(message, Exit.BAD_ARGUMENTS)
 
 
 def check_count(words: Sequence[str], count: int, message: str) -> None:
-    """That there are so many words. Raises CommandError."""
+    """Raise CommandError with `message` unless there are exactly `count` arguments."""
     if len(words) != count:
         raise bad_arguments(message)
 
 
 def ending_of(error: DualmodeError) -> CommandError:
-    """What people read, and the exit code, for whatever went wrong."""
+    """Convert any error into a CommandError with etcdctl's message and exit code."""
     if isinstance(error, CommandError):
         return error
     if isinstance(error, RpcError):
@@ -54,18 +54,18 @@ def ending_of(error: DualmodeError) -> CommandError:
 
 
 def is_unknown_caller(error: RpcError) -> bool:
-    """Whether name and password do not fit: to etcdctl, who cannot sign in has no connection."""
+    """Return whether `error` is a failed login, which etcdctl reports as a connection failure."""
     return error.message in (AUTH_FAILED.message, NO_PASSWORD_USER.message)
 
 
 def innermost(error: BaseException) -> BaseException:
-    """What nurseries have wrapped, in the words that people are to read: the first, where several tasks failed."""
+    """Return the first exception inside nested exception groups, or `error` itself if it is not a group."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error
 
 
 def server_reason(error: BaseException) -> str:
-    """What the server, or the connection to it, said."""
+    """Return the message of the server or connection error inside `error`."""
     inner = innermost(error)
     return str(getattr(inner, "message", inner))

@@ -1,7 +1,4 @@
-"""Decides: the flags that every command of `ctl` has, wherever they stand on the line, and their variables.
-
-`ETCDCTL_*` stands in for a flag, and a flag beats its variable.
-"""
+"""The global flags of `ctl` and their `ETCDCTL_*` environment variables. A flag overrides its variable."""
 
 from __future__ import annotations
 
@@ -13,14 +10,14 @@ from dualmode.ctl.command_line.flags import Flag, UsageError, duration, number, 
 from dualmode.ctl.faults import CommandError, Exit
 
 FORMS: Final = ("fields", "json", "protobuf", "simple", "table")
-#: Of etcdctl, whose output differs.
+#: The etcdctl releases whose output can be reproduced.
 RELEASES: Final = ("3.5", "3.7")
-#: For who leaves a call no time, or less than none: it misses its deadline, as etcdctl's does.
+#: Replaces a zero or negative timeout, so that the call misses its deadline as it does in etcdctl.
 LEAST_TIMEOUT_SECONDS: Final = 1e-6
 
 
 class GlobalOptions:
-    """How the cluster is reached, and how answers are printed: flags of every command."""
+    """The values of the global flags: how to reach the cluster and how to print responses."""
 
     endpoints: str = "127.0.0.1:2379"
     write_out: str = "simple"
@@ -50,47 +47,49 @@ class GlobalOptions:
 
     @property
     def form(self) -> str:
-        """That of the output. Raises CommandError for one that there is not."""
+        """The output format. Raises CommandError if it is not supported."""
         if self.write_out not in FORMS:
             raise CommandError("unsupported output format", Exit.BAD_FEATURE)
         return self.write_out
 
     @property
     def prints_as_3_7(self) -> bool:
-        """With the columns and fields that came after 3.5. Scripts count the columns of the simple form, and were
-        written for 3.5."""
+        """Whether to print the columns and fields added after etcdctl 3.5.
+
+        The simple format omits them by default, because existing scripts select its columns by position.
+        """
         if self.print_as not in ("", *RELEASES):
-            raise CommandError(f"--print-as knows {' and '.join(RELEASES)}", Exit.BAD_FEATURE)
+            raise CommandError(f"--print-as must be {' or '.join(RELEASES)}", Exit.BAD_FEATURE)
         return self.print_as != "3.5" if self.print_as else self.write_out != "simple"
 
     def but(self, **others: Any) -> GlobalOptions:
-        """The same with other values for some."""
+        """Return a copy with the given options changed."""
         return GlobalOptions(vars(self) | others)
 
 
 _HELP: Final = {
-    "endpoints": "Members to ask, with commas between them.",
-    "write_out": f"Form of the output: {', '.join(FORMS)}.",
-    "print_as": "Print as etcdctl 3.5 or 3.7 does; without it, the simple form as 3.5, the others as 3.7.",
-    "hex": "Print keys and values byte by byte, as \\x61, and ids in hexadecimal digits.",
-    "debug": "Say on the standard error which endpoints are asked.",
-    "dial_timeout": "Taken for etcdctl's sake: --command-timeout bounds connecting too.",
-    "command_timeout": "How long a call may take.",
-    "keepalive_time": "Taken for etcdctl's sake: connections are looked after by themselves.",
-    "keepalive_timeout": "Taken for etcdctl's sake.",
-    "max_request_bytes": "Taken for etcdctl's sake: the server has the limit.",
-    "max_recv_bytes": "Taken for etcdctl's sake.",
-    "insecure_transport": "Speak without TLS where an endpoint does not say https.",
-    "insecure_discovery": "Take members from DNS that are reached without TLS.",
-    "insecure_skip_tls_verify": "Take any certificate. For tests only.",
-    "cert": "File with the certificate to show to the member.",
-    "key": "File with its key.",
-    "cacert": "File with the authorities to verify members by.",
-    "user": "NAME or NAME:PASSWORD; a password that is missing is asked for.",
+    "endpoints": "Comma-separated client URLs or host:port addresses of the members.",
+    "write_out": "Output format.",
+    "print_as": "etcdctl release whose output to reproduce. By default, 3.5 for the simple format and 3.7 for others.",
+    "hex": "Print keys and values as hexadecimal escapes such as \\x61, and IDs in hexadecimal.",
+    "debug": "Print the endpoints in use to standard error.",
+    "dial_timeout": "Ignored: --command-timeout also covers connecting.",
+    "command_timeout": "Timeout for each request, including connecting.",
+    "keepalive_time": "Ignored: connections are monitored automatically.",
+    "keepalive_timeout": "Ignored: connections are monitored automatically.",
+    "max_request_bytes": "Ignored: the server enforces its own limit.",
+    "max_recv_bytes": "Ignored: the size of responses is not limited.",
+    "insecure_transport": "Use plain HTTP for endpoints without a scheme, unless TLS files are given.",
+    "insecure_discovery": "Also accept SRV records for plain HTTP endpoints.",
+    "insecure_skip_tls_verify": "Do not verify the server's certificate. For testing only.",
+    "cert": "Path to the client certificate.",
+    "key": "Path to the private key for --cert.",
+    "cacert": "Path to the CA bundle that verifies the server's certificate.",
+    "user": "User to authenticate as: NAME:PASSWORD, or NAME to be prompted for the password.",
     "password": "The password of --user.",
-    "auth_jwt_token": "A JWT of who has signed in elsewhere, in place of --user.",
-    "discovery_srv": "Domain whose SRV records name the members.",
-    "discovery_srv_name": "Suffix of the service's name there.",
+    "auth_jwt_token": "JWT to authenticate with, instead of --user.",
+    "discovery_srv": "DNS domain whose SRV records list the endpoints.",
+    "discovery_srv_name": "Suffix of the SRV service name queried by --discovery-srv.",
 }
 _MORE: Final[dict[str, dict[str, Any]]] = {
     "endpoints": {"is_list": True},
@@ -108,7 +107,7 @@ def _flag(variable: str, help_text: str) -> Flag:
         flag = text(name, help_text, default, **_MORE.get(variable, {}))
     else:
         flag = (number if isinstance(default, int) else duration)(name, help_text, default)
-    flag.is_hidden = help_text.startswith("Taken for")
+    flag.is_hidden = help_text.startswith("Ignored:")
     return flag
 
 
@@ -116,23 +115,23 @@ GLOBAL_FLAGS: Final = tuple(_flag(*each) for each in _HELP.items())
 
 
 def options_of(given: Mapping[str, Any], environ: Mapping[str, str]) -> GlobalOptions:
-    """From the flags that were given, and the variables of the others. Raises UsageError, CommandError."""
+    """Merge the given flags with their environment variables. Raises UsageError or CommandError if one is invalid."""
     if (version := environ.get("ETCDCTL_API", "")) not in ("", "3"):
-        raise CommandError(f"unsupported API version: {version} (ETCDCTL_API is 3 here)")
+        raise CommandError(f"unsupported API version: {version} (set ETCDCTL_API to 3)")
     values = {}
     for flag in GLOBAL_FLAGS:
         if flag.variable in given:
             value = given[flag.variable]
             values[flag.variable] = _plain(flag, value) if isinstance(value, str) else value
-        elif told := environ.get(f"ETCDCTL_{flag.variable.upper()}"):
-            values[flag.variable] = flag.value_of(_plain(flag, told))
+        elif variable_text := environ.get(f"ETCDCTL_{flag.variable.upper()}"):
+            values[flag.variable] = flag.value_of(_plain(flag, variable_text))
     if "command_timeout" in values:
         values["command_timeout"] = max(values["command_timeout"], LEAST_TIMEOUT_SECONDS)
     return GlobalOptions(values)
 
 
 def _plain(flag: Flag, value: str) -> str:
-    """Files of variables keep quotes. In a password they may be meant."""
+    """Remove the quotes that environment files leave around a value, except in credentials."""
     if flag.name in ("user", "password"):
         return value
     try:

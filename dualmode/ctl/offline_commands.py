@@ -1,4 +1,4 @@
-"""Does: gives a command the data dirs that it works on, and says what is wrong with one."""
+"""The decorator for commands that work on data directories rather than on a running member."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ from dualmode.errors import StartError
 
 
 def offline(function: Callable[..., None]) -> Callable[..., None]:
-    """Makes what a command does with data dirs, written as a function that takes them, a function for `Command`. What
-    is wrong with one ends it with 1, as it ends etcdutl. What it was making is removed when it is told to end."""
+    """Adapt a function whose first argument is the data directory tools for use as `Command.run`.
+
+    A StartError exits with status 1, as in etcdutl. SIGTERM and SIGHUP raise an exception, so that partial output is
+    removed.
+    """
 
     @functools.wraps(function)
     @cleared_away()

@@ -1,4 +1,4 @@
-"""Does: gets a password: from a terminal, which does not show it, else a line of the standard input."""
+"""Reading of passwords from the terminal, without echo, or from standard input."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.ctl.faults import bad_arguments
 
 
 def ask(prompt: str) -> str:
-    """Raises CommandError where there is none."""
+    """Prompt for a password. Raises CommandError if standard input is not a terminal and has no password."""
     if sys.stdin.isatty():
         from getpass import getpass
 
@@ -19,16 +19,19 @@ def ask(prompt: str) -> str:
 
 
 def read() -> str:
-    """Without the spaces around it, which may be the line's. A command that was to write the password and failed gives
-    none: nobody means an account that is open to everybody."""
+    """Read a password from one line of standard input, stripping surrounding whitespace.
+
+    Raises CommandError if it is empty, so that a failed command in a pipeline cannot create an account without a
+    password.
+    """
     line = next(standard_input.lines(), "").strip()
     if not line:
-        raise bad_arguments("there is no password in the standard input")
+        raise bad_arguments("no password on standard input")
     return line
 
 
 def ask_twice(name: str) -> str:
-    """For one that is to be that user's. Raises CommandError."""
+    """Prompt twice for the new password of user `name`. Raises CommandError if it is empty or the entries differ."""
     password = ask(f"Password of {name}: ")
     if not password:
         raise bad_arguments("empty password")

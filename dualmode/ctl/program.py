@@ -1,4 +1,4 @@
-"""Does: runs one command of `dualmode ctl`, `etcdctl` or `etcdutl`, and tells shells how a line goes on."""
+"""The entry points of `dualmode ctl`, `etcdctl` and `etcdutl`: running a command, and shell completion."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def commands_of(program: str) -> Command:
-    """By the name that the program was called by: each tree brings its own imports."""
+    """Return the command tree for the invoked program name, importing only that tree."""
     if program == "etcdutl":
         from dualmode.ctl.etcdutl import UTL
 
@@ -32,24 +32,24 @@ def commands_of(program: str) -> Command:
 def main(
     arguments: Sequence[str], load_data_dirs: LoadDataDirs, program_name: str, usage_code: int | None = None
 ) -> int:
-    """Runs one command and gives the exit code: etcdctl's, or `usage_code` for arguments that cannot be followed."""
+    """Run one command and return etcdctl's exit code for it. `usage_code`, if given, replaces that of usage errors."""
     asked = Asked(program_name, commands_of(program_name), arguments)
     try:
         return _run(asked, program_name, load_data_dirs)
     except UsageError as error:
-        _tell(f"Error: {error}\nRun '{asked.path} --help' for usage.")
+        _print_error(f"Error: {error}\nRun '{asked.path} --help' for usage.")
         return usage_code or Exit.ERROR
     except DualmodeError as error:
-        fault = ending_of(error)
-        _tell(f"Error: {fault}")
-        return usage_code if usage_code and fault.is_of_usage else fault.code
+        failure = ending_of(error)
+        _print_error(f"Error: {failure}")
+        return usage_code if usage_code and failure.is_of_usage else failure.code
     except UnicodeEncodeError as error:
-        _tell(f"Error: {error.object!r} is no text, and only keys and values may be that")
+        _print_error(f"Error: {error.object!r} is not valid UTF-8; only keys and values may contain arbitrary bytes")
         return Exit.BAD_ARGUMENTS
     except BrokenPipeError:
         raise
     except OSError as error:
-        _tell(f"Error: {error}")
+        _print_error(f"Error: {error}")
         return Exit.IO
 
 
@@ -60,7 +60,7 @@ def _run(asked: Asked, program: str, load_data_dirs: LoadDataDirs) -> int:
     if parsed.given.pop("help", False) or asked.is_for_help or command.run is None:
         from dualmode.ctl.command_line.help import help_of
 
-        print(help_of(command, asked.path, program))
+        print(help_of(asked))
         return Exit.OK
     flags = asked.values(parsed)
     options = options_of(parsed.given, {} if program == "etcdutl" else os.environ)
@@ -68,12 +68,12 @@ def _run(asked: Asked, program: str, load_data_dirs: LoadDataDirs) -> int:
     return command.run(call, tuple(parsed.words), **flags) or Exit.OK
 
 
-def _tell(text: str) -> None:
+def _print_error(text: str) -> None:
     print(text, file=sys.stderr)
 
 
 def complete(program: str, instruction: str) -> int:
-    """Tells a shell how the line under the cursor may go on; it asks by a variable (`completion`)."""
+    """Print completion candidates for the shell, which requests them through an environment variable."""
     from dualmode.ctl.command_line.completion import answer
 
     root = commands_of(program)

@@ -1,4 +1,4 @@
-"""Does: tells on the standard error what is done, and how far it has come: the output is for answers."""
+"""Progress messages on standard error, which keep standard output free for results."""
 
 from __future__ import annotations
 
@@ -6,24 +6,27 @@ import sys
 import time
 from typing import Final
 
-#: Between two lines of progress.
+#: Minimum interval between progress lines.
 PROGRESS_SECONDS: Final = 2.0
 
 
 def tell(text: str) -> None:
-    """One line."""
+    """Print one line to standard error."""
     print(text, file=sys.stderr, flush=True)
 
 
 class Progress:
-    """Tells every few seconds."""
+    """A progress callback that prints at most one line per interval."""
 
     def __init__(self, interval_seconds: float = PROGRESS_SECONDS) -> None:
         self._interval_seconds = interval_seconds
         self._told_at = time.monotonic()
 
     def __call__(self, doing: str, count: int | None, /) -> None:
-        """`count` None: it begins."""
+        """Report that the step `doing` has processed `count` items.
+
+        A count of None marks its start and prints nothing.
+        """
         now = time.monotonic()
         if count is not None and now - self._told_at >= self._interval_seconds:
             self._told_at = now

@@ -1,4 +1,4 @@
-"""Does: a terminal that a command has for itself for a while; what stood there comes back at the end."""
+"""A full-screen terminal display that restores the previous contents on exit."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any, Final
 
 import trio
 
-#: The second buffer that terminals have, without a cursor; and back.
+#: Escape sequences that enter and leave the alternate screen, hiding the cursor meanwhile.
 _BEGIN: Final = "\x1b[?1049h\x1b[?25l"
 _END: Final = "\x1b[?25h\x1b[?1049l"
 _TO_THE_TOP: Final = "\x1b[H"
@@ -21,7 +21,7 @@ _CLEAR_BELOW: Final = "\x1b[J"
 
 
 class Screen:
-    """Keys come as they are pressed, and are not shown."""
+    """A context manager that takes over the terminal and reads key presses without echo."""
 
     def __init__(self) -> None:
         self._keys = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
@@ -43,15 +43,15 @@ class Screen:
 
     @property
     def columns(self) -> int:
-        """How wide it is at the moment."""
+        """The current width of the terminal."""
         return os.get_terminal_size(sys.stdout.fileno()).columns or 80
 
     def show(self, lines: Sequence[str]) -> None:
-        """In place of what it shows."""
+        """Replace the screen's contents with `lines`."""
         self._write(_TO_THE_TOP + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW)
 
     async def is_left(self, seconds: float) -> bool:
-        """Whether somebody presses q in that time."""
+        """Wait up to `seconds` and return whether the user pressed q or input was closed."""
         with trio.move_on_after(seconds):
             while self._keys is not None:
                 await trio.lowlevel.wait_readable(self._keys)

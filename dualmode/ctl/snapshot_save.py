@@ -1,4 +1,4 @@
-"""Does: takes a snapshot of a running member into a file, which appears under its name only when it is whole."""
+"""Download of a member's snapshot into a file, which gets its final name only when it is complete."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dualmode.ctl.faults import innermost
 from dualmode.ctl.global_flags import GlobalOptions
 from dualmode.errors import StorageError
 
-#: A member with much data takes its time before it sends any, and a slow disk between two pieces.
+#: Generous, because a large store delays the first chunk and a slow disk delays later ones.
 _LONGEST_SILENCE_SECONDS: Final = 120.0
 
 
 def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
-    """Gives the number of bytes. Raises StorageError, StartError."""
+    """Save a snapshot of `endpoint` to `file` and return its size in bytes. Raises StorageError or StartError."""
 
     session = ConcurrentSession(options)
 

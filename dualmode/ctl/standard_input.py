@@ -1,4 +1,4 @@
-"""Does: reads the standard input."""
+"""Reading of standard input."""
 
 from __future__ import annotations
 
@@ -11,19 +11,21 @@ _READ_BYTES: Final = 64 * 1024
 
 
 def read_all() -> bytes:
-    """All of it."""
+    """Read standard input to its end."""
     return sys.stdin.buffer.read()
 
 
 def lines() -> Iterator[str]:
-    """Each as it comes, with its end: one that has none was cut off."""
+    """Yield each line of standard input with its line ending. A last line without one may have been truncated."""
     while line := sys.stdin.buffer.readline():
         yield line.decode("utf-8", "surrogateescape")
 
 
 def lines_apart() -> Iterator[str]:
-    """The same for a thread that may still wait for them when the program ends: Python cannot end while somebody reads
-    from its own buffer. Nothing else reads the standard input then."""
+    """Yield lines like `lines`, but bypass Python's buffer, for use in a background thread.
+
+    The interpreter cannot exit while a thread is blocked on the buffer. Nothing else may read standard input.
+    """
     descriptor, rest = sys.stdin.fileno(), b""
     while piece := os.read(descriptor, _READ_BYTES):
         *whole, rest = (rest + piece).split(b"\n")

@@ -1,4 +1,4 @@
-"""Does: has a command that is told to end clear away what is half done, and end by that signal all the same."""
+"""Clean-up on SIGTERM and SIGHUP, after which the process still terminates by that signal."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _SIGNALS: Final = (signal.SIGTERM, signal.SIGHUP)
 
 
 class _Termination:
-    """The signal that has come to the process; none yet: 0."""
+    """A signal handler that records the signal's number (0 until one arrives) and raises SystemExit."""
 
     number = 0
 
@@ -24,8 +24,11 @@ class _Termination:
 
 @contextmanager
 def cleared_away() -> Iterator[None]:
-    """The block ends by an exception when SIGTERM or SIGHUP comes, as it does at Ctrl-C, so that it removes its files:
-    what was decrypted, or a data dir that is half made. One that is ignored, as behind `nohup`, stays so."""
+    """Turn SIGTERM and SIGHUP into an exception inside the block, and re-raise the signal afterwards.
+
+    This lets a command remove decrypted files or a partial data directory. A signal that is ignored, as under `nohup`,
+    stays ignored.
+    """
     taken = [number for number in _SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
     if not taken or threading.current_thread() is not threading.main_thread():
         yield
@@ -38,5 +41,5 @@ def cleared_away() -> Iterator[None]:
     finally:
         for number in taken:
             signal.signal(number, signal.SIG_DFL)
-        if termination.number:  # whatever has become of the exception on its way
+        if termination.number:  # even if the exception was caught on the way
             os.kill(os.getpid(), termination.number)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -54,6 +55,14 @@ def test_a_call_without_any_time_misses_its_deadline(capsys, timeout):
 def test_help(capsys, words):
     assert run(*words) == 0
     assert capsys.readouterr().out.startswith("Usage: dualmode ctl")
+
+
+def test_help_shows_inherited_flags_and_defaults(capsys):
+    assert run("endpoint", "health", "--help") == 0
+    text = " ".join(capsys.readouterr().out.split())
+    assert "--cluster" in text
+    assert re.search(r"--endpoints [^(]*\(default 127\.0\.0\.1:2379\)", text)
+    assert re.search(r"--command-timeout [^(]*\(default 5s\)", text)
 
 
 def test_every_command_says_what_it_does():

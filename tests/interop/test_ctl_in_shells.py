@@ -84,7 +84,7 @@ def test_a_password_comes_from_the_standard_input(member: dualmode.Member, shell
             "OK\na\n1\n"
         )
         refused = shell.run("true | etcdctl --user 'root:two words' user add open --interactive=false 2>&1 || echo $?")
-        assert refused == "Error: there is no password in the standard input\n128\n"
+        assert refused == "Error: no password on standard input\n128\n"
 
 
 def test_a_command_that_fails_ends_its_watch(member: dualmode.Member, shell: Shell) -> None:

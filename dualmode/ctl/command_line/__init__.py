@@ -1,1 +1,1 @@
-"""Decides: the command line as Go's cobra and pflag take it, which etcdctl and etcdutl are built on."""
+"""A command-line parser compatible with Go's cobra and pflag, which etcdctl and etcdutl use."""

@@ -1,7 +1,7 @@
-"""Decides: the tree of commands, and which of them a line asks for, as cobra finds it.
+"""The command tree, and resolution of a command line to a command by cobra's rules.
 
-A command's flags may stand before it: `--data-dir DIR snapshot restore FILE`. The beginning of a name will do where
-only one begins so: scripts say `compact`.
+A command's flags may precede it, as in `--data-dir DIR snapshot restore FILE`. A name may be abbreviated to a unique
+prefix; scripts commonly write `compact` for `compaction`.
 """
 
 from __future__ import annotations
@@ -11,11 +11,14 @@ from typing import Any, Final
 
 from dualmode.ctl.command_line.flags import Flag, Flags, Parsed, UsageError, switch
 
-HELP: Final = switch("help", "Print this.", "h")
+HELP: Final = switch("help", "Print help and exit.", "h")
 
 
 class Command:
-    """One command, or a group of them. `run` gets the call, the words, and each flag by its name."""
+    """A command, or a group of subcommands.
+
+    `run` receives the Call, the tuple of positional arguments, and each flag as a keyword argument.
+    """
 
     def __init__(
         self,
@@ -23,7 +26,7 @@ class Command:
         run: Callable[..., Any] | None = None,
         usage: str = "",
         *,
-        help: str,  # noqa: A002 - its word
+        help: str,  # noqa: A002
         flags: Sequence[Flag] = (),
         shared_flags: Sequence[Flag] = (),
         commands: Mapping[str, Command] | Iterable[Command] = (),
@@ -31,11 +34,11 @@ class Command:
     ) -> None:
         self.name = name
         self.run = run
-        #: What stands behind the name, as help tells it: `KEY [RANGE_END]`.
+        #: The positional arguments as shown in help, such as `KEY [RANGE_END]`.
         self.usage = usage
         self.help = help
         self.flags = flags
-        #: Those that the commands of a group have too.
+        #: Flags that the group's subcommands inherit.
         self.shared_flags = shared_flags
         self.commands: Mapping[str, Command] = (
             commands if isinstance(commands, Mapping) else {command.name: command for command in commands}
@@ -43,7 +46,7 @@ class Command:
         self.is_hidden = is_hidden
 
     def named(self, word: str) -> Command | None:
-        """The command within this one of that name, or of the only name that begins so."""
+        """Return the subcommand whose name is `word` or is the only one starting with it, or else None."""
         if word in self.commands:
             return self.commands[word]
         begun = [name for name in self.commands if name.startswith(word)]
@@ -51,24 +54,24 @@ class Command:
 
 
 class Asked:
-    """What a line asks for: the command, and the flags that it takes."""
+    """The command that a command line selects, and the flags that it accepts. Call `find` to resolve it."""
 
     def __init__(self, program: str, root: Command, line: Sequence[str]) -> None:
         self.command = root
-        #: The names that lead to the command.
+        #: The program name followed by the names of the commands found so far.
         self.path = program
-        #: The line without them.
+        #: The command line without those names.
         self.rest = list(line)
-        #: Those of the command and of the groups that it is in; `flags` has the program's too.
+        #: The flags of the command and its parent groups. `flags` also includes the global ones.
         self.own_flags: tuple[Flag, ...] = tuple(root.flags)
         self._shared: tuple[Flag, ...] = ()
-        self._of_program = (HELP, *root.shared_flags)
-        self.flags = Flags((*self._of_program, *self.own_flags))
-        #: By the word before a command: `help lease grant`.
+        self.global_flags = tuple(root.shared_flags)
+        self.flags = Flags((HELP, *self.global_flags, *self.own_flags))
+        #: Whether the word `help` preceded the command, as in `help lease grant`.
         self.is_for_help = False
 
     def find(self) -> None:
-        """Raises UsageError for a command that there is not."""
+        """Descend to the selected command. Raises UsageError if a command name is unknown."""
         while self.command.commands and (at := self._next_word()) is not None:
             word = self.rest[at]
             if word == "help":
@@ -84,10 +87,10 @@ class Asked:
             self.path += f" {found.name}"
             self._shared += tuple(found.shared_flags)
             self.own_flags = (*self._shared, *found.flags)
-            self.flags = Flags((*self._of_program, *self.own_flags))
+            self.flags = Flags((HELP, *self.global_flags, *self.own_flags))
 
     def values(self, parsed: Parsed) -> dict[str, Any]:
-        """The command's flags as it gets them: what was given, and the defaults of the others. Raises UsageError."""
+        """Return the command's flag values, including defaults. Raises UsageError if a required flag is missing."""
         flags = {flag.variable: flag for flag in self.own_flags}
         missing = sorted(f'"{it.name}"' for name, it in flags.items() if it.is_required and name not in parsed.given)
         if missing:
@@ -95,7 +98,7 @@ class Asked:
         return {name: parsed.given.get(name, flag.default) for name, flag in flags.items()}
 
     def _next_word(self) -> int | None:
-        """Where the first word stands that is neither a flag nor a flag's value."""
+        """Return the index of the first word that is neither a flag nor a flag's value, or None."""
         position = 0
         while position < len(self.rest) and (word := self.rest[position]) != "--":
             if word and not word.startswith("-"):
@@ -105,7 +108,7 @@ class Asked:
 
 
 def _near(word: str, names: Iterable[str]) -> str:
-    from difflib import get_close_matches  # only who has mistyped needs it
+    from difflib import get_close_matches  # deferred: needed only for errors
 
     near = "".join(f"\n\t{name}" for name in get_close_matches(word, list(names)))
     return f"\n\nDid you mean this?{near}\n" if near else ""

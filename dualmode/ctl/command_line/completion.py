@@ -1,4 +1,4 @@
-"""Decides: how a line may go on, which a shell asks when somebody types a tab."""
+"""Shell completion of commands, flags and flag values."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import UsageError
 
-#: What the shell completes by itself.
+#: The candidate that asks the shell to complete file names itself.
 FILES = "file"
 
 
 def answer(root: Command, instruction: str, environ: Mapping[str, str]) -> str:
-    """What a shell's function reads: a line for each way to go on. `instruction` is "bash_complete" and the like.
-    COMP_WORDS has the words typed so far, the program first, and COMP_CWORD the number of the one under the cursor."""
+    """Return the completion candidates in the format that the shell's completion function reads.
+
+    `instruction` names the shell, as in "bash_complete". COMP_WORDS holds the words typed so far, starting with the
+    program, and COMP_CWORD the index of the word under the cursor (in fish, the word itself).
+    """
     shell = instruction.partition("_")[0]
     typed = environ.get("COMP_WORDS", "").split()
     if shell == "fish":
@@ -23,19 +26,19 @@ def answer(root: Command, instruction: str, environ: Mapping[str, str]) -> str:
         number = int(environ.get("COMP_CWORD") or 0)
         *words, under_cursor = _rejoined([*typed, ""][: number + 1])[1:] or [""]
     lines = []
-    for found, said in candidates(root, words, under_cursor):
+    for found, description in candidates(root, words, under_cursor):
         if found == FILES:
             lines.append({"bash": "file,", "zsh": "file\n_\n_", "fish": f"file,{under_cursor}"}[shell])
         elif shell == "zsh":
-            lines.append(f"plain\n{found}\n{said or '_'}")
-        else:  # bash has only what is behind an equals sign under its cursor
+            lines.append(f"plain\n{found}\n{description or '_'}")
+        else:  # bash completes only the part after an equals sign
             shown = found.rpartition("=")[2] if shell == "bash" else found
-            lines.append(f"plain,{shown}" + (f"\t{said}" if said and shell == "fish" else ""))
+            lines.append(f"plain,{shown}" + (f"\t{description}" if description and shell == "fish" else ""))
     return "".join(f"{line}\n" for line in lines)
 
 
 def _rejoined(words: Sequence[str]) -> list[str]:
-    """bash takes `=` and `:` for words of their own: --endpoints=HOST:PORT is five."""
+    """Rejoin the words that bash splits at `=` and `:`, as in --endpoints=HOST:PORT."""
     joined: list[str] = []
     is_open = False
     for word in words:
@@ -49,7 +52,7 @@ def _rejoined(words: Sequence[str]) -> list[str]:
 
 
 def candidates(root: Command, words: Sequence[str], under_cursor: str) -> Iterator[tuple[str, str]]:
-    """Each word that may stand under the cursor, with what it is; FILES for names of files."""
+    """Yield each completion of `under_cursor` with its description, or FILES for file names."""
     asked = Asked("", root, words)
     try:
         asked.find()

@@ -1,7 +1,7 @@
-"""Decides: flags as pflag takes them: `--name=value`, `--name value`, `-w=json`, `-w json`, `-wjson`.
+"""Flag parsing by pflag's rules: `--name=value`, `--name value`, `-w=json`, `-w json` and `-wjson`.
 
-A switch stands alone, or has its value behind an equals sign. Flags and other words may stand in any order; behind `--`
-all are words.
+A boolean flag takes a value only after an equals sign. Flags and positional arguments may be mixed, and everything
+after `--` is positional.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ _FALSE: Final = ("0", "f", "F", "false", "FALSE", "False")
 
 
 class UsageError(Exception):
-    """A line that cannot be followed: `Error: ...`, and where there is help."""
+    """An invalid command line. It is reported with a pointer to `--help`."""
 
 
 class Flag:
-    """One flag. Without a value it has the value `alone`, if that is not None."""
+    """The definition of a flag. If `alone` is not None, it is the flag's value when no value is given."""
 
     __slots__ = ("alone", "choices", "default", "help", "is_hidden", "is_list", "is_required", "name", "read", "short")
 
@@ -31,7 +31,7 @@ class Flag:
         name: str,
         read: Callable[[str], Any],
         default: Any,
-        help: str,  # noqa: A002 - its word
+        help: str,  # noqa: A002
         short: str = "",
         *,
         alone: Any = None,
@@ -46,30 +46,30 @@ class Flag:
         self.help = help
         self.short = short
         self.alone = alone
-        #: Words that a shell offers; whether one is right is the command's to say.
+        #: Values offered in help and shell completion. The command itself validates the value.
         self.choices = choices
         self.is_required = is_required
         self.is_hidden = is_hidden
-        #: Given again it adds to what was given, and does not take its place.
+        #: Whether repeating the flag appends to its value rather than replacing it.
         self.is_list = is_list
 
     @property
     def variable(self) -> str:
-        """Its name as a command gets it."""
+        """The name of the keyword argument that receives this flag."""
         return self.name.replace("-", "_")
 
     @property
     def label(self) -> str:
-        """`-w, --write-out`."""
+        """The flag's names as shown in help and errors, such as `-w, --write-out`."""
         return f"-{self.short}, --{self.name}" if self.short else f"--{self.name}"
 
     def hidden(self) -> Flag:
-        """The same, and not told in help."""
+        """Return a copy of this flag that is omitted from help."""
         more: dict[str, Any] = {"alone": self.alone, "is_hidden": True, "is_list": self.is_list}
         return Flag(self.name, self.read, self.default, self.help, self.short, **more)
 
     def value_of(self, text: str) -> Any:
-        """Raises UsageError in pflag's words."""
+        """Parse `text` as this flag's value. Raises UsageError with pflag's wording."""
         try:
             return self.read(text)
         except ValueError as error:
@@ -78,17 +78,17 @@ class Flag:
 
 
 def switch(name: str, help: str, short: str = "", *, default: bool = False) -> Flag:  # noqa: A002
-    """`--prefix`, `--prefix=false`."""
+    """Define a boolean flag, written `--prefix` or `--prefix=false`."""
     return Flag(name, _truth, default, help, short, alone=True)
 
 
 def text(name: str, help: str, default: str = "", **how: Any) -> Flag:  # noqa: A002
-    """Any word."""
+    """Define a string flag."""
     return Flag(name, str, default, help, **how)
 
 
 def number(name: str, help: str, default: int = 0, lowest: int = LOWEST, highest: int = HIGHEST) -> Flag:  # noqa: A002
-    """A whole number."""
+    """Define an integer flag whose value must be between `lowest` and `highest`."""
 
     def read(text: str) -> int:
         found = parse_int(text, 0)
@@ -100,12 +100,12 @@ def number(name: str, help: str, default: int = 0, lowest: int = LOWEST, highest
 
 
 def path(name: str, help: str, **how: Any) -> Flag:  # noqa: A002
-    """Of a file or a folder."""
+    """Define a flag whose value is a Path, or None if it is not given."""
     return Flag(name, _path, None, help, **how)
 
 
 def duration(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
-    """As Go writes them, in seconds."""
+    """Define a flag that takes a Go duration and yields seconds."""
     return Flag(name, lambda text: parse_duration(text) / SECOND, default, help)
 
 
@@ -116,31 +116,31 @@ def _truth(text: str) -> bool:
 
 
 def _path(text: str) -> Any:
-    from pathlib import Path  # few commands have any
+    from pathlib import Path  # deferred: few commands have a path flag
 
     return Path(text)
 
 
 class Parsed:
-    """What stood on a line."""
+    """The flags and positional arguments of a parsed command line."""
 
     __slots__ = ("before_dash", "given", "words")
 
     def __init__(self) -> None:
-        #: By `Flag.variable`; those that were given.
+        #: The values of the flags that were given, by `Flag.variable`.
         self.given: dict[str, Any] = {}
         self.words: list[str] = []
-        #: How many words stood before `--`; None without one.
+        #: The number of positional arguments before `--`, or None if there is no `--`.
         self.before_dash: int | None = None
 
     def take(self, flag: Flag, value: Any) -> None:
-        """The last one counts, but in a list all do."""
+        """Record a flag's value. A repeated flag replaces its value, or extends it if it is a list."""
         known = self.given.get(flag.variable)
         self.given[flag.variable] = value if known is None or not flag.is_list else f"{known},{value}"
 
 
 class Flags:
-    """The flags that a command takes."""
+    """The set of flags that a command accepts."""
 
     def __init__(self, flags: Iterable[Flag]) -> None:
         self.all: Final = tuple(flags)
@@ -149,19 +149,21 @@ class Flags:
         }
 
     def takes_next_word(self, word: str) -> bool:
-        """Whether this flag has its value in the word behind it. One that is not known here is taken for such: it may
-        be of the command that follows."""
+        """Return whether the flag `word` takes the next word as its value.
+
+        An unknown flag is assumed to, because it may belong to a subcommand that follows.
+        """
         if "=" in word or not (word.startswith("--") or len(word) == 2):
             return False
         flag = self._known.get(word)
         return flag is None or flag.alone is None
 
     def find(self, word: str) -> Flag | None:
-        """By `--name` or `-n`."""
+        """Return the flag named `--name` or `-n`, or None."""
         return self._known.get(word)
 
     def parse(self, line: Sequence[str]) -> Parsed:
-        """Raises UsageError in pflag's words."""
+        """Split `line` into flags and positional arguments. Raises UsageError with pflag's wording."""
         parsed = Parsed()
         rest = iter(line)
         for word in rest:
@@ -191,7 +193,7 @@ class Flags:
             parsed.take(flag, flag.value_of(_next(rest, name)))
 
     def _take_short(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
-        """Several switches may stand in one word, and a flag with a value at its end."""
+        """Parse a word of short flags: any number of boolean flags, optionally followed by one with a value."""
         letters = word[1:]
         while letters:
             flag = self._known.get(f"-{letters[0]}")

@@ -1,4 +1,4 @@
-"""Decides: what `--help` prints of a command."""
+"""The output of `--help` for a command."""
 
 from __future__ import annotations
 
@@ -6,29 +6,42 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
-from dualmode.ctl.command_line.commands import HELP, Command
+from dualmode.config.durations import SECOND, format_duration
+from dualmode.ctl.command_line.commands import HELP, Asked
 from dualmode.ctl.command_line.flags import Flag
 
 _COLUMNS: Final = 110
-#: Names stand in a column of their own, as long as they leave room for what is said of them.
+#: Maximum width of the name column. A longer name gets a line of its own.
 _NAME_COLUMNS: Final = 34
 
 
-def help_of(command: Command, path: str, program: str) -> str:
-    """`path` is the names that lead to it; the flags of the whole program are told at its top alone."""
-    behind = "COMMAND" if command.commands else command.usage
-    lines = [f"Usage: {path} [FLAGS] {behind}".rstrip(), "", *_paragraphs(command.help)]
-    flags = [*command.flags, *command.shared_flags, HELP]
-    lines += _table("Flags", [(_shown(flag), flag.help) for flag in flags if not flag.is_hidden])
+def help_of(asked: Asked) -> str:
+    """Return the help of the selected command: usage, description, subcommands, and flags with their defaults."""
+    command = asked.command
+    arguments = "COMMAND" if command.commands else command.usage
+    lines = [f"Usage: {asked.path} [FLAGS] {arguments}".rstrip(), "", *_paragraphs(command.help)]
     within = [(name, inner.help) for name, inner in sorted(command.commands.items()) if not inner.is_hidden]
-    lines += _table("Commands", [(name, said.partition("\n")[0]) for name, said in within])
-    if path != program:
-        lines += ["", f"Global flags stand anywhere on the line: {program} --help."]
+    lines += _table("Commands", [(name, description.partition("\n")[0]) for name, description in within])
+    lines += _table("Flags", _flag_rows((*asked.own_flags, HELP)))
+    lines += _table("Global flags", _flag_rows(asked.global_flags))
     return "\n".join(lines)
 
 
+def _flag_rows(flags: Iterable[Flag]) -> list[tuple[str, str]]:
+    return [(_shown(flag), flag.help + _default_note(flag)) for flag in flags if not flag.is_hidden]
+
+
+def _default_note(flag: Flag) -> str:
+    """Return the flag's default in parentheses. As in etcdctl, zero, false and empty defaults are omitted."""
+    if not flag.default or not isinstance(flag.default, (str, int, float)):
+        return ""
+    if isinstance(flag.default, float):
+        return f" (default {format_duration(round(flag.default * SECOND))})"
+    return f" (default {'true' if flag.default is True else flag.default})"
+
+
 def _paragraphs(text: str) -> Iterator[str]:
-    """Lines that are set in stay as they are."""
+    """Wrap `text` to the page width, leaving indented lines unchanged."""
     for line in text.splitlines():
         yield from [line] if line.startswith("  ") or not line else textwrap.wrap(line, _COLUMNS)
 
@@ -38,8 +51,8 @@ def _table(title: str, rows: Sequence[tuple[str, str]]) -> Iterable[str]:
         return
     width = min(max(len(name) for name, _ in rows), _NAME_COLUMNS)
     yield from ("", f"{title}:")
-    for name, said in rows:
-        first, *more = textwrap.wrap(said, _COLUMNS - width - 4) or [""]
+    for name, description in rows:
+        first, *more = textwrap.wrap(description, _COLUMNS - width - 4) or [""]
         if len(name) > width:
             yield f"  {name}"
             yield f"  {'':{width}}  {first}"
@@ -50,8 +63,8 @@ def _table(title: str, rows: Sequence[tuple[str, str]]) -> Iterable[str]:
 
 
 def _shown(flag: Flag) -> str:
-    """With what it takes: `--order ASCEND|DESCEND`."""
+    """Return the flag's label with a placeholder for its value, such as `--order ASCEND|DESCEND`."""
     if flag.alone is not None:
-        return f"{flag.label}=false" if flag.default else flag.label
-    kind = "|".join(flag.choices) or {bool: "", int: "N", float: "TIME"}.get(type(flag.default), "TEXT")
+        return flag.label
+    kind = "|".join(flag.choices) or {bool: "", int: "N", float: "DURATION"}.get(type(flag.default), "TEXT")
     return f"{flag.label} {kind}"

@@ -1,4 +1,4 @@
-"""Decides: whole numbers as Go's strconv reads them, and what it says of what is none."""
+"""Integer parsing with the syntax and error messages of Go's strconv."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Final
 
 from dualmode.ctl.output.go_strings import quoted
 
-#: Of an int64.
+#: The range of an int64.
 LOWEST: Final = -(2**63)
 HIGHEST: Final = 2**63 - 1
 _UINT64: Final = (0, 2**64 - 1)
@@ -17,17 +17,17 @@ _DIGITS: Final = {
     16: re.compile(r"[0-9a-fA-F]+"),
     2: re.compile(r"[01]+"),
 }
-#: What a number may begin with where the base is its own to say.
+#: Prefixes that select the base when `base` is 0.
 _PREFIXES: Final = {"0x": 16, "0X": 16, "0b": 2, "0B": 2, "0o": 8, "0O": 8}
 
 
 def parse_int(text: str, base: int = 10) -> int:
-    """An int64. With base 0 the text says which: 0x1f, 017. Raises ValueError in Go's words."""
+    """Parse an int64. With base 0, a prefix selects the base: 0x1f, 017. Raises ValueError with Go's wording."""
     return _parse("ParseInt", text, base, (LOWEST, HIGHEST))
 
 
 def parse_uint(text: str, base: int = 10) -> int:
-    """An uint64, which has no sign."""
+    """Parse a uint64, which may not have a sign. Raises ValueError with Go's wording."""
     return _parse("ParseUint", text, base, _UINT64)
 
 
@@ -37,7 +37,7 @@ def _parse(function: str, text: str, base: int, bounds: tuple[int, int]) -> int:
         base, digits = _base_of(digits)
     if _DIGITS[base].fullmatch(digits) is None:
         raise ValueError(f"strconv.{function}: parsing {quoted(text.encode(errors='surrogateescape'))}: invalid syntax")
-    # Python takes its time for very long numbers, and refuses the longest: none of them is in range.
+    # Python converts very long numbers slowly or refuses them, and they are out of range anyway.
     number = int(digits, base) if len(digits.lstrip("0")) <= 64 else bounds[1] + 1
     number = -number if text.startswith("-") else number
     if not bounds[0] <= number <= bounds[1]:
@@ -46,7 +46,7 @@ def _parse(function: str, text: str, base: int, bounds: tuple[int, int]) -> int:
 
 
 def _base_of(digits: str) -> tuple[int, str]:
-    """Underscores may stand between digits there."""
+    """Return the base that the prefix selects, and the digits without the prefix and underscores."""
     if digits[:2] in _PREFIXES:
         base, digits = _PREFIXES[digits[:2]], digits[2:]
     else:

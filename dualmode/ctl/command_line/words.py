@@ -1,7 +1,7 @@
-"""Decides: the words of a line that `txn` or `watch -i` reads, as etcdctl has them.
+r"""Splitting of the input lines of `txn` and `watch -i` into words, as etcdctl does.
 
-A string in double quotes is one of Go's, with its escapes; one in single quotes is what stands in it; all else is a
-word as it is, with its quotes and backslashes: {"port":8080} and C:\\\\dir need no care.
+A double-quoted string is a Go literal with escapes, and a single-quoted string is taken literally. Any other word keeps
+its quotes and backslashes, so {"port":8080} and C:\\dir need no escaping.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _WORD: Final = re.compile(rf""""((?:[^"\\]|\\.)*)"|'([^']*)'|([^'"{_SPACES}][^{_
 
 
 def split(line: str) -> list[str]:
-    """Raises ValueError for a quotation that does not end: what it was to hold is lost."""
+    """Split `line` into words. Raises ValueError for an unterminated quote."""
     words, end = [], 0
     for match in _WORD.finditer(line):
         _check_gap(line[end : match.start()])
@@ -28,10 +28,10 @@ def split(line: str) -> list[str]:
 
 
 def go_string(literal: str) -> str:
-    """What stands between double quotes. Raises ValueError."""
+    """Decode the contents of a double-quoted Go string literal. Raises ValueError for an invalid escape."""
     return unquoted(literal.encode("utf-8", "surrogateescape")).decode("utf-8", "surrogateescape")
 
 
 def _check_gap(gap: str) -> None:
     if gap.strip(_SPACES):
-        raise ValueError("a quotation does not end")
+        raise ValueError("unterminated quoted string")
