@@ -1,11 +1,11 @@
-"""Does: compiles the hot path to C where `DUALMODE_COMPILED` is set while a wheel is built or dualmode is installed.
+"""The build hook that compiles the hot path to C when `DUALMODE_COMPILED` is set.
 
-`DUALMODE_COMPILED=1` takes the compiler that Python was built with, for this machine. `x86_64` and `aarch64` make a
-wheel for any Linux on such a machine, whatever this one is: zig brings a compiler, and glibc's symbols as of 2014.
+`DUALMODE_COMPILED=1` builds for this machine with the compiler that built Python. `x86_64` and `aarch64` cross-compile
+a wheel for any Linux on that architecture, using zig's compiler and the symbols of glibc 2.17.
 
-mypyc writes a file of C for each module in `pyproject.toml`'s list. They are put together into a few units, which are
-compiled beside each other on all cores, and linked to one library. Each module gets a small file of its own, through
-which Python finds it there. Nothing is written beside the sources.
+mypyc generates one C file for each module listed in `pyproject.toml`. These are combined into a few translation units,
+compiled in parallel and linked into one library. Each module also gets a small shim through which Python imports it.
+Nothing is written to the source tree.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-#: -O2 takes half as long again. Puts in process were a tenth quicker with it, which is less than two runs differ by.
+#: -O2 takes 50% longer to compile, and its gain of about 10% on Puts is within the noise between runs.
 OPTIMISATION = "1"
-#: What stands in the library is called from there alone, so calls need no table to go through.
+#: The library's functions are called only from within it, so calls need no indirection.
 FLAGS = ("-fPIC", "-fvisibility=hidden", "-w")
 UNITS_FOR_EACH_CORE = 4
-#: The oldest C library that a wheel runs with, and the platform that pip knows by that.
+#: The oldest glibc that a portable wheel supports, and the corresponding platform tag.
 GLIBC = "2.17"
 PLATFORM = "manylinux_2_17_{machine}.manylinux2014_{machine}"
 MACHINES = ("x86_64", "aarch64")
@@ -35,21 +35,21 @@ TOOLS = ["mypy[mypyc]>=1.14", "setuptools", "types-protobuf>=5.29", "types-psuti
 
 
 class CompiledHotPath(BuildHookInterface):
-    """The hook that hatchling calls."""
+    """The hatchling hook that adds the compiled modules to a wheel."""
 
     @property
     def wanted(self) -> str:
-        """What `DUALMODE_COMPILED` asks of this build; empty for nothing."""
+        """The value of `DUALMODE_COMPILED` if this build is to be compiled, otherwise an empty string."""
         asked = os.environ.get("DUALMODE_COMPILED", "")
         return asked if self.target_name == "wheel" and asked != "0" else ""
 
     def dependencies(self) -> list[str]:
-        """mypyc reads the types of what dualmode stands on, so that is needed too."""
+        """Return the build requirements, which include dualmode's dependencies because mypyc reads their types."""
         zig = ["ziglang>=0.13"] if self.wanted in MACHINES else []
         return [*TOOLS, *zig, *self.metadata.core.dependencies] if self.wanted else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """Adds the compiled modules to the wheel."""
+        """Compile the modules and add them to the wheel."""
         if not self.wanted or version == "editable":
             return
         toolchain = Portable(self.wanted) if self.wanted in MACHINES else Toolchain()
@@ -65,7 +65,7 @@ class CompiledHotPath(BuildHookInterface):
 
 
 class Toolchain:
-    """The compiler that Python itself was built with, for this machine."""
+    """The compiler that built Python, targeting this machine."""
 
     tag = ""
 
@@ -76,7 +76,7 @@ class Toolchain:
 
 
 class Portable(Toolchain):
-    """zig's compiler, for any Linux on a kind of machine. Python's headers are the same on all of 64 bits."""
+    """zig's compiler, targeting any Linux on one architecture. Python's headers are the same on all 64-bit targets."""
 
     def __init__(self, machine: str) -> None:
         self.suffix = f".cpython-{sys.version_info.major}{sys.version_info.minor}-{machine}-linux-gnu.so"
@@ -88,14 +88,14 @@ class Portable(Toolchain):
 
 
 def modules(root: Path, config: dict[str, Any]) -> list[str]:
-    """The files that the list names."""
+    """Return the source files that the hook's configuration selects."""
     found = sorted({path for pattern in config["include"] for path in root.glob(pattern)})
     excluded = {root / name for name in config["exclude"]}
     return [str(path.relative_to(root)) for path in found if path not in excluded]
 
 
 def build(root: Path, sources: list[str], work: Path, toolchain: Toolchain) -> list[tuple[Path, str]]:
-    """Compiles the modules; gives the files that were made, each with its place in the wheel."""
+    """Compile `sources` and return each resulting file with its path in the wheel."""
     library, *shims = translate(root, sources, work)
     options = [*library.extra_compile_args, *(f"-I{path}" for path in library.include_dirs)]
     jobs = os.cpu_count() or 1
@@ -115,10 +115,10 @@ def build(root: Path, sources: list[str], work: Path, toolchain: Toolchain) -> l
 
 
 def translate(root: Path, sources: list[str], work: Path) -> list[Any]:
-    """Python to C: the library first, then the small files, as setuptools describes extensions."""
+    """Translate `sources` to C and return setuptools extensions: the shared library first, then the shims."""
     import gc
 
-    import setuptools  # noqa: F401 # mypyc looks whether it is there
+    import setuptools  # noqa: F401  # mypyc checks that it has been imported.
     from mypyc.build import mypycify
 
     gc.set_threshold(200_000, 30, 30)
@@ -131,7 +131,7 @@ def translate(root: Path, sources: list[str], work: Path) -> list[Any]:
 
 
 def together(sources: Iterable[str], count: int, work: Path) -> list[Path]:
-    """Units of about the same size that include the sources: each would read the same long headers again."""
+    """Combine C files into `count` units of similar size, so that the long shared headers are parsed less often."""
     units: list[list[str]] = [[] for _ in range(count)]
     sizes = [0] * count
     for source in sorted(sources, key=os.path.getsize, reverse=True):
@@ -147,7 +147,7 @@ def together(sources: Iterable[str], count: int, work: Path) -> list[Path]:
 
 
 def compile_unit(unit: Path, options: list[str], toolchain: Toolchain) -> Path:
-    """C to an object."""
+    """Compile one C file and return the object file."""
     made = unit.with_suffix(".o")
     include = sysconfig.get_path("include")
     python_flags = ["-DNDEBUG", "-fwrapv"]
@@ -156,12 +156,13 @@ def compile_unit(unit: Path, options: list[str], toolchain: Toolchain) -> Path:
 
 
 def link(objects: list[Path], into: Path, toolchain: Toolchain) -> None:
-    """Objects to a library that Python loads."""
+    """Link object files into an extension module."""
     run([*toolchain.linker, *map(str, objects), "-o", str(into)])
 
 
 def run(command: list[str]) -> None:
-    """Raises with what the compiler said."""
-    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # noqa: S603 # a compiler
+    """Run a compiler command. Raises `RuntimeError` with its output if it fails."""
+    # The command is a compiler.
+    done = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)  # noqa: S603
     if done.returncode:
         raise RuntimeError(f"{' '.join(command)}\n{done.stdout[-4000:]}")

@@ -1,7 +1,8 @@
-"""Does: the README and the links of a release, as a package index shows them.
+"""The metadata hook that prepares the README and the project URLs for a package index.
 
-There the README stands alone, so a link to a page of the repository, or a picture, has to say where that is:
-`DUALMODE_REPOSITORY`, such as https://github.com/OWNER/NAME. Without it, in a checkout, they stay as they are.
+An index shows the README outside the repository, so relative links and images must become absolute.
+`DUALMODE_REPOSITORY`, such as https://github.com/OWNER/NAME, supplies the base. If it is not set, the links stay
+relative.
 """
 
 from __future__ import annotations
@@ -13,15 +14,15 @@ from typing import Any
 
 from hatchling.metadata.plugin.interface import MetadataHookInterface
 
-#: `[text](target)` or `![text](target)`, where the target has no scheme and is no heading of the page itself.
+#: Matches `[text](target)` and `![text](target)` where the target has no scheme and is not an anchor.
 LINK = re.compile(r"(!?)(\[[^\]]*\])\((?![a-z]+:|#)([^)]+)\)")
 
 
 class Readme(MetadataHookInterface):
-    """The hook that hatchling calls."""
+    """The hatchling hook that supplies the `readme` and `urls` metadata."""
 
     def update(self, metadata: dict[str, Any]) -> None:
-        """Adds `readme`, and `urls` where they are known."""
+        """Set `readme`, and also `urls` if the repository is known."""
         text = Path(self.root, "README.md").read_text(encoding="utf-8")
         repository = os.environ.get("DUALMODE_REPOSITORY", "").rstrip("/")
         if repository:
@@ -37,7 +38,7 @@ class Readme(MetadataHookInterface):
 
 
 def absolute(text: str, repository: str, tag: str) -> str:
-    """The text with links that work anywhere; pictures as their bytes, pages as people read them."""
+    """Return `text` with absolute links: images point to raw files and other links to rendered pages."""
     return LINK.sub(
         lambda found: f"{found[1]}{found[2]}({repository}/{'raw' if found[1] else 'blob'}/{tag}/{found[3]})", text
     )

@@ -1,6 +1,6 @@
-"""dualmode: an etcd v3 server and gateway in Python, and an etcd for Python programs.
+"""dualmode: an etcd v3 server, gateway and client in Python.
 
-What is public is loaded when it is first asked for: the server starts through this module too.
+The public names are imported on first use, because the server and `ctl` also start through this package.
 """
 
 from importlib import import_module
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 
     EtcdError = CallError
 
-#: Public name -> (module, name there).
+#: The module and the attribute that each public name refers to.
 _PUBLIC = {
     "Alarm": ("client.values", "Alarm"),
     "AsyncClient": ("client.public.asynchronous", "AsyncClient"),
@@ -87,7 +87,7 @@ _PUBLIC = {
     "Watch": ("client.synchronous.reading", "Watch"),
     "run_member": ("embed.in_nursery", "run_member"),
 }
-# The package `dualmode-client` has no members.
+# The `dualmode-client` distribution does not include the server.
 _HAS_MEMBERS = isdir(join(__path__[0], "embed"))
 __all__ = sorted(name for name, (module, _) in _PUBLIC.items() if _HAS_MEMBERS or not module.startswith("embed."))
 
@@ -101,7 +101,7 @@ def __getattr__(name: str) -> Any:
     except ModuleNotFoundError as error:
         if error.name is None or not error.name.startswith(f"{__name__}.embed"):
             raise
-        raise ImportError(f"{name} comes with the whole package: pip install dualmode") from None
+        raise ImportError(f"{name} is not part of dualmode-client; install the dualmode package") from None
     globals()[name] = found
     return found
 

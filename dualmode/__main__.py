@@ -1,4 +1,4 @@
-"""Does: `python -m dualmode`."""
+"""The entry point of `python -m dualmode`."""
 
 from dualmode.main import console
 

@@ -1,7 +1,8 @@
-"""Decides: the one error tree, and the one table from errors to gRPC code, HTTP status and etcd's text.
+"""The exception hierarchy, gRPC status codes with their HTTP equivalents, and etcd's canonical errors.
 
-Blame is written into the class: `AssertionError` is ours, `PeerError` is the other end's (that connection is closed),
-`RpcError` is the caller's (a status goes back), `ConfigError` and `StorageError` are the operator's (one clear line).
+The class says whose problem it is. `AssertionError` is a bug in dualmode. `PeerError` is the other end's, and closes
+that connection. `RpcError` is the caller's, and is returned as a status. `ConfigError` and `StorageError` are the
+operator's, and are reported in one clear line.
 """
 
 from __future__ import annotations
@@ -10,19 +11,19 @@ from enum import IntEnum
 from math import ceil
 from typing import Final
 
-#: How the libraries' errors for it are called.
+#: The suffixes of the names of timeout exceptions in the libraries that dualmode uses.
 _TIMEOUTS: Final = ("Timeout", "TimeoutError", "TooSlowError")
-#: What trio says where it has tried each address of a name, and of each of them.
+#: How trio's errors begin when every address of a host has failed, and for each single address.
 _ALL_ADDRESSES: Final = "all attempts to connect to "
 _ONE_ADDRESS: Final = "Error connecting to "
 
 
 class DualmodeError(Exception):
-    """Everything this program raises on purpose."""
+    """The base class of every exception that dualmode raises deliberately."""
 
 
 class ConfigError(DualmodeError):
-    """Options that cannot work. `faults` lists all of them, each naming its source."""
+    """The configuration is invalid. `faults` lists every error, each with its source."""
 
     def __init__(self, faults: list[str]) -> None:
         super().__init__("\n".join(faults))
@@ -30,15 +31,15 @@ class ConfigError(DualmodeError):
 
 
 class StartError(DualmodeError):
-    """The server cannot start: a port in use, an unreadable certificate, a data dir of another kind."""
+    """A server cannot start, for example because its port is in use or a certificate cannot be read."""
 
 
 class StorageError(DualmodeError):
-    """What is on the disk is not what was written, or cannot be written. Names file and offset where known."""
+    """A storage operation failed. The message names the file and the offset if they are known."""
 
 
 class NoSpaceError(StorageError):
-    """The disk is full. Nothing of what was to be written is left half-done; later tries may succeed."""
+    """The disk is full. The failed write has left nothing half done, and a retry may succeed."""
 
 
 class CorruptionError(StorageError):
@@ -46,37 +47,42 @@ class CorruptionError(StorageError):
 
 
 class InUseError(StorageError):
-    """Another process has the directory."""
+    """Another process has locked the directory."""
 
 
 class OtherHistoryError(DualmodeError):
-    """The data dir is not of the history that the cluster has: an older copy, or of a cluster that is gone."""
+    """The data directory does not match the cluster's history: it is an older copy, or belongs to an earlier cluster."""
 
 
 class PeerError(DualmodeError):
-    """The other end of a connection broke its protocol; the connection is closed."""
+    """The other end of a connection violated the protocol, so the connection is closed."""
 
 
 class UnreachableError(PeerError):
-    """No connection could be made to the other end, so it has heard nothing."""
+    """No connection could be established, so the other end has not received the request."""
 
 
 class UnknownMessageError(PeerError):
-    """A message of a kind that this member has no use for: a later release may send it. It is passed over."""
+    """A peer sent a message type that this member does not know, as a later release may. The message is ignored."""
 
 
 def reason_of(error: BaseException) -> str:
-    """What an error of a library says, or the first that says anything of those behind it: a certificate that was
-    refused stands behind two without a word. Of several that came together the first one. Behind a time that is over
-    stands only how the library has ended what it was doing."""
-    told: BaseException | None = error
-    while told is not None and (isinstance(told, BaseExceptionGroup) or not str(told) or _ALL_ADDRESSES in str(told)):
-        if type(told).__name__.endswith(_TIMEOUTS):
-            return "no answer in time"
-        told = told.exceptions[0] if isinstance(told, BaseExceptionGroup) else told.__cause__ or told.__context__
-    text = str(told or type(error).__name__)
-    if isinstance(told, OSError) and told.strerror and not told.filename:
-        text = told.strerror  # without the number
+    """Return the first useful message in a library's exception or in the chain of its causes.
+
+    A rejected certificate, for example, is wrapped in two exceptions that have no message. For an exception group the
+    first exception is used. The causes of a timeout are skipped, because they only show how the operation was
+    cancelled.
+    """
+    cause: BaseException | None = error
+    while cause is not None and (
+        isinstance(cause, BaseExceptionGroup) or not str(cause) or _ALL_ADDRESSES in str(cause)
+    ):
+        if type(cause).__name__.endswith(_TIMEOUTS):
+            return "timed out"
+        cause = cause.exceptions[0] if isinstance(cause, BaseExceptionGroup) else cause.__cause__ or cause.__context__
+    text = str(cause or type(error).__name__)
+    if isinstance(cause, OSError) and cause.strerror and not cause.filename:
+        text = cause.strerror  # Omit the errno.
     return text.rpartition(": ")[2] if _ONE_ADDRESS in text else text
 
 
@@ -102,12 +108,12 @@ class Code(IntEnum):
     UNAUTHENTICATED = 16
 
 
-#: Code names as Go's grpc prints them ("rpc error: code = NotFound desc = ...").
+#: The names of the codes as grpc-go prints them ("rpc error: code = NotFound desc = ...").
 CODE_NAMES: Final[dict[Code, str]] = {
     code: "".join(part.capitalize() for part in code.name.split("_")) for code in Code
 } | {Code.OK: "OK", Code.CANCELLED: "Canceled"}
 
-#: What the JSON gateway (grpc-gateway 2.x) answers for each code.
+#: The HTTP status that the JSON gateway returns for each code, as grpc-gateway 2.x does.
 HTTP_STATUS: Final[dict[Code, int]] = {
     Code.OK: 200,
     Code.CANCELLED: 499,
@@ -130,7 +136,7 @@ HTTP_STATUS: Final[dict[Code, int]] = {
 
 
 class RpcError(DualmodeError):
-    """A call that ends with a gRPC status other than OK. `code` and `message` go to the client byte for byte."""
+    """A gRPC status other than OK. `code` and `message` are sent to the client unchanged."""
 
     def __init__(self, code: Code, message: str) -> None:
         super().__init__(message)
@@ -138,14 +144,14 @@ class RpcError(DualmodeError):
         self.message = message
 
     def __str__(self) -> str:
-        """As Go's grpc prints a status error; etcd puts this text into watch cancel reasons."""
+        """Format the error as grpc-go does. etcd uses this text in the cancel reason of a watch."""
         return f"rpc error: code = {CODE_NAMES[self.code]} desc = {self.message}"
 
     def forget_raising(self) -> RpcError:
-        """Lets go of the frames it came through; to be called where it ends its way.
+        """Drop the traceback and the context, and return the error. Call this where the error is finally handled.
 
-        The errors below are one object each, and Python hangs the frames of every raise on the object, behind those of
-        the raises before: all requests that were ever refused would stay in memory.
+        Each canonical error below is a single object, and Python appends to its traceback on every raise. Without this,
+        every request that was ever refused would stay in memory.
         """
         self.__traceback__ = self.__context__ = None
         return self
@@ -157,11 +163,11 @@ class RpcError(DualmodeError):
         return hash((self.code, self.message))
 
 
-class LimitReached(RpcError):  # noqa: N818 - it is what the caller hears
-    """A limit that the operator has set is met. The client hears which one, and when to come back.
+class LimitReached(RpcError):  # noqa: N818  # The name matches the message that clients see.
+    """A request exceeded a limit that the operator has configured.
 
-    `option` names it as the operator does, `what` says what is allowed, and to whom. `retry_after_seconds` is None
-    where the same request will not do better later.
+    `option` is the name of the flag, and `what` describes the limit and whom it applies to. `retry_after_seconds` is
+    None if retrying the same request cannot succeed.
     """
 
     def __init__(self, option: str, what: str, retry_after_seconds: float | None = None) -> None:
@@ -175,8 +181,8 @@ def _etcd(code: Code, text: str) -> RpcError:
     return RpcError(code, "etcdserver: " + text)
 
 
-# etcd's canonical errors. Clients rebuild typed errors from code and text, so both are exact. They are values, not
-# classes: raise them as they are (`raise errors.EMPTY_KEY`). Wire codes follow etcd 3.6.
+# etcd's canonical errors. Clients rebuild typed errors from the code and the text, so both must be exact. They are
+# instances, not classes: `raise errors.EMPTY_KEY`. The codes follow etcd 3.6.
 EMPTY_KEY = _etcd(Code.INVALID_ARGUMENT, "key is not provided")
 KEY_NOT_FOUND = _etcd(Code.INVALID_ARGUMENT, "key not found")
 VALUE_PROVIDED = _etcd(Code.INVALID_ARGUMENT, "value is provided")
@@ -193,7 +199,7 @@ LEASE_EXISTS = _etcd(Code.FAILED_PRECONDITION, "lease already exists")
 LEASE_TTL_TOO_LARGE = _etcd(Code.OUT_OF_RANGE, "too large lease TTL")
 MEMBER_EXISTS = _etcd(Code.FAILED_PRECONDITION, "member ID already exist")
 PEER_URL_EXISTS = _etcd(Code.FAILED_PRECONDITION, "Peer URLs already exists")
-# etcd maps its client-side error here, so that the wire code is Unknown in every release.
+# etcd maps its client-side error here, so the code on the wire is Unknown in every release.
 NOT_ENOUGH_STARTED = _etcd(Code.UNKNOWN, "re-configuration failed due to not enough started members")
 BAD_MEMBER_URLS = _etcd(Code.INVALID_ARGUMENT, "given member URLs are invalid")
 MEMBER_NOT_FOUND = _etcd(Code.NOT_FOUND, "member not found")
@@ -220,7 +226,7 @@ AUTH_NOT_ENABLED = _etcd(Code.FAILED_PRECONDITION, "authentication is not enable
 INVALID_AUTH_TOKEN = _etcd(Code.UNAUTHENTICATED, "invalid auth token")
 INVALID_AUTH_MANAGEMENT = _etcd(Code.INVALID_ARGUMENT, "invalid auth management")
 AUTH_OLD_REVISION = _etcd(Code.INVALID_ARGUMENT, "revision of auth store is old")
-# Not among etcd's canonical errors, hence Unknown and in the words of the library below.
+# These are not canonical errors, so etcd returns them as Unknown with the text of the underlying library.
 NO_PASSWORD_USER = RpcError(Code.UNKNOWN, "auth: authentication failed, password was given for no password user")
 TOKENS_NOT_SIGNED_HERE = RpcError(Code.UNKNOWN, "auth: token signing attempted with verify-only key")
 PASSWORD_TOO_LONG = RpcError(Code.UNKNOWN, "bcrypt: password length exceeds 72 bytes")

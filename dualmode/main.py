@@ -1,10 +1,10 @@
-"""Does: the dispatcher: argv becomes a member, a proxy, or a tool.
+"""The dispatcher, which turns the command line into a member, a proxy or a tool.
 
-    main(argv)                     the sub-command
-      start.serve                  a member or a proxy: flags > environment > file
-      TOOLS                        all else
+    main(argv)          selects the subcommand
+      start.serve       a member or a proxy; flags override the environment, which overrides the file
+      TOOLS             every other subcommand
 
-What is not asked for is not imported: scripts call `ctl`, and call it often.
+Each subcommand imports only what it needs, because scripts call `ctl` many times.
 """
 
 from __future__ import annotations
@@ -22,50 +22,57 @@ if TYPE_CHECKING:
     from dualmode.ctl.data_dirs import DataDirs
     from dualmode.start import Runner
 
-EXIT_ORDERLY = 0
+EXIT_SUCCESS = 0
 EXIT_ERROR = 1
 EXIT_CONFIGURATION = 2
 
 _MODES = ("member", "proxy")
-#: etcd's commands for what `dualmode proxy` does.
+#: etcd's commands that correspond to `dualmode proxy`.
 _ETCD_PROXIES = (("grpc-proxy", "start"), ("gateway", "start"))
 
 
 def console() -> None:
-    """The `dualmode` program."""
-    _open_what_was_closed()
+    """Run the `dualmode` program and exit with its code."""
+    _open_closed_standard_streams()
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):
-            stream.reconfigure(errors="backslashreplace")  # a terminal that cannot show a letter is no reason to fail
+            stream.reconfigure(errors="backslashreplace")  # An unprintable character must not fail a command.
     try:
         code = _run_as(os.path.basename(sys.argv[0]))
         sys.stdout.flush()
-    except KeyboardInterrupt:  # outside of a run, which ends in order
-        code = _end_by(signal.SIGINT)
+    except KeyboardInterrupt:  # A running server handles the signal itself.
+        code = _terminate_by(signal.SIGINT)
     except BrokenPipeError:  # `dualmode config | head`
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         code = EXIT_ERROR
     sys.exit(code)
 
 
-def _open_what_was_closed() -> None:
-    """With `>&-` the next file or connection would have the number of the standard output, and what is printed."""
+def _open_closed_standard_streams() -> None:
+    """Open the null device for each closed standard stream.
+
+    After `>&-`, the next file or socket would otherwise get descriptor 1 and receive the program's output.
+    """
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115 - until the end
+            setattr(sys, name, open(os.devnull, mode))  # noqa: SIM115  # Open until the process exits.
 
 
-def _end_by(number: signal.Signals) -> int:
-    """As a program ends that does nothing about a signal. A shell takes an exit code for "I have dealt with ^C", and
-    goes on with its loop."""
+def _terminate_by(number: signal.Signals) -> int:
+    """Terminate by the default action of the signal `number`.
+
+    A shell takes a normal exit to mean that the program has handled Ctrl-C, and continues its loop.
+    """
     signal.signal(number, signal.SIG_DFL)
     os.kill(os.getpid(), number)
     return 128 + number
 
 
 def _run_as(program: str) -> int:
-    """A link named `etcdctl` or `etcdutl` to the program is all that their scripts need. A shell that completes a line
-    calls it with a variable of its own."""
+    """Dispatch on the name of the program, so that links named `etcdctl` and `etcdutl` behave as those tools.
+
+    A shell requests completions by setting the variable `_PROGRAM_COMPLETE`.
+    """
     if program in ("dualmode", "etcdctl", "etcdutl") and (asked := os.environ.get(f"_{program.upper()}_COMPLETE")):
         from dualmode.ctl.program import complete
 
@@ -76,7 +83,7 @@ def _run_as(program: str) -> int:
 
 
 def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | None = None) -> int:
-    """Does what the arguments ask for and gives the exit code. `run_mode` is there for tests."""
+    """Run the subcommand in `argv` and return the exit code. `run_mode` replaces `start.run`."""
     command, arguments = split_command(argv)
     try:
         if command in TOOLS:
@@ -85,7 +92,7 @@ def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | Non
 
         return start.serve(command, arguments, environ, run_mode or start.run)
     except ConfigError as error:
-        _tell_faults(error.faults)
+        _print_config_errors(error.faults)
         return EXIT_CONFIGURATION
     except StartError as error:
         print(f"dualmode: {error}", file=sys.stderr)
@@ -93,9 +100,10 @@ def main(argv: Sequence[str], environ: Mapping[str, str], run_mode: Runner | Non
 
 
 def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
-    """The sub-command, empty when the first argument is a flag (or a word we do not know, a fault later).
+    """Return the subcommand and its arguments. The subcommand is empty if `argv` starts with a flag or an unknown word.
 
-    etcd starts its proxies as `grpc-proxy start` and `gateway start`."""
+    etcd starts its proxies as `grpc-proxy start` and `gateway start`.
+    """
     if tuple(argv[:2]) in _ETCD_PROXIES:
         return argv[0], list(argv[2:])
     if argv and (argv[0] in TOOLS or argv[0] in _MODES):
@@ -103,21 +111,18 @@ def split_command(argv: Sequence[str]) -> tuple[str, list[str]]:
     return "", list(argv)
 
 
-# --- Tools ---------------------------------------------------------------------------------------------------
-
-
 def _help(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.config.help import help_text
 
     print(help_text(next(iter(arguments), "")))
-    return EXIT_ORDERLY
+    return EXIT_SUCCESS
 
 
 def _version(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     from dualmode.config.help import version_text
 
     print(version_text())
-    return EXIT_ORDERLY
+    return EXIT_SUCCESS
 
 
 def _config(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
@@ -133,7 +138,7 @@ def _config(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
     print(show(loaded, choice.mode))
     for notice in choice.notices:
         print(f"notice: {notice}", file=sys.stderr)
-    return EXIT_ORDERLY
+    return EXIT_SUCCESS
 
 
 def _certs(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
@@ -148,7 +153,7 @@ def _ctl(arguments: Sequence[str], name: str, usage_code: int | None = None) -> 
     try:
         return ctl_main(arguments, _load_data_dirs, name, usage_code)
     except BrokenPipeError:  # `etcdctl get --prefix "" | head`
-        return _end_by(signal.SIGPIPE)
+        return _terminate_by(signal.SIGPIPE)
 
 
 def _load_data_dirs() -> DataDirs:
@@ -159,7 +164,7 @@ def _load_data_dirs() -> DataDirs:
     return offline
 
 
-#: Sub-commands other than the modes.
+#: The subcommands other than the two modes.
 TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
     "backup": lambda arguments, environ: _ctl(["backup", *arguments], "dualmode"),
     "certs": _certs,
@@ -171,9 +176,9 @@ TOOLS: dict[str, Callable[[Sequence[str], Mapping[str, str]], int]] = {
 }
 
 
-def _tell_faults(faults: Sequence[str]) -> None:
-    count = "1 fault" if len(faults) == 1 else f"{len(faults)} faults"
-    print(f"dualmode: {count} in the configuration, nothing was started:", file=sys.stderr)
-    for fault in faults:
-        print(f"  {fault}", file=sys.stderr)
+def _print_config_errors(messages: Sequence[str]) -> None:
+    count = "1 error" if len(messages) == 1 else f"{len(messages)} errors"
+    print(f"dualmode: {count} in the configuration; nothing was started:", file=sys.stderr)
+    for message in messages:
+        print(f"  {message}", file=sys.stderr)
     print("`dualmode help member` and `dualmode help proxy` list all options.", file=sys.stderr)

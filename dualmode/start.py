@@ -1,11 +1,11 @@
-"""Does: from arguments to a running member or proxy.
+"""Choose between a member and a proxy, and run it.
 
-    serve                        look at the data dir: member/, proxy/, both (fatal), or new
-      member.start.run           or
-      proxy.start.run            or
-      proxy.tcp.start.run        each under lifecycle.run: ready, stopped, signals, exit code
+    serve                       inspects the data directory: member/, proxy/, both (an error), or new
+      member.start.run          or
+      proxy.start.run           or
+      proxy.tcp.start.run       each under lifecycle.run, which handles readiness, signals and the exit code
 
-A mode is imported when it is needed: `--help` and faults of the configuration never load trio.
+A mode is imported only when it runs, so `--help` and configuration errors never load trio.
 """
 
 from __future__ import annotations
@@ -30,13 +30,13 @@ from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
 if TYPE_CHECKING:
     from dualmode import lifecycle
 
-#: Runs a mode with its settings to its end and gives the exit code.
+#: A function that runs a mode until it stops and returns the exit code.
 Runner = Callable[[MemberSettings | ProxySettings], int]
 
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """What `serve` has decided: the mode, its settings, and what to say about them."""
+    """The selected mode, its settings, and the warnings to log about them."""
 
     mode: Mode
     settings: MemberSettings | ProxySettings
@@ -44,7 +44,7 @@ class Choice:
 
 
 def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], run_mode: Runner) -> int:
-    """Runs a member or a proxy, as asked for or as the data dir says."""
+    """Run a member or a proxy, as the command or the data directory determines, and return the exit code."""
     loaded = load(command, arguments, environ)
     if loaded.asks_for("help"):
         print(help_text(loaded.command))
@@ -55,28 +55,30 @@ def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], ru
     platform.require_posix("run a member or a proxy")
     choice = choose(loaded)
     with collector_paused():
-        from dualmode.runtime import log  # structlog takes longer to import than all of the above
+        from dualmode.runtime import log  # structlog takes longer to import than all of the above.
 
     log.configure(choice.settings.log.level, choice.settings.log.form, choice.settings.log.outputs)
     for notice in choice.notices:
         log.log.warning(notice)
     code = run_mode(choice.settings)
     if code and not _is_on_terminal(choice.settings.log.outputs):
-        print(f"dualmode: ended with an error, see {', '.join(choice.settings.log.outputs)}", file=sys.stderr)
+        print(f"dualmode: exited with an error; see {', '.join(choice.settings.log.outputs)}", file=sys.stderr)
     return code
 
 
 def choose(loaded: Loaded) -> Choice:
-    """The mode and its settings: etcd's order, where an existing data dir beats --proxy.
+    """Select the mode and resolve its settings. As in etcd, an existing data directory overrides --proxy.
 
-    Raises ConfigError with all faults, StartError for a data dir that cannot be run on.
+    Raises `ConfigError` with all configuration errors, or `StartError` if the data directory is unusable.
     """
     directory = data_dir(loaded.values, loaded.command)
     wal_dir = loaded.values["wal-dir"]
     datadir.check_name(loaded.values.as_given("data-dir"), directory)
     listing = datadir.read_listing(directory, Path(wal_dir) if wal_dir else None)
     wants_proxy = loaded.values["proxy"] != "off"
-    notices = [f"found {name} in the data dir, which is not ours" for name in datadir.unexpected(listing)]
+    notices = [
+        f"found {name} in the data directory, which dualmode did not create" for name in datadir.unexpected(listing)
+    ]
     if loaded.command:
         mode = Mode(loaded.command)
         datadir.check_mode(listing, mode)
@@ -84,7 +86,7 @@ def choose(loaded: Loaded) -> Choice:
         found = datadir.identify(listing)
         mode = found or (Mode.PROXY if wants_proxy else Mode.MEMBER)
         if found is Mode.MEMBER and wants_proxy:
-            notices.append(f"{loaded.values.source('proxy')} does nothing: {directory} is the data dir of a member")
+            notices.append(f"{loaded.values.source('proxy')} is ignored: {directory} is a member's data directory")
     settings = loaded.settings(mode)
     if mode is Mode.MEMBER and not listing.has_log:
         _check_data_dir_is_not_bypassed(loaded, directory)

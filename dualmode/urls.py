@@ -1,7 +1,8 @@
-"""Decides: a URL of a listener, member or endpoint, by etcd's rules, as a value.
+"""Parse the URLs of listeners, members and endpoints by etcd's rules.
 
-`scheme://host:port` with http or https, or `unix://path`, `unixs://path` where all that follows the slashes is the path
-of a socket file. Nothing may follow the port. An empty host is a URL still; what it is for decides whether it will do.
+A URL is `scheme://host:port` with http or https, or `unix://path` or `unixs://path`, where everything after the slashes
+is the path of a socket file. Nothing may follow the port. The host may be empty; the caller decides whether that is
+acceptable.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ _PORTS: Final = 65_536
 
 
 class Url(NamedTuple):
-    """One URL, taken apart. `str(url)` is the form it came from."""
+    """A parsed URL. `str(url)` returns its text."""
 
     scheme: str
-    host: str = ""  #: without the brackets of IPv6
+    host: str = ""  # Without the brackets of an IPv6 address.
     port: int = 0
-    path: str = ""  #: of a unix socket
+    path: str = ""  # The path of a Unix socket.
 
     @property
     def is_unix(self) -> bool:
@@ -32,7 +33,7 @@ class Url(NamedTuple):
 
     @property
     def address(self) -> str:
-        """`host:port` as people write it, or the socket's path."""
+        """The address as `host:port`, or the path of the Unix socket."""
         if self.is_unix:
             return self.path
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
@@ -42,7 +43,7 @@ class Url(NamedTuple):
 
 
 def parse_url(text: str) -> Url:
-    """Raises ValueError in etcd's words."""
+    """Parse a URL. Raises `ValueError` with etcd's message if it is invalid."""
     scheme, separator, rest = text.strip().partition("://")
     scheme = scheme.lower()
     if not separator or scheme not in SCHEMES:
@@ -59,12 +60,12 @@ def parse_url(text: str) -> Url:
 
 
 def parse_endpoint(text: str) -> Url:
-    """An endpoint as etcdctl takes them: a URL, or a bare `host:port`, which is http. Raises ValueError."""
+    """Parse an endpoint as etcdctl does: a URL, or `host:port`, which means http. Raises `ValueError`."""
     return parse_url(text if "://" in text else f"http://{text.strip()}")
 
 
 def parse_address(text: str) -> Url:
-    """The same for what is to be bound or dialled now, so there must be a host. Raises StartError naming the URL."""
+    """Parse an endpoint to bind or connect to, which must have a host. Raises `StartError` that names the URL."""
     try:
         url = parse_endpoint(text)
     except ValueError as error:
@@ -92,7 +93,7 @@ def _split_authority(text: str, authority: str) -> tuple[str, int]:
 
 def _is_ip_address(host: str) -> bool:
     """Return whether `host` may appear in brackets. Go also accepts an IPv4 address there."""
-    import ipaddress  # few hosts are written so
+    import ipaddress  # Imported late, because few hosts are in brackets.
 
     try:
         ipaddress.ip_address(host.partition("%")[0])

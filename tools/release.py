@@ -1,11 +1,11 @@
-"""Does: a release's packages, each tried in an empty environment: `python -m tools.release` (`make release`).
+"""Build the packages of a release and try each in an empty environment (`make release`).
 
-Into `dist/` go the source package, the plain wheel, that of the client alone, and wheels with the compiled hot path:
-one for each Python that is supported and installed, and each kind of machine. They run on any Linux with glibc, so
-that who installs one needs no compiler. Each package is installed by pip into an environment of its own, where the
-examples of the README and of docs/python.md run; one for another kind of machine is only built. `--plain` leaves out
-what has to be compiled, which takes minutes for each. At the end it says what is missing before the packages can be
-given to others.
+`dist/` receives the source distribution, the pure-Python wheel, the client-only wheel, and a compiled wheel for each
+architecture and each supported Python that is installed. The compiled wheels run on any Linux with glibc.
+
+Each package is installed into its own environment, where the examples in the README and docs/python.md are run. Wheels
+for another architecture are only built. `--plain` skips the compiled wheels, which take minutes each. The command
+finishes by listing what is still missing for publication.
 """
 
 from __future__ import annotations
@@ -27,9 +27,9 @@ from tests.embed.examples import ROOT, RUNNER, write_examples
 from tests.embed.matrix import pythons
 
 DIST = ROOT / "dist"
-#: Minor versions of Python 3.
+#: The supported minor versions of Python 3.
 SUPPORTED = range(11, 15)
-#: `DUALMODE_COMPILED` for each kind of machine: see hatch_build.py.
+#: The values of `DUALMODE_COMPILED` for portable wheels; see hatch_build.py.
 MACHINES = ("x86_64", "aarch64")
 BUILD = (
     *("hatchling>=1.27", "mypy[mypyc]>=1.14", "setuptools>=70", "types-protobuf>=5.29", "types-PyYAML>=6.0"),
@@ -40,12 +40,12 @@ CLIENT = ROOT / "packages" / "client"
 
 
 def interpreters() -> dict[int, str]:
-    """Minor version -> program."""
+    """Return the installed interpreters by minor version."""
     return {int(name.partition(".")[2]): path for name, path in pythons() if name[-1].isdigit()}
 
 
 def environment(python: str, directory: Path) -> str:
-    """An empty virtual environment; gives its interpreter."""
+    """Create an empty virtual environment and return its interpreter."""
     if python == sys.executable:
         venv.create(directory, with_pip=True)
     else:
@@ -54,13 +54,13 @@ def environment(python: str, directory: Path) -> str:
 
 
 def run(*command: str, **variables: str) -> None:
-    """Away from the checkout, so that nothing of it is imported."""
+    """Run a command outside the checkout, so that nothing is imported from it."""
     clean = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
     subprocess.run(command, check=True, cwd=tempfile.gettempdir(), env={**clean, **variables})
 
 
 def build(python: str, target: str, directory: Path, project: Path = ROOT, **variables: str) -> Path:
-    """One package, built from a copy. Gives its file."""
+    """Build one package from a copy of the checkout and return its file."""
     source = directory / "source"
     ignored = shutil.ignore_patterns(".git", ".venv", "dist", "build", "__pycache__", ".*_cache", "*.etcd")
     shutil.copytree(ROOT, source, ignore=ignored)
@@ -73,7 +73,7 @@ def build(python: str, target: str, directory: Path, project: Path = ROOT, **var
 
 
 def packages(found: dict[int, str], compiles: bool) -> Iterator[tuple[Path, list[str]]]:
-    """(file, the Pythons that can try it)."""
+    """Build each package and yield its file with the interpreters that can run it."""
     for target in ("sdist", "wheel"):
         with tempfile.TemporaryDirectory() as directory:
             yield build(sys.executable, target, Path(directory)), list(found.values())
@@ -89,7 +89,7 @@ def packages(found: dict[int, str], compiles: bool) -> Iterator[tuple[Path, list
 
 
 def try_out(package: Path, python: str, directory: Path) -> None:
-    """Installs a package into an empty environment and uses it there. Raises CalledProcessError."""
+    """Install a package into an empty environment and use it. Raises `CalledProcessError` on failure."""
     empty = environment(python, directory / "environment")
     pip = (empty, "-m", "pip", "install", "--quiet", "--disable-pip-version-check")
     programs, tests = write_examples(directory)
@@ -104,7 +104,7 @@ def try_out(package: Path, python: str, directory: Path) -> None:
 
 
 def missing(version: str, minors: Iterable[int]) -> list[str]:
-    """What a release of this version has not got yet."""
+    """Return what is still missing before this version can be published."""
     found = [f"Python 3.{minor} is not installed here" for minor in SUPPORTED if minor not in minors]
     if not re.search(rf"^## {re.escape(version)}\b", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), re.MULTILINE):
         found.append(f"CHANGELOG.md has no section {version}")
@@ -124,7 +124,7 @@ def _git(*arguments: str) -> str:
 
 
 def main() -> int:
-    """Gives the exit code: each package that is told of has passed."""
+    """Build and try all packages, and return the exit code."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--plain", action="store_true", help="without the compiled wheels")
     arguments = parser.parse_args()

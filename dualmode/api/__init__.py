@@ -1,9 +1,10 @@
-"""Our .proto files and the messages made from them, one namespace per protobuf package.
+"""The .proto files of etcd's API and their message classes, in one namespace per protobuf package.
 
-from dualmode.api import etcdserverpb
-etcdserverpb.PutRequest(key=b"a", value=b"1").SerializeToString()
+    from dualmode.api import etcdserverpb
+    etcdserverpb.PutRequest(key=b"a", value=b"1").SerializeToString()
 
-A namespace is made when it is first asked for: not everybody who needs a module beside it needs protobuf.
+A namespace is created on first use, so that importing `dualmode.api.key_range` does not load protobuf. Type checkers
+read the generated stubs in `stubs/` instead.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from dualmode.api.stubs import v3lockpb as v3lockpb
     from dualmode.api.stubs import walpb as walpb
 
-#: Name here -> the package, and the files that it is in.
+#: The protobuf package and the .proto files of each namespace.
 PACKAGES: Final = {
     "authpb": ("authpb", "authpb/auth.proto"),
     "dualmodepb": ("dualmodepb", "dualmodepb/limits.proto"),

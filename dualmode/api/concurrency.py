@@ -1,8 +1,8 @@
-"""Decides: the keys and requests that elections and locks are made of (etcd `clientv3/concurrency`).
+"""The keys and requests that implement elections and locks, compatible with etcd's `clientv3/concurrency`.
 
-Everyone who wants something puts a key of their own under its name, `<name>/<lease id in hexadecimal>`, bound to their
-lease. The oldest key, by create revision, has it; who comes behind waits for the key just before theirs to go. So the
-line is in the store: it outlives every server, and whoever's lease ends drops out of it.
+Each contender puts its own key, `<name>/<lease ID in hexadecimal>`, attached to its lease. The key with the lowest
+create revision holds the lock or leadership. Every other contender waits for the deletion of the key just before its
+own.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb
 from dualmode.api.key_range import prefix_end
 
-#: The life of a lease that is granted for a caller who named none. Nobody but the caller keeps it alive.
+#: The TTL of the lease that is granted to a caller that supplies none. Only that caller keeps it alive.
 SESSION_TTL_SECONDS: Final = 60
 
 _DESCEND, _ASCEND = 2, 1
@@ -21,17 +21,17 @@ _CREATE: Final = 1
 
 
 def prefix_of(name: bytes) -> bytes:
-    """What the keys of an election or lock begin with."""
+    """Return the prefix of the keys of an election or lock."""
     return name + b"/"
 
 
 def key_of(name: bytes, lease_id: int) -> bytes:
-    """The key of one lease in the line."""
+    """Return the key of the contender that holds the lease `lease_id`."""
     return prefix_of(name) + b"%x" % lease_id
 
 
 def has_create_revision(key: bytes, revision: int) -> Any:
-    """The guard of everything that is done with a key: it is the one that was put then (0: there is none)."""
+    """Return the comparison that `key` was created at `revision`, or does not exist if `revision` is 0."""
     return etcdserverpb.Compare(key=key, target=_CREATE, create_revision=revision)
 
 
@@ -44,14 +44,14 @@ def _put(key: bytes, value: bytes, lease_id: int) -> Any:
 
 
 def enter(key: bytes, value: bytes, lease_id: int) -> Any:
-    """Gets in line, at the end; or finds that this lease stands there already."""
+    """Return a transaction that creates the contender's key, or reads it if it already exists."""
     return etcdserverpb.TxnRequest(
         compare=[has_create_revision(key, 0)], success=[_put(key, value, lease_id)], failure=[_get(key)]
     )
 
 
 def enter_and_look(name: bytes, key: bytes, lease_id: int) -> Any:
-    """The same, and who is first."""
+    """Return the transaction of `enter`, extended to also read the current holder."""
     request = enter(key, b"", lease_id)
     first = etcdserverpb.RequestOp(request_range=oldest(prefix_of(name)))
     request.success.append(first)
@@ -60,34 +60,34 @@ def enter_and_look(name: bytes, key: bytes, lease_id: int) -> Any:
 
 
 def create_revision_of(answer: Any) -> int:
-    """The create revision of the own key, from the answer to `enter`."""
+    """Return the create revision of the contender's key, from the response to `enter`."""
     if answer.succeeded:
         return int(answer.header.revision)
     return int(answer.responses[0].response_range.kvs[0].create_revision)
 
 
 def replace(key: bytes, create_revision: int, value: bytes, lease_id: int) -> Any:
-    """Another value for the own key, if it is still there."""
+    """Return a transaction that updates the value of the contender's key if the key still exists."""
     return etcdserverpb.TxnRequest(
         compare=[has_create_revision(key, create_revision)], success=[_put(key, value, lease_id)]
     )
 
 
 def leave(key: bytes, create_revision: int) -> Any:
-    """Takes the own key away, if it is still there."""
+    """Return a transaction that deletes the contender's key if it still exists."""
     deletion = etcdserverpb.RequestOp(request_delete_range=etcdserverpb.DeleteRangeRequest(key=key))
     return etcdserverpb.TxnRequest(compare=[has_create_revision(key, create_revision)], success=[deletion])
 
 
 def oldest(prefix: bytes) -> Any:
-    """Who is first in line."""
+    """Return a request for the current holder, which is the oldest key under `prefix`."""
     return etcdserverpb.RangeRequest(
         key=prefix, range_end=prefix_end(prefix), limit=1, sort_order=_ASCEND, sort_target=_BY_CREATE_REVISION
     )
 
 
 def last_before(prefix: bytes, create_revision: int) -> Any:
-    """Who stands just before the key that was created at this revision."""
+    """Return a request for the key that precedes the one created at `create_revision`."""
     return etcdserverpb.RangeRequest(
         key=prefix,
         range_end=prefix_end(prefix),
@@ -100,10 +100,10 @@ def last_before(prefix: bytes, create_revision: int) -> Any:
 
 
 def watch(key: bytes, start_revision: int) -> Any:
-    """What happens to one key from a revision on."""
+    """Return a request to watch one key from `start_revision`."""
     return etcdserverpb.WatchCreateRequest(key=key, start_revision=start_revision)
 
 
 def watch_line(prefix: bytes, start_revision: int) -> Any:
-    """What happens to all keys of the line."""
+    """Return a request to watch the keys of all contenders from `start_revision`."""
     return etcdserverpb.WatchCreateRequest(key=prefix, range_end=prefix_end(prefix), start_revision=start_revision)

@@ -1,8 +1,8 @@
-"""Does: loads the descriptor set beside it into a pool of our own.
+"""Load the package's descriptor set into a private descriptor pool.
 
-Generated code would register etcd's names in protobuf's default pool, where they clash with an etcd client that lives
-in the same process and has them too. It would also be tied to the protobuf version it was generated for. A descriptor
-set in a private pool has neither trouble, and the messages are the same C classes.
+Generated code would register etcd's names in protobuf's default pool, where they would clash with another etcd client
+in the same process. It would also be tied to the protobuf version that generated it. A private pool has neither
+problem, and its messages are the same C classes.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from dualmode.runtime.varints import read_varint
 
 _PATH: Final = Path(__file__).with_name("descriptors.binpb")
 
-#: A FileDescriptorSet is `repeated FileDescriptorProto file = 1`: this tag before each file.
+#: A FileDescriptorSet is `repeated FileDescriptorProto file = 1`, so this tag precedes each file.
 _FILE_TAG: Final = 0x0A
 
 
 def _split(data: bytes) -> list[bytes]:
-    """The serialised files of a FileDescriptorSet. Done by hand, so that descriptor_pb2 need not be imported."""
+    """Split a FileDescriptorSet into its serialized files, without the cost of importing descriptor_pb2."""
     files = []
     position = 0
     while position < len(data):
@@ -39,5 +39,5 @@ def _load() -> Any:
     return pool
 
 
-#: Any, because what the stubs say of descriptors differs between protobuf's releases.
+#: Typed as Any, because the stubs for descriptors differ between protobuf releases.
 POOL: Final[Any] = _load()

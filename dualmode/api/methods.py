@@ -1,8 +1,8 @@
-"""Decides: what is true of each RPC, whoever serves it: one row for each method, the one place where it stands.
+"""The table of RPC methods: the required caller, the effect, the keys and the JSON paths of each.
 
-A new method gets its row here first. What has none is closed: it is for root, counts as a write, is not repeated, and
-does not pass a proxy that serves a namespace. (etcd's CVE-2026-33413 was a list of methods to guard that somebody had
-forgotten to add to.)
+Add a row here before implementing a method. A method without a row gets the strictest treatment: it requires root,
+counts as a write, is never retried, and is refused by a proxy with a namespace. (etcd's CVE-2026-33413 came from a list
+of guarded methods that was incomplete.)
 """
 
 from __future__ import annotations
@@ -13,40 +13,40 @@ from typing import Final
 
 
 class Caller(Enum):
-    """Who gets as far as the handler where users log in."""
+    """The callers that reach a method's handler when authentication is enabled."""
 
-    ANYONE = "anyone"  #: asked before there is a login
-    HANDLER = "handler"  #: the handler asks by itself, since it depends on the request
-    USER = "user"  #: any user that exists
-    USER_TO_ASK = "user to ask"  #: any user may ask which alarms there are, root may change them
+    ANYONE = "anyone"  # No login is required.
+    HANDLER = "handler"  # The handler checks permissions, because they depend on the request.
+    USER = "user"  # Any existing user.
+    USER_TO_ASK = "user to ask"  # Any user may list alarms; only root may change them.
     ROOT = "root"
 
 
 class Effect(Enum):
-    """What a call does, and so who may make it, and whether it may be sent again."""
+    """What a method does, which determines whether it is allowed in read-only mode and whether it may be retried."""
 
-    READS = "reads"  #: may be asked again when nobody knows whether the question has arrived
-    STREAMS = "streams"  #: reads, and goes on, or is about the one member that is asked: not to be asked again
+    READS = "reads"  # Safe to retry when it is unknown whether the request arrived.
+    STREAMS = "streams"  # Reads, but is a stream or concerns one particular member, so it is never retried.
     WRITES = "writes"
 
 
 class Keys(Enum):
-    """What a proxy that serves a namespace does with the keys in its messages."""
+    """How a proxy with a namespace treats the keys in a method's messages."""
 
-    NONE = "none"  #: there are none: forwarded as it is
-    REWRITTEN = "rewritten"  #: `proxy/namespace/rewriting.py` says how
-    OF_ALL = "of all"  #: of all namespaces: refused
+    NONE = "none"  # There are no keys, so the call is forwarded unchanged.
+    REWRITTEN = "rewritten"  # The namespace prefix is added and removed.
+    OF_ALL = "of all"  # The call concerns all namespaces and is refused.
 
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """What is true of one method."""
+    """The properties of one RPC method."""
 
-    name: str  #: "etcdserverpb.KV/Range"
+    name: str  # For example "etcdserverpb.KV/Range".
     caller: Caller
     effect: Effect
     keys: Keys
-    json_paths: tuple[str, ...]  #: where the JSON gateway has it; a POST with the whole message as its body
+    json_paths: tuple[str, ...]  # The JSON gateway's routes; each takes the request as the body of a POST.
 
 
 def _row(name: str, caller: Caller, effect: Effect, keys: Keys, *json_paths: str) -> Row:
@@ -110,7 +110,7 @@ ROWS: Final = (
     _row(f"{_AUTH}/RoleGrantPermission",  _ROOT,    _WRITES, _REWRITTEN, "/v3/auth/role/grant"),
     _row(f"{_AUTH}/RoleRevokePermission", _ROOT,    _WRITES, _REWRITTEN, "/v3/auth/role/revoke"),
 
-    # Locks and elections are made of puts, transactions, watches and leases, each of which asks for its own.
+    # Locks and elections consist of puts, transactions, watches and leases, each of which checks its own permissions.
     _row(f"{_LOCK}/Lock",         _HANDLER, _WRITES,  _REWRITTEN, "/v3/lock/lock"),
     _row(f"{_LOCK}/Unlock",       _HANDLER, _WRITES,  _REWRITTEN, "/v3/lock/unlock"),
     _row(f"{_ELECTION}/Campaign", _HANDLER, _WRITES,  _REWRITTEN, "/v3/election/campaign"),
@@ -129,9 +129,9 @@ ROWS: Final = (
 )
 # fmt: on
 
-#: By the name of the method: "etcdserverpb.KV/Range".
+#: The rows by method name, such as "etcdserverpb.KV/Range".
 METHODS: Final = {row.name: row for row in ROWS}
-#: Paths of gRPC calls that may be sent again when nobody knows whether they have arrived.
+#: The gRPC paths that may be retried when it is unknown whether the request arrived.
 REPEATABLE: Final = frozenset(f"/{row.name}".encode() for row in ROWS if row.effect is Effect.READS)
-#: Paths of gRPC calls that change nothing.
+#: The gRPC paths of methods that change nothing.
 READING: Final = frozenset(f"/{row.name}".encode() for row in ROWS if row.effect is not Effect.WRITES)

@@ -1,4 +1,4 @@
-"""Decides: protobuf packages as Python objects whose attributes are their messages and enums."""
+"""Protobuf packages as Python objects whose attributes are their messages and enums."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from google.protobuf.message_factory import GetMessageClass
 
 from dualmode.api.descriptors import POOL
 
-#: protobuf's classes of plain Python can be seen before they are whole, by threads that ask for the same one.
-_ONE_AT_A_TIME: Final = RLock()
+#: With pure-Python protobuf, a thread could otherwise see a class that another thread is still building.
+_BUILD_LOCK: Final = RLock()
 
 
 class Namespace:
-    """One protobuf package. `etcdserverpb.PutRequest` is a message class; `etcdserverpb.AlarmType` an IntEnum;
-    `etcdserverpb.NOSPACE` the value of an enum that stands outside any message, as generated code has it.
+    """One protobuf package.
 
-    Messages are resolved when first asked for, which keeps start-up quick. They are Any: their fields exist at run
-    time only.
+    `etcdserverpb.PutRequest` is a message class, `etcdserverpb.AlarmType` is an IntEnum, and `etcdserverpb.NOSPACE` is
+    the value of a top-level enum, as in generated code. Message classes are built on first use, which keeps start-up
+    fast.
     """
 
     def __init__(self, package: str, *files: str) -> None:
@@ -31,12 +31,12 @@ class Namespace:
                 self.__dict__.update(values)
 
     def __getattr__(self, name: str) -> Any:
-        """Called for what is not there yet; afterwards it is a plain attribute."""
+        """Build a message class on first use and store it as a plain attribute."""
         try:
             descriptor = POOL.FindMessageTypeByName(f"{self._package}.{name}")
         except KeyError:
             raise AttributeError(f"{self._package} has no {name}") from None
-        with _ONE_AT_A_TIME:
+        with _BUILD_LOCK:
             message_class = GetMessageClass(descriptor)
         setattr(self, name, message_class)
         return message_class

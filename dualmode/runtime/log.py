@@ -1,10 +1,10 @@
-"""Does: the program's log: one line an event, JSON with the field names of etcd's, or text for eyes.
+"""Structured logging: one line per event, either JSON with etcd's field names or human-readable text.
 
     from dualmode.runtime import log
     _log = log.get("member")
     _log.info("ready to serve client requests", address="127.0.0.1:2379")
 
-`configure` is called once, by `main`. Who embeds parts of this package configures structlog as they like instead.
+`configure` is called once at start-up. A program that embeds parts of this package may configure structlog itself.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from structlog.typing import FilteringBoundLogger
 
 from dualmode.errors import StartError
 
-#: etcd's names of levels (zap's). Ours never panics by logging, so the last three are thresholds only.
+#: etcd's (zap's) level names. Logging never panics in dualmode, so "panic" and "fatal" are only thresholds.
 LEVELS: Final = {
     "debug": logging.DEBUG,
     "info": logging.INFO,
@@ -32,31 +32,32 @@ LEVELS: Final = {
     "panic": logging.CRITICAL,
     "fatal": logging.CRITICAL,
 }
-#: structlog's method names, as zap spells the level.
+#: zap's level name for each structlog method that is named differently.
 _LEVEL_OF_METHOD: Final = {"warning": "warn", "exception": "error", "critical": "fatal"}
-#: Under systemd, what goes to stderr is in the journal.
+#: Under systemd, the standard error goes to the journal.
 _STDERR_NAMES: Final = frozenset({"default", "stderr", "systemd/journal"})
 
 
 def get(name: str) -> FilteringBoundLogger:
-    """The logger of one part of the program; may be taken at import, before `configure`."""
+    """Return the logger of one component. This may be called at import time, before `configure`."""
     return cast(FilteringBoundLogger, structlog.get_logger(name))
 
 
-#: For callers that need no name of their own.
+#: The logger for code that needs no name of its own.
 log: Final = get("server")
 
 
 def configure(level: str = "info", form: str = "json", outputs: Sequence[str] = ("stderr",)) -> None:
-    """Decides for the rest of the process which lines are written, how (`json`, `console`, or `auto`: short lines for
-    people where all of them go to a terminal, else JSON), and where to.
+    """Set the level, the format and the destinations of the log for this process.
 
-    `outputs` are stderr, stdout or paths of files, which are appended to. Raises StartError for a file that cannot be.
+    `form` is `json`, `console` or `auto`; `auto` writes short human-readable lines if every destination is a terminal,
+    and JSON otherwise. `outputs` are `stderr`, `stdout` or paths of files to append to. Raises `StartError` if a file
+    cannot be opened.
     """
     streams = _open(outputs)
     render: Callable[..., str] = to_json
     if form == "auto" and all(stream.isatty() for stream in streams):
-        render = _for_people()
+        render = _terminal()
     elif form == "console":
         render = _console(has_colours=all(stream.isatty() for stream in streams))
     structlog.configure(
@@ -68,7 +69,7 @@ def configure(level: str = "info", form: str = "json", outputs: Sequence[str] = 
 
 
 def to_json(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
-    """One event as a line of JSON: level, ts, logger, caller, msg, then its own fields in the order of the call."""
+    """Render an event as one line of JSON: level, ts, logger, caller, msg, and then its own fields in call order."""
     line = {
         "level": _LEVEL_OF_METHOD.get(method, method),
         "ts": timestamp(time.time()),
@@ -85,7 +86,7 @@ def to_json(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
 
 
 def timestamp(seconds: float) -> str:
-    """ISO 8601 in local time with milliseconds and zone, as zap writes it: 2026-11-24T06:10:00.123+0100, or Z."""
+    """Format a time as zap does: ISO 8601 local time with milliseconds and zone, such as 2026-11-24T06:10:00.123+0100."""
     milliseconds = int(seconds * 1000)
     local = time.localtime(milliseconds // 1000)
     zone = time.strftime("%z", local) if local.tm_gmtoff else "Z"
@@ -93,7 +94,7 @@ def timestamp(seconds: float) -> str:
 
 
 def caller(frame: FrameType | None) -> str:
-    """`directory/file.py:line` of the nearest frame that is neither structlog's nor this module's."""
+    """Return `directory/file.py:line` of the nearest frame outside structlog and this module."""
     while frame is not None:
         module = frame.f_globals.get("__name__", "")
         if module != __name__ and not module.startswith("structlog"):
@@ -124,8 +125,8 @@ def _console(has_colours: bool) -> Callable[..., str]:
     return render
 
 
-def _for_people() -> Callable[..., str]:
-    """Time, level, what happened, and the values that matter. Where in the source is for those who ask for it."""
+def _terminal() -> Callable[..., str]:
+    """Return a renderer for terminals that shows the time, the level, the message and its fields, but not the caller."""
     renderer = structlog.dev.ConsoleRenderer(pad_event_to=0, pad_level=False)
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
@@ -145,16 +146,18 @@ def _open(outputs: Sequence[str]) -> list[TextIO]:
             streams.append(sys.stdout)
         else:
             try:
-                # Appending, so that logrotate's copytruncate works without a word to us.
-                streams.append(open(output, "a", encoding="utf-8"))  # noqa: SIM115  (open until the process ends)
+                # Append mode lets logrotate's copytruncate work without notifying this process.
+                streams.append(open(output, "a", encoding="utf-8"))  # noqa: SIM115  # Open until the process exits.
             except OSError as error:
                 raise StartError(f"cannot open {output!r} of --log-outputs: {error.strerror}") from error
     return streams
 
 
 class _Lines:
-    """Where rendered lines go; structlog calls the method of the level. A log that cannot be written is no reason to
-    stop a server: a closed pipe or a full disk loses lines, nothing else."""
+    """The destination of rendered lines; structlog calls the method named after the level.
+
+    A log that cannot be written must not stop the server, so a closed pipe or a full disk only loses lines.
+    """
 
     def __init__(self, streams: Sequence[TextIO], name: str) -> None:
         self.name = name

@@ -1,7 +1,6 @@
-"""Decides: counters and histograms as plain numbers; whoever counts pays an addition, the scrape does the rest.
+"""Counters and histograms as plain numbers, so that recording a value costs little more than an addition.
 
-The lowest layer, so that storage, replica and rpc count without knowing Prometheus. status/ reads the numbers when it
-is asked and gives them their names.
+Storage, replica and rpc record values without depending on Prometheus. `status/` names and formats them on each scrape.
 """
 
 from __future__ import annotations
@@ -11,12 +10,12 @@ from collections.abc import Sequence
 
 
 def exponential_buckets(start: float, factor: float, count: int) -> tuple[float, ...]:
-    """Upper bounds start, start*factor, ... as etcd declares its histograms."""
+    """Return `count` upper bounds that begin at `start` and grow by `factor`, as etcd declares its histograms."""
     return tuple(start * factor**power for power in range(count))
 
 
 class Counter:
-    """A number that grows. Hot paths write `counter.value += 1` themselves."""
+    """A number that only increases. Hot paths write `counter.value += 1` directly."""
 
     __slots__ = ("value",)
 
@@ -25,29 +24,32 @@ class Counter:
 
 
 class Histogram:
-    """How often a value fell into which bucket. The unit is the caller's; Prometheus wants seconds."""
+    """The number of observed values in each bucket.
+
+    The caller chooses the unit; Prometheus expects seconds for times.
+    """
 
     __slots__ = ("bounds", "counts", "total")
 
     def __init__(self, bounds: Sequence[float]) -> None:
         assert list(bounds) == sorted(set(bounds)), "bounds must grow"
         self.bounds = tuple(bounds)
-        #: Not cumulative; the last one counts what is above all bounds.
+        #: Not cumulative. The last count is for values above all bounds.
         self.counts = [0] * (len(self.bounds) + 1)
         self.total = 0.0
 
     def observe(self, value: float) -> None:
-        """A bound belongs to the bucket below it (Prometheus' `le`)."""
+        """Record a value. Upper bounds are inclusive, as Prometheus' `le` is."""
         self.counts[bisect_left(self.bounds, value)] += 1
         self.total += value
 
     @property
     def count(self) -> int:
-        """How many values were observed."""
+        """The number of observed values."""
         return sum(self.counts)
 
     def cumulative(self) -> list[tuple[str, int]]:
-        """(upper bound as text, how many values up to it), the last bound being "+Inf"."""
+        """Return each upper bound as text with the number of values up to it. The last bound is "+Inf"."""
         result = []
         sum_so_far = 0
         for bound, count in zip((*self.bounds, float("inf")), self.counts, strict=True):

@@ -1,7 +1,7 @@
-"""Does: starts tasks for callers that may live longer than the nursery they are to run in.
+"""Start tasks on behalf of callers that may outlive the nursery.
 
-A nursery that has ended takes no task, and its owner hears of that end a turn of the loop later than it could be asked
-for one. Whoever wants something done then belongs to what has ended, and needs it no more.
+A closed nursery refuses new tasks, and a caller can ask for one before the nursery's owner has noticed that it is
+closed. Such a caller belongs to the component that is shutting down, so its task is no longer needed.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import trio
 
 
 class TaskOwner:
-    """`run` is a task of the nursery, and keeps it open."""
+    """A handle on a nursery that ignores requests for tasks once the nursery is shutting down."""
 
     __slots__ = ("_nursery",)
 
@@ -23,7 +23,7 @@ class TaskOwner:
     async def run(
         self, nursery: trio.Nursery, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Until cancelled, tasks are started in `nursery`."""
+        """Accept tasks for `nursery` until cancelled. Run this as a task of that nursery, to keep it open."""
         self._nursery = nursery
         task_status.started()
         try:
@@ -32,7 +32,7 @@ class TaskOwner:
             self._nursery = None
 
     def start(self, function: Callable[..., Awaitable[Any]], *args: Any) -> bool:
-        """Starts a task; False, and nothing done, where `run` is not at work."""
+        """Start a task and return True, or return False if `run` is not running."""
         if self._nursery is None:
             return False
         self._nursery.start_soon(function, *args)

@@ -1,6 +1,6 @@
-"""Decides: protobuf's variable-length integers, which key-values, leases and log records are full of.
+"""Protobuf's variable-length integers, as used in key-value pairs, leases and WAL records.
 
-Written out for the lengths that occur (revisions, indexes, checksums), because a loop costs a microsecond each.
+The common lengths (revisions, indexes, checksums) are unrolled, because a loop costs a microsecond per number.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ _UINT64: Final = (1 << 64) - 1
 
 
 def _encode(number: int) -> bytes:
-    number &= _UINT64  # a negative int64 takes ten bytes, as two's complement
+    number &= _UINT64  # A negative int64 takes ten bytes, in two's complement.
     encoded = bytearray()
     while number > 0x7F:
         encoded.append(number & 0x7F | 0x80)
@@ -21,19 +21,19 @@ def _encode(number: int) -> bytes:
 
 
 _BYTES: Final = tuple(bytes((number,)) for number in range(0x100))
-#: Fourteen low bits of a longer number: two bytes that both say "more follows".
+#: The encoding of the 14 low bits of a longer number: two bytes that both have the continuation bit.
 LOW_BITS: Final = tuple([low + high for high in _BYTES[0x80:] for low in _BYTES[0x80:]])
-#: By number. Lengths, versions and young revisions: nearly every varint of a KeyValue is in here.
+#: The encodings of numbers below 16,384, which covers nearly every length, version and early revision.
 SMALL: Final = _BYTES[:0x80] + tuple([low + high for high in _BYTES[1:0x80] for low in _BYTES[0x80:]])
 
 
 def varint(number: int) -> bytes:
-    """The varint of an int64 or uint64 (protobuf encoding, "Base 128 Varints")."""
+    """Encode an int64 or uint64 as a protobuf varint."""
     if 0 <= number < 0x4000:
         return SMALL[number]
     if 0 < number < 0x1000_0000:
         return LOW_BITS[number & 0x3FFF] + SMALL[number >> 14]
-    if 0 < number < 0x400_0000_0000:  # checksums
+    if 0 < number < 0x400_0000_0000:  # Checksums.
         return LOW_BITS[number & 0x3FFF] + LOW_BITS[number >> 14 & 0x3FFF] + SMALL[number >> 28]
     return _encode(number)
 

@@ -1,11 +1,11 @@
-"""Does: lets tasks wait for what callbacks tell them, again and again, and lose none of it.
+"""Reusable wake-up primitives, with which callbacks notify trio tasks.
 
-A `trio.Event` is set once. Whoever makes a new one in a loop forgets what was set in between, or takes the event away
-from somebody else who waits for it; so nobody does (a test looks for it).
+A `trio.Event` can be set only once. Code that replaces it in a loop can miss a notification that arrives in between, or
+strand another task that waits for the old event. These classes avoid both, and a test checks that no module replaces
+events itself.
 
-    WakeUp     one task waits, to do what there is to do. Set while it is at work, it is remembered.
-    Signal     any number wait until something has changed. Each looks for itself whether it has what it waits for,
-               and waits again without awaiting anything in between.
+    WakeUp     for one worker task; a notification that arrives while the task is busy is remembered
+    Signal     for any number of tasks; each checks its own condition and waits again without awaiting in between
 """
 
 from __future__ import annotations
@@ -14,28 +14,28 @@ import trio
 
 
 class WakeUp:
-    """Tells one task that there is something to do."""
+    """A flag that wakes one task when there is work for it."""
 
     __slots__ = ("_event", "is_set")
 
     def __init__(self) -> None:
-        #: Whether there is something to do that the task has not begun with.
+        #: Whether there is work that the task has not started on.
         self.is_set = False
         self._event: trio.Event | None = None
 
     def set(self) -> None:
-        """There is something to do; once more is not owed."""
+        """Notify the task. Several notifications before it runs count as one."""
         self.is_set = True
         if self._event is not None:
             self._event.set()
             self._event = None
 
     def clear(self) -> None:
-        """The task begins to look: it will see all that was there up to now."""
+        """Reset the flag, because the task is about to process everything that is pending."""
         self.is_set = False
 
     async def wait(self) -> None:
-        """Returns when it has been set since the last time it returned; at once if it is set already."""
+        """Wait until the flag is set, and reset it. Returns after a checkpoint if it is already set."""
         if self.is_set:
             await trio.lowlevel.checkpoint()
         while not self.is_set:
@@ -45,7 +45,7 @@ class WakeUp:
 
 
 class Signal:
-    """Whoever waits when it is set goes on; who comes later waits for the next time. Setting it for nobody is free."""
+    """A notification for all tasks that are currently waiting. It is not remembered, and is cheap if no task waits."""
 
     __slots__ = ("_event",)
 
@@ -54,18 +54,18 @@ class Signal:
 
     @property
     def is_awaited(self) -> bool:
-        """Whether somebody waits, or has given up waiting since it was set last."""
+        """Whether a task has called `wait` since the last `set`, even if that task has been cancelled."""
         return self._event is not None
 
     def set(self) -> None:
-        """Wakes everybody who waits now."""
+        """Wake all tasks that are waiting."""
         event = self._event
         if event is not None:
             self._event = None
             event.set()
 
     async def wait(self) -> None:
-        """Returns once it is set after this call."""
+        """Wait for the next call of `set`."""
         if self._event is None:
             self._event = trio.Event()
         await self._event.wait()

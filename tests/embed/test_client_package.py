@@ -58,4 +58,4 @@ def test_the_client_alone(installed: Path) -> None:
         command = [sys.executable, "-I", "-S", "-c", program, member.url]
         done = subprocess.run(command, cwd=installed, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
-    assert done.stdout == "Member comes with the whole package: pip install dualmode\n"
+    assert done.stdout == "Member is not part of dualmode-client; install the dualmode package\n"

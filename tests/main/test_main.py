@@ -119,7 +119,7 @@ def test_data_dirs_that_are_refused(line: str, there: list[str], fault: str, dua
 def test_faults_start_nothing(dualmode: Dispatcher) -> None:
     assert dualmode("--nmae=a --pre-vote=x", ETCD_HEARTBEAT_INTERVAL="-1") == 2
     assert dualmode.err.splitlines() == [
-        "dualmode: 3 faults in the configuration, nothing was started:",
+        "dualmode: 3 errors in the configuration; nothing was started:",
         "  flag provided but not defined: --nmae, did you mean --name?",
         "  ETCD_HEARTBEAT_INTERVAL: -1 is negative",
         '  --pre-vote: invalid boolean value "x", it must be true or false',
@@ -132,7 +132,7 @@ def test_faults_start_nothing(dualmode: Dispatcher) -> None:
 def test_one_fault_is_not_called_faults(dualmode: Dispatcher) -> None:
     assert dualmode("gateway") == 2
     assert dualmode.err.splitlines()[:2] == [
-        "dualmode: 1 fault in the configuration, nothing was started:",
+        "dualmode: 1 error in the configuration; nothing was started:",
         "  'gateway' is not a valid flag",
     ]
 
@@ -151,7 +151,7 @@ def test_the_exit_code_is_the_runners(dualmode: Dispatcher) -> None:
 def test_an_error_that_went_to_a_file_is_pointed_at(dualmode: Dispatcher) -> None:
     dualmode.code = 1
     assert dualmode("--log-outputs=/var/log/dualmode.log") == 1
-    assert dualmode.err == "dualmode: ended with an error, see /var/log/dualmode.log\n"
+    assert dualmode.err == "dualmode: exited with an error; see /var/log/dualmode.log\n"
 
 
 def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -163,8 +163,8 @@ def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatc
     assert told == [
         "ETCD_NAEM: unrecognized environment variable, did you mean ETCD_NAME?",
         "--enable-v2 is ignored: the v2 API is not supported, as in etcd 3.6",
-        "found notes in the data dir, which is not ours",
-        "--proxy does nothing: default.etcd is the data dir of a member",
+        "found notes in the data directory, which dualmode did not create",
+        "--proxy is ignored: default.etcd is a member's data directory",
     ]
 
 
