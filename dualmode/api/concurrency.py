@@ -7,7 +7,7 @@ own.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.api.key_range import prefix_end
@@ -30,27 +30,27 @@ def key_of(name: bytes, lease_id: int) -> bytes:
     return prefix_of(name) + b"%x" % lease_id
 
 
-def has_create_revision(key: bytes, revision: int) -> Any:
+def has_create_revision(key: bytes, revision: int) -> etcdserverpb.Compare:
     """Return the comparison that `key` was created at `revision`, or does not exist if `revision` is 0."""
     return etcdserverpb.Compare(key=key, target=_CREATE, create_revision=revision)
 
 
-def _get(key: bytes) -> Any:
+def _get(key: bytes) -> etcdserverpb.RequestOp:
     return etcdserverpb.RequestOp(request_range=etcdserverpb.RangeRequest(key=key))
 
 
-def _put(key: bytes, value: bytes, lease_id: int) -> Any:
+def _put(key: bytes, value: bytes, lease_id: int) -> etcdserverpb.RequestOp:
     return etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=key, value=value, lease=lease_id))
 
 
-def enter(key: bytes, value: bytes, lease_id: int) -> Any:
+def enter(key: bytes, value: bytes, lease_id: int) -> etcdserverpb.TxnRequest:
     """Return a transaction that creates the contender's key, or reads it if it already exists."""
     return etcdserverpb.TxnRequest(
         compare=[has_create_revision(key, 0)], success=[_put(key, value, lease_id)], failure=[_get(key)]
     )
 
 
-def enter_and_look(name: bytes, key: bytes, lease_id: int) -> Any:
+def enter_and_look(name: bytes, key: bytes, lease_id: int) -> etcdserverpb.TxnRequest:
     """Return the transaction of `enter`, extended to also read the current holder."""
     request = enter(key, b"", lease_id)
     first = etcdserverpb.RequestOp(request_range=oldest(prefix_of(name)))
@@ -59,34 +59,34 @@ def enter_and_look(name: bytes, key: bytes, lease_id: int) -> Any:
     return request
 
 
-def create_revision_of(answer: Any) -> int:
+def create_revision_of(response: etcdserverpb.TxnResponse) -> int:
     """Return the create revision of the contender's key, from the response to `enter`."""
-    if answer.succeeded:
-        return int(answer.header.revision)
-    return int(answer.responses[0].response_range.kvs[0].create_revision)
+    if response.succeeded:
+        return response.header.revision
+    return response.responses[0].response_range.kvs[0].create_revision
 
 
-def replace(key: bytes, create_revision: int, value: bytes, lease_id: int) -> Any:
+def replace(key: bytes, create_revision: int, value: bytes, lease_id: int) -> etcdserverpb.TxnRequest:
     """Return a transaction that updates the value of the contender's key if the key still exists."""
     return etcdserverpb.TxnRequest(
         compare=[has_create_revision(key, create_revision)], success=[_put(key, value, lease_id)]
     )
 
 
-def leave(key: bytes, create_revision: int) -> Any:
+def leave(key: bytes, create_revision: int) -> etcdserverpb.TxnRequest:
     """Return a transaction that deletes the contender's key if it still exists."""
     deletion = etcdserverpb.RequestOp(request_delete_range=etcdserverpb.DeleteRangeRequest(key=key))
     return etcdserverpb.TxnRequest(compare=[has_create_revision(key, create_revision)], success=[deletion])
 
 
-def oldest(prefix: bytes) -> Any:
+def oldest(prefix: bytes) -> etcdserverpb.RangeRequest:
     """Return a request for the current holder, which is the oldest key under `prefix`."""
     return etcdserverpb.RangeRequest(
         key=prefix, range_end=prefix_end(prefix), limit=1, sort_order=_ASCEND, sort_target=_BY_CREATE_REVISION
     )
 
 
-def last_before(prefix: bytes, create_revision: int) -> Any:
+def last_before(prefix: bytes, create_revision: int) -> etcdserverpb.RangeRequest:
     """Return a request for the key that precedes the one created at `create_revision`."""
     return etcdserverpb.RangeRequest(
         key=prefix,
@@ -99,11 +99,11 @@ def last_before(prefix: bytes, create_revision: int) -> Any:
     )
 
 
-def watch(key: bytes, start_revision: int) -> Any:
+def watch(key: bytes, start_revision: int) -> etcdserverpb.WatchCreateRequest:
     """Return a request to watch one key from `start_revision`."""
     return etcdserverpb.WatchCreateRequest(key=key, start_revision=start_revision)
 
 
-def watch_line(prefix: bytes, start_revision: int) -> Any:
+def watch_line(prefix: bytes, start_revision: int) -> etcdserverpb.WatchCreateRequest:
     """Return a request to watch the keys of all contenders from `start_revision`."""
     return etcdserverpb.WatchCreateRequest(key=prefix, range_end=prefix_end(prefix), start_revision=start_revision)
