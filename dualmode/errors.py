@@ -51,7 +51,7 @@ class InUseError(StorageError):
 
 
 class OtherHistoryError(DualmodeError):
-    """The data directory does not match the cluster's history: it is an older copy, or belongs to an earlier cluster."""
+    """The data directory is an older copy, or belongs to an earlier cluster, so its history is not the cluster's."""
 
 
 class PeerError(DualmodeError):

@@ -3,6 +3,8 @@
 Each contender puts its own key, `<name>/<lease ID in hexadecimal>`, attached to its lease. The key with the lowest
 create revision holds the lock or leadership. Every other contender waits for the deletion of the key just before its
 own.
+
+The queue is in the store, so it outlives every server, and a contender whose lease expires drops out of it.
 """
 
 from __future__ import annotations

@@ -86,7 +86,7 @@ def to_json(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
 
 
 def timestamp(seconds: float) -> str:
-    """Format a time as zap does: ISO 8601 local time with milliseconds and zone, such as 2026-11-24T06:10:00.123+0100."""
+    """Format a time as zap does: local ISO 8601 with milliseconds and zone, such as 2026-11-24T06:10:00.123+0100."""
     milliseconds = int(seconds * 1000)
     local = time.localtime(milliseconds // 1000)
     zone = time.strftime("%z", local) if local.tm_gmtoff else "Z"
@@ -126,7 +126,7 @@ def _console(has_colours: bool) -> Callable[..., str]:
 
 
 def _terminal() -> Callable[..., str]:
-    """Return a renderer for terminals that shows the time, the level, the message and its fields, but not the caller."""
+    """Return a terminal renderer that shows the time, the level, the message and its fields, but not the caller."""
     renderer = structlog.dev.ConsoleRenderer(pad_event_to=0, pad_level=False)
 
     def render(logger: Any, method: str, event: MutableMapping[str, Any]) -> str:
