@@ -1,7 +1,8 @@
-"""`dualmode-client`: the client alone works beside nothing but what it names."""
+"""`dualmode-client` works with only its declared dependencies, and can be installed alongside `dualmode`."""
 
 from __future__ import annotations
 
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -59,3 +60,18 @@ def test_the_client_alone(installed: Path) -> None:
         done = subprocess.run(command, cwd=installed, capture_output=True, text=True, timeout=60)
     assert done.returncode == 0, done.stderr
     assert done.stdout == "Member is not part of dualmode-client; install the dualmode package\n"
+
+
+def test_it_shares_no_file_with_the_full_package(installed):
+    assert not (installed / "dualmode").exists()
+
+
+@pytest.mark.parametrize("is_editable", [False, True])
+def test_the_full_package_takes_precedence(installed, tmp_path, is_editable):
+    site = shutil.copytree(installed, tmp_path / "site", symlinks=True)
+    full = (tmp_path if is_editable else site) / "dualmode"
+    full.mkdir()
+    (full / "__init__.py").write_text("KIND = 'full'")
+    program = f"import site; site.addsitedir({str(site)!r}); import sys; sys.path.append({str(tmp_path)!r})"
+    command = [sys.executable, "-I", "-S", "-c", f"{program}; import dualmode; print(dualmode.KIND)"]
+    assert subprocess.run(command, capture_output=True, text=True, timeout=60).stdout == "full\n"
