@@ -20,9 +20,10 @@ SECOND_SET = """
 import sys
 from google.protobuf import descriptor_pool, message_factory
 def messages_of_others():
-    from dualmode.api import descriptors
+    from base64 import b64decode
+    from dualmode.api.descriptor_data import FILES
     pool = descriptor_pool.Default()
-    for file in descriptors._split(descriptors._PATH.read_bytes()):
+    for file in map(b64decode, FILES):
         pool.AddSerializedFile(file)
     return message_factory.GetMessageClass(pool.FindMessageTypeByName("etcdserverpb.PutRequest"))
 def messages_of_ours():
