@@ -11,6 +11,7 @@ server's GOAWAY names a lower stream as the last it looked at (section 6.8).
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 
@@ -83,6 +84,9 @@ class UpstreamConnection:
         self._cut_at = math.inf
         self._newest_stream = 0
         self._newest_sent_stream = 0
+        #: How many streams this side has cancelled.
+        self.cancelled_streams = 0
+        self._stream_allowance = sys.maxsize
         self._reason = "transport is closing"
         #: When the server has last said anything.
         self.heard_at = trio.current_time()
@@ -105,7 +109,19 @@ class UpstreamConnection:
     @property
     def can_open_stream(self) -> bool:
         """False while the server's limit on concurrent streams is reached, or after the end."""
-        return self.is_open and self._http.can_open_stream()
+        is_allowed = len(self._sinks) + self.cancelled_streams < self._stream_allowance
+        return is_allowed and self.is_open and self._http.can_open_stream()
+
+    def allow_streams(self, count: int) -> None:
+        """Limit the sum of open and cancelled streams to `count`."""
+        self._stream_allowance = count
+        with self._flusher:
+            self._room()
+
+    @property
+    def completed_streams(self) -> int:
+        """The number of streams that the server has ended."""
+        return (self._newest_stream + 1) // 2 - self.cancelled_streams - len(self._sinks)
 
     @property
     def open_streams(self) -> int:
@@ -132,6 +148,7 @@ class UpstreamConnection:
     def reset_stream(self, stream_id: int, error_code: int = ErrorCode.CANCEL) -> None:
         """Gives the call up; its sink hears nothing more."""
         if self._sinks.pop(stream_id, None) is not None:
+            self.cancelled_streams += 1
             self._http.reset_stream(stream_id, error_code)
             self._flusher.mark(self)
             self._room()
@@ -286,7 +303,7 @@ class UpstreamConnection:
         self._room()
 
     def _room(self) -> None:
-        if self._when_room and (not self.is_open or self._http.can_open_stream()):
+        if self._when_room and (not self.is_open or self.can_open_stream):
             waiting, self._when_room = self._when_room, []
             for call in waiting:
                 call()

@@ -33,6 +33,7 @@ from dualmode.proxy.local_pages import local_pages
 from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.routes import NamespaceRoutes
+from dualmode.proxy.namespace.service import observe_rewriters
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
@@ -137,7 +138,12 @@ def _namespace(settings: ProxySettings, parts: Parts) -> NamespaceRoutes:
     """Only what is known to keep within it is served at all."""
     limit_bytes = _receive_limit_bytes(settings)
     space = KeySpace(settings.namespace)
-    return NamespaceRoutes(space, parts.upstreams, parts.own_methods(), limit_bytes, parts.departed_clients)
+    observing = map(
+        parts.lasting_streams.held, ObserveService(parts.upstreams, parts.users, *observe_rewriters(space)).methods()
+    )
+    return NamespaceRoutes(
+        space, parts.upstreams, [*parts.own_methods(), *observing], limit_bytes, parts.departed_clients
+    )
 
 
 def _receive_limit_bytes(settings: ProxySettings) -> int:
@@ -148,7 +154,7 @@ def _receive_limit_bytes(settings: ProxySettings) -> int:
 def _add_methods(builder: MuxBuilder, settings: ProxySettings, parts: Parts) -> None:
     """Those that the proxy itself answers, over gRPC and as JSON."""
     shared = Shared(receive_limit_bytes=_receive_limit_bytes(settings))
-    observing = map(parts.lasting_streams.held, ObserveService(parts.upstreams).methods())
+    observing = map(parts.lasting_streams.held, ObserveService(parts.upstreams, parts.users).methods())
     table = MethodTable([*parts.own_methods(), *observing], shared)
     for path, route in grpc_routes(table).items():
         builder.grpc(path, route)

@@ -174,7 +174,7 @@ def _parts(
     inside = NamespacedWatches(KeySpace(settings.namespace)) if settings.namespace else None
     users, logins = TokenUsers(upstreams, discovery.client_logged_in), None
     if settings.credentials_file is not None:
-        logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users.note)
+        logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
     limits = client_limits(settings.serving.rates, users, logins)
     return Parts(
         upstreams=upstreams,
@@ -183,7 +183,7 @@ def _parts(
         mark=connector.mark,
         users=users,
         watches=SharedWatchService(upstreams, users, inside, shares=settings.shares_watches),
-        keep_alives=KeepAliveService(upstreams),
+        keep_alives=KeepAliveService(upstreams, users),
         lasting_streams=LastingStreams(),
         departed_clients=DepartedClients(),
         logins=logins,

@@ -31,7 +31,7 @@ def muxes_of(*flags: str) -> tuple[Mux, Mux]:
     members: Any = upstreams
     registration = RegistrationService(settings, members) if settings.advertise_client_urls else None
     users = TokenUsers(members)
-    watches, keep_alives = SharedWatchService(members, users), KeepAliveService(members)
+    watches, keep_alives = SharedWatchService(members, users), KeepAliveService(members, users)
     parts = Parts(
         members,
         transports(),

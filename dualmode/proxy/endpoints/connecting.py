@@ -26,6 +26,7 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.interface import HttpClientConnection
 from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.proxy.endpoints.extra_connections import limit_cancellations
 from dualmode.proxy.endpoints.probing import probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.runtime import log
@@ -113,6 +114,7 @@ class EndpointConnector:
             raise
         if not connection.is_open:
             raise PeerError(f"{target}: {connection.reason}")
+        start_task(limit_cancellations, connection)
         if self._write_timeout_seconds:
             start_task(end_stalls, connection, self._write_timeout_seconds)
         return Opened(connection, info)

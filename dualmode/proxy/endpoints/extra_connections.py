@@ -9,14 +9,36 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+import trio
+
+from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.urls import Url
 
 #: Connections to one endpoint: further ones are opened when a member takes no more streams on those there are.
-PROXY_CONNECTIONS_PER_ENDPOINT: Final = 64
+PROXY_CONNECTIONS_PER_ENDPOINT: Final = 256
+#: A member closes a connection whose client cancels streams faster than it completes them, as a defence against the
+#: HTTP/2 rapid reset attack. These values stay safely within its budget and its refill rate.
+_CANCELLATION_BUDGET: Final = limits.HTTP2_RESET_BUDGET * 4 // 5
+_CANCELLATIONS_PER_SECOND: Final = 25
 
 #: Opens a connection and gives it, or None.
 ConnectAgain = Callable[[Url, Callable[[UpstreamConnection | None], None]], None]
+
+
+async def limit_cancellations(connection: UpstreamConnection) -> None:
+    """Keep few enough streams open on `connection` that cancelling all of them would not make the member close it.
+
+    Otherwise many clients leaving together would fail the calls of those that stay. Runs until the connection closes.
+    """
+    repaid = 0
+    while connection.is_open:
+        connection.allow_streams(_CANCELLATION_BUDGET + repaid)
+        # A member's budget is capped, so a completed stream repays only the cancellations that came before it.
+        cancelled, completed = connection.cancelled_streams, connection.completed_streams
+        with trio.move_on_after(1):
+            await connection.leaving.wait()
+        repaid = min(cancelled, repaid + _CANCELLATIONS_PER_SECOND + connection.completed_streams - completed)
 
 
 class ExtraConnections:

@@ -36,7 +36,7 @@ class _MemberLimit(LimitReached):
         self.retry_after_seconds = error.retry_after_seconds
 
 
-def _client_error(error: CallError) -> RpcError:
+def client_error(error: CallError) -> RpcError:
     """What a member has answered, for a client to hear."""
     has_hint = any(name == RETRY_PUSHBACK for name, _ in error.trailers)
     return _MemberLimit(error) if has_hint else error
@@ -64,7 +64,7 @@ class MessageForward:
                 return await call.long_result()
             except CallError as error:
                 if call.http_status != 0:
-                    raise _client_error(error) from None
+                    raise client_error(error) from None
                 self._on_endpoint(None)
                 reads, may_have_left = call_reads(path), error.may_have_left
                 if not may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left):

@@ -18,6 +18,15 @@ from dualmode.rpc.gateway.json_paths import is_reading_post
 ATTEMPTS: Final = 3
 #: What a member that is going away says, or what its connection makes of it. `UNKNOWN`: etcd's "raft: stopped".
 ENDPOINT_LOSS_CODES: Final = frozenset({Code.UNAVAILABLE, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN})
+_STALE_TOKEN_MESSAGES: Final = ("invalid auth token", "revision of auth store is old", "revision in header is old")
+
+
+def is_stale_token(message: str) -> bool:
+    """Return whether an error message says that the call was refused, without effect, only because of its token.
+
+    The status code does not tell: the lock and election services report these errors as UNKNOWN.
+    """
+    return any(text in message for text in _STALE_TOKEN_MESSAGES)
 
 
 def may_send_again(*, reads: bool, attempts: int, may_have_left: bool) -> bool:

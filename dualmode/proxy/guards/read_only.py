@@ -29,6 +29,9 @@ from dualmode.rpc.resolved_paths import resolved
 
 REFUSAL: Final = RpcError(Code.PERMISSION_DENIED, "dualmode: this proxy is read-only")
 _TXN: Final = b"/etcdserverpb.KV/Txn"
+#: Logging in changes no data, and a client cannot read without it when authentication is enabled.
+_LOGIN: Final = b"/etcdserverpb.Auth/Authenticate"
+_JSON_LOGINS: Final = frozenset(prefix + b"auth/authenticate" for prefix in GATEWAY_PREFIXES)
 _JSON_TXNS: Final = frozenset(prefix + b"kv/txn" for prefix in GATEWAY_PREFIXES)
 
 
@@ -48,12 +51,16 @@ class ReadOnlyGuard:
         if is_grpc(head):
             if path == _TXN:
                 return self._txn
-            return route if path in READING else self._grpc
+            return route if path in READING or path == _LOGIN else self._grpc
         if plain(path) in _JSON_TXNS and head.method == b"POST":
             return ReadOnlyJsonTxnRoute(route, self._http, self._limit_bytes)
         # A WebSocket begins as a GET and is a POST to the gateway.
         is_read = head.method in (b"GET", b"HEAD", b"OPTIONS") and head.get(b"upgrade") is None
-        if is_reading_post(path) or (is_read and not resolved(path).startswith(GATEWAY_PREFIXES)):
+        if (
+            is_reading_post(path)
+            or plain(path) in _JSON_LOGINS
+            or (is_read and not resolved(path).startswith(GATEWAY_PREFIXES))
+        ):
             return route
         return self._http
 

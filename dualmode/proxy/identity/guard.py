@@ -19,14 +19,16 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.refusals import refuse
+from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.identity.logins import Login, Logins
-from dualmode.rpc.gateway.json_paths import ALIASES, PREFIX
+from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
+from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
 from dualmode.rpc.resolved_paths import resolved
 
-_GATEWAY: Final = tuple(f"{prefix}/".encode() for prefix in (PREFIX, *ALIASES))
-_OWN: Final = (b"token", b"authorization")
-_INVALID_TOKEN: Final = b"16"
-_OLD_REVISION: Final = b"etcdserver: revision of auth store is old"
+_AUTHENTICATED_PATHS: Final = (*GATEWAY_PREFIXES, b"/status/")
+_TOKEN_HEADERS: Final = (b"token", b"authorization", b"grpc-metadata-token", b"grpc-metadata-authorization")
+#: An error response is held back up to this size, to see whether it refuses the token.
+_HELD_ERROR_BYTES: Final = 4096
 
 
 class IdentityGuard:
@@ -39,7 +41,7 @@ class IdentityGuard:
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """The route itself for who names nobody, or says who they are; else one that goes with a token."""
         user = peer.common_name
-        if not user or not _needs_user(head) or any(head.get(name) is not None for name in _OWN):
+        if not user or not _needs_user(head) or _has_token(head):
             return route
         return NamedRoute(route, user, self._logins, lets_unknown_pass=self._lets_unknown_pass)
 
@@ -97,6 +99,8 @@ class LoggedInCall(LinkAround):
     __slots__ = (
         "_body",
         "_head",
+        "_held_body",
+        "_held_head",
         "_is_answered",
         "_is_ended",
         "_is_over",
@@ -130,6 +134,9 @@ class LoggedInCall(LinkAround):
         #: Flow-control bytes of what no route has taken yet: the client's window bounds them.
         self._untaken_bytes = 0
         self._may_repeat = True
+        #: The start of an error response that has not been passed on yet.
+        self._held_head: Fields | None = None
+        self._held_body = b""
         self._is_ended = self._is_answered = self._is_over = False
 
     @property
@@ -139,7 +146,17 @@ class LoggedInCall(LinkAround):
 
     def begin(self) -> None:
         """Goes on when there is a token."""
-        self._logins.ask(self._user, self._go)
+        if wants_websocket(self._head):
+            self._link.spawn(self._go_with_valid_token)  # a refusal would be hidden inside the tunnel
+        else:
+            self._logins.ask(self._user, self._go)
+
+    async def _go_with_valid_token(self) -> None:
+        try:
+            login = Login(await self._logins.valid_token(self._user))
+        except RpcError as error:
+            login = Login(error=error)
+        self._go(login)
 
     def _go(self, login: Login) -> None:
         if self._is_over:
@@ -196,8 +213,8 @@ class LoggedInCall(LinkAround):
     # --- As a Link -------------------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """See routing.Link. A refused token is looked for here: such an answer comes whole, and alone."""
-        if self._token and _is_refusal(head):
+        """Pass a complete response on, or repeat the call if the response refuses the token."""
+        if self._token and _refuses_token(head, body, trailers):
             self._logins.forget(self._user, self._token)
             if self._may_repeat and not self._is_answered:
                 self._may_repeat = False
@@ -208,10 +225,34 @@ class LoggedInCall(LinkAround):
         self._link.respond(stream_id, head, body, trailers)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        if self._token and _is_refusal(head):
-            self._logins.forget(self._user, self._token)
+        """Start a streamed response. An error response is held back until it is complete."""
+        if self._token and _is_error(head):
+            self._held_head = head
+            return
         self._answered()
         self._link.start_response(stream_id, head)
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        head = self._held_head
+        if head is None:
+            self._link.send_data(stream_id, data, end)
+            return
+        self._held_body += data
+        if end:
+            self.end_stream(stream_id)
+        elif len(self._held_body) > _HELD_ERROR_BYTES:
+            self._held_head = None
+            self._answered()
+            self._link.start_response(stream_id, head)
+            self._link.send_data(stream_id, self._held_body)
+
+    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
+        head, body = self._held_head, self._held_body
+        if head is None:
+            self._link.end_stream(stream_id, trailers)
+        else:
+            self._held_head, self._held_body = None, b""
+            self.respond(stream_id, head, body, trailers)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
         """See routing.Link. What happens to the stream still comes by here."""
@@ -225,11 +266,21 @@ class LoggedInCall(LinkAround):
 
 def _needs_user(head: RequestHead) -> bool:
     """Calls and the gateway's paths; pages of health and metrics ask nobody who they are."""
-    return is_grpc(head) or resolved(head.path).startswith(_GATEWAY)
+    return is_grpc(head) or resolved(head.path).startswith(_AUTHENTICATED_PATHS)
 
 
-def _is_refusal(head: Fields) -> bool:
-    status = head.get(b"grpc-status")
-    if status is None:
-        return head.get(b":status") == b"401"
-    return status == _INVALID_TOKEN or head.get(b"grpc-message") == _OLD_REVISION
+def _has_token(head: RequestHead) -> bool:
+    """Return whether the client sent a token. A browser sends that of a WebSocket as a subprotocol or a cookie."""
+    request = as_post(head) if wants_websocket(head) else head
+    return any(request.get(name) is not None for name in (_TOKEN_HEADERS[:2] if is_grpc(head) else _TOKEN_HEADERS))
+
+
+def _is_error(head: Fields) -> bool:
+    return head.get(b"grpc-status") is not None or (head.get(b":status") or b"") >= b"400"
+
+
+def _refuses_token(head: Fields, body: bytes, trailers: Fields | None) -> bool:
+    message = head.get(b"grpc-message") or (trailers and trailers.get(b"grpc-message"))
+    if not message and _is_error(head):
+        message = body
+    return is_stale_token((message or b"").decode("latin-1"))

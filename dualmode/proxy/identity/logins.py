@@ -10,16 +10,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
 import trio
 
+from dualmode import limits
 from dualmode.client.status import CallError
 from dualmode.config.file_text import decode
 from dualmode.errors import Code, RpcError, StartError
 from dualmode.proxy.endpoints.internal_calls import EndpointCalls
-from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, log_in
+from dualmode.proxy.forwarding.grpc_messages import client_error
+from dualmode.proxy.forwarding.retry_rule import is_stale_token
+from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, is_wrong_password, log_in
+from dualmode.proxy.sharing.token_users import TOKEN_PROBE, TokenUsers
 from dualmode.runtime import log
 
 #: Users in a proxy's credentials file: each may have a token and a login under way.
@@ -32,7 +37,6 @@ PROXY_LOGIN_FAILURE_SECONDS: Final = 1.0
 PROXY_USERS_LOOK_SECONDS: Final = 1.0
 
 _log = log.get("proxy")
-_NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED)
 
 
 def parse_credentials(text: str, file: str) -> Mapping[str, str]:
@@ -66,10 +70,10 @@ WhenLoggedIn = Callable[[Login], None]
 class Logins:
     """Of one proxy. `run` owns the logins under way."""
 
-    def __init__(self, calls: EndpointCalls, file: Path, note: Callable[[str, str], None]) -> None:
+    def __init__(self, calls: EndpointCalls, file: Path, users: TokenUsers) -> None:
         """Reads the file. `note` hears whose a token is. Raises StartError."""
         self._calls = calls
-        self._note = note
+        self._users = users
         self._file = file
         self._stamp = _stamp(file)
         self._passwords = read_credentials(file)
@@ -99,6 +103,40 @@ class Logins:
         assert self._nursery is not None, "logins run"
         self._waiting[user] = [call]
         self._nursery.start_soon(self._log_in, user)
+
+    async def valid_token(self, user: str) -> str:
+        """Return a token for `user` that the current endpoint has just accepted. Raises RpcError if logging in fails.
+
+        Streams need this, because they cannot be repeated as a whole after a member has refused their token.
+        """
+        token = await self._token(user)
+        if token and await self._is_stale(token):
+            self.forget(user, token)
+            token = await self._token(user)
+        return token
+
+    async def _token(self, user: str) -> str:
+        logins: list[Login] = []
+        done = trio.Event()
+
+        def finish(login: Login) -> None:
+            logins.append(login)
+            done.set()
+
+        self.ask(user, finish)
+        await done.wait()
+        if logins[0].error is not None:
+            raise logins[0].error.forget_raising()
+        return logins[0].token
+
+    async def _is_stale(self, token: str) -> bool:
+        try:
+            await self._calls.unary(
+                "/etcdserverpb.KV/Range", TOKEN_PROBE, (("token", token),), limits.PROXY_LOOK_SECONDS
+            )
+        except CallError as error:
+            return is_stale_token(error.message)
+        return False
 
     def forget(self, user: str, token: str) -> None:
         """A member has refused this token."""
@@ -146,12 +184,14 @@ class Logins:
         try:
             token = await log_in(self._calls, user, self._passwords.get(user, ""))
         except CallError as error:
-            code = Code.UNAVAILABLE if error.code in _NO_ANSWER else Code.PERMISSION_DENIED
+            if error.code is Code.RESOURCE_EXHAUSTED:
+                return Login(error=client_error(error))
+            code = Code.PERMISSION_DENIED if is_wrong_password(error) else Code.UNAVAILABLE
             return Login(error=RpcError(code, f"dualmode: cannot log in as {user!r}: {error.message}"))
         except ValueError as error:
             return Login(error=RpcError(Code.INTERNAL, f"dualmode: the answer to a login cannot be read: {error}"))
         if token:
-            self._note(user, token)
+            self._users.note(user, token, renew=partial(self.valid_token, user))
         return Login(token=token)
 
 

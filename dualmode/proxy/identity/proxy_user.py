@@ -16,6 +16,7 @@ from dualmode.client.etcd import Calls
 from dualmode.client.request_heads import Metadata
 from dualmode.client.status import CallError
 from dualmode.errors import Code
+from dualmode.proxy.forwarding.retry_rule import is_stale_token
 
 #: How long a token that the proxy got for a user is used: less than the 300 s that members give one by default.
 PROXY_TOKEN_SECONDS: Final = 240.0
@@ -25,7 +26,6 @@ _REFUSED_SECONDS: Final = 30.0
 PROXY_LOGIN_SECONDS: Final = 10.0
 
 _AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
-_STALE: Final = (errors.INVALID_AUTH_TOKEN.message, errors.AUTH_OLD_REVISION.message)
 
 
 async def log_in(calls: Calls, user: str, password: str) -> str:
@@ -38,6 +38,13 @@ async def log_in(calls: Calls, user: str, password: str) -> str:
             return ""
         raise
     return str(etcdserverpb.AuthenticateResponse.FromString(answer).token)
+
+
+def is_wrong_password(error: CallError) -> bool:
+    """Return whether a login failed because of its credentials, so that retrying it cannot succeed."""
+    # etcd reports a user without a password as UNKNOWN, with a message from its auth package.
+    refusals = (Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED, Code.UNAUTHENTICATED, Code.FAILED_PRECONDITION)
+    return error.code in refusals or "authentication failed" in error.message
 
 
 class ProxyUser:
@@ -60,7 +67,7 @@ class ProxyUser:
             try:
                 self._token = await log_in(self._calls, self.name, self._password)
             except CallError as error:
-                if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+                if is_wrong_password(error):
                     self._refusal = error
                     self._good_until = now + _REFUSED_SECONDS
                 raise
@@ -71,7 +78,7 @@ class ProxyUser:
 
     def is_stale(self, error: CallError) -> bool:
         """Whether a call was refused for its token alone, which is forgotten: the next one brings another."""
-        if not self._token or error.message not in _STALE:
+        if not self._token or not is_stale_token(error.message):
             return False
         self._token = ""
         return True

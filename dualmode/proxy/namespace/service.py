@@ -11,6 +11,7 @@ import trio
 from google.protobuf.message import DecodeError
 from google.protobuf.message_factory import GetMessageClass
 
+from dualmode.api import v3electionpb
 from dualmode.api.descriptors import POOL
 from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
@@ -21,8 +22,7 @@ from dualmode.proxy.namespace import large_responses, rewriting
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.large_responses import LargeResponse, Shape
 from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS, Rewrite
-from dualmode.proxy.sharing.observe_service import PATH as OBSERVE
-from dualmode.proxy.sharing.observe_service import ObserveService, Pass
+from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
 from dualmode.rpc.decode import decode
 from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES
@@ -64,8 +64,6 @@ class NamespaceService:
             return Method(service, name, kind, request, response, _refusing(REFUSED[full_name], kind))
         forwarded = self._forwarded(full_name, request, response)
         handler = forwarded.unary if kind is Kind.UNARY else forwarded.stream
-        if forwarded.path == OBSERVE:
-            handler = ObserveService(self._forward.upstreams, forwarded.inward, forwarded.outward).observe
         return Method(service, name, kind, request, response, handler)
 
     def _forwarded(self, full_name: str, request: Any, response: Any) -> _Forwarded:
@@ -142,6 +140,15 @@ class NamespacedWatches:
 
     def on_response(self, response: Any) -> None:
         rewriting.watch_response(self._space, response)
+
+
+def observe_rewriters(space: KeySpace) -> tuple[Pass, Pass]:
+    """Return the functions that rewrite the request and the responses of Election.Observe."""
+    rule = REWRITTEN["v3electionpb.Election/Observe"]
+    return (
+        _rewriter(space, rule.request, partial(decode, v3electionpb.LeaderRequest)),
+        _rewriter(space, rule.response, partial(_decode_answer, v3electionpb.LeaderResponse)),
+    )
 
 
 def _as_it_is(message: bytes) -> bytes:

@@ -5,17 +5,21 @@ Two tokens are two callers, unless it is known that they are of one user (`token
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable
 from typing import Final
 
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.proxy.forwarding import headers
 from dualmode.rpc.calls import Metadata
+from dualmode.rpc.metadata import CallMetadata
 
 #: Metadata that makes two callers different: who they are, and what they want to be told.
 _IDENTIFYING: Final = ("token", "authorization", "hasleader", "client-api-version")
 #: Made for a call of the JSON gateway, so that a member takes it for what it is.
 _GATEWAY: Final = headers.GATEWAY_MARK[0].decode()
 Identity = tuple[str | None, ...]
+#: Returns a currently valid token for the same user. Raises RpcError.
+Renew = Callable[[], Awaitable[str]]
 
 
 def identity_of(head: RequestHead) -> Identity:
@@ -37,6 +41,16 @@ def metadata_of(identity: Identity) -> Pairs:
         for name, value in zip((*_IDENTIFYING, _GATEWAY), identity, strict=True)
         if value is not None
     )
+
+
+def with_token(metadata: Pairs, token: str) -> Pairs:
+    """Return `metadata` with its token replaced by `token`."""
+    return tuple((name, token.encode() if name in (b"token", b"authorization") else value) for name, value in metadata)
+
+
+def identity_from(metadata: Pairs) -> Identity:
+    """Return the identity that `metadata_of` turned into `metadata`."""
+    return identity_in(CallMetadata(metadata))
 
 
 def token_in(identity: Identity) -> str:

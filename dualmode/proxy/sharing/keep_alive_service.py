@@ -16,6 +16,7 @@ from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.sharing.identities import Identity, identity_in, metadata_of
 from dualmode.proxy.sharing.keep_alives import KeepAlives
 from dualmode.proxy.sharing.resumable_call import ResumableCall
+from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal
@@ -26,8 +27,9 @@ _PATH: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 class KeepAliveService:
     """The handler of `etcdserverpb.Lease/LeaseKeepAlive` in a proxy. `run` owns the streams at the members."""
 
-    def __init__(self, upstreams: Upstreams) -> None:
+    def __init__(self, upstreams: Upstreams, users: TokenUsers) -> None:
         self._upstreams = upstreams
+        self._users = users
         self._shared: dict[Identity, _SharedStream] = {}
         self._nursery: trio.Nursery | None = None
 
@@ -73,7 +75,9 @@ class KeepAliveService:
 
     def open_stream(self, identity: Identity, connection: UpstreamConnection, owner: _SharedStream) -> ResumableCall:
         """At the members."""
-        return ResumableCall(self._upstreams, _PATH, metadata_of(identity), connection, owner)
+        return ResumableCall(
+            self._upstreams, _PATH, metadata_of(identity), connection, owner, renew=self._users.renewal_of(identity)
+        )
 
     def forget(self, identity: Identity) -> None:
         """Its stream is over."""
@@ -104,6 +108,14 @@ class _SharedStream:
         except DecodeError as fault:
             raise RpcError(Code.INTERNAL, f"the endpoint sent what is no answer to a keep-alive: {fault}") from None
         self.answered.set()
+
+    def survives(self, error: RpcError) -> bool:
+        """End only the clients of a lease that the user may not renew; the stream is reopened for the others."""
+        if error.code is not Code.PERMISSION_DENIED or not self.keep_alives.is_waiting:
+            return False
+        for client in self.keep_alives.on_refusal():
+            client.end(error)
+        return True
 
     def on_loss(self, error: RpcError) -> None:
         """See resumed_stream.Owner. Clients wait for answers as long as their leases live."""

@@ -11,12 +11,15 @@ from collections.abc import Callable
 from typing import Protocol
 
 from dualmode.api import etcdserverpb
+from dualmode.errors import RpcError
 
 
 class Client(Protocol):
     """One client's stream (`rpc.calls.ServerStream`, as far as it is needed)."""
 
     def send_now(self, message: bytes) -> None: ...
+
+    def end(self, error: RpcError | None = None) -> None: ...
 
 
 class _Renewal:
@@ -38,6 +41,8 @@ class KeepAlives:
         self._waiting: dict[int, list[_Renewal]] = {}
         #: By client, oldest first: answers leave in the order of the requests, as members have it.
         self._asked: dict[Client, deque[_Renewal]] = {}
+        #: After a refusal: the leases that are renewed one at a time to find the refused one. The first is in flight.
+        self._suspects: deque[int] = deque()
 
     def ask(self, client: Client, lease_id: int) -> None:
         """A client keeps a lease alive."""
@@ -46,7 +51,8 @@ class KeepAlives:
         waiting = self._waiting.get(lease_id)
         if waiting is None:
             self._waiting[lease_id] = [asked]
-            self._send_for(lease_id)
+            if not self._suspects:
+                self._send_for(lease_id)
         else:
             waiting.append(asked)
 
@@ -62,10 +68,36 @@ class KeepAlives:
             asked.answer = message
         for client in dict.fromkeys(asked.client for asked in answered):
             self._tell(client)
+        if self._suspects and self._suspects[0] == lease_id:
+            self._suspects.popleft()
+            self.begin_again()
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether any renewal is unanswered."""
+        return bool(self._waiting)
+
+    def on_refusal(self) -> list[Client]:
+        """Handle a refusal that ended the upstream stream, and return the clients that asked for the refused lease.
+
+        The error does not name the lease. If several were in flight, no client is returned yet, and they are renewed
+        one at a time on the next stream.
+        """
+        if not self._suspects:
+            self._suspects.extend(self._waiting)
+            if len(self._suspects) > 1:
+                return []
+        refused = list(dict.fromkeys(asked.client for asked in self._waiting.pop(self._suspects.popleft())))
+        for client in refused:
+            self.leave(client)
+        # The other renewals can be sent together again; another refusal starts another search.
+        self._suspects.clear()
+        self._waiting = {lease_id: waiting for lease_id, waiting in self._waiting.items() if waiting}
+        return refused
 
     def begin_again(self) -> None:
         """There is another member."""
-        for lease_id in self._waiting:
+        for lease_id in [self._suspects[0]] if self._suspects else self._waiting:
             self._send_for(lease_id)
 
     def leave(self, client: Client) -> None:

@@ -17,7 +17,9 @@ from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.forwarding import headers
+from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.resumable_call import ResumableCall
+from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.calls import Kind, Method, ServerStream
 
 PATH: Final = b"/v3electionpb.Election/Observe"
@@ -28,8 +30,9 @@ Pass = Callable[[bytes], bytes]
 class ObserveService:
     """The handler of `v3electionpb.Election/Observe`. `inward` and `outward` may rewrite requests and answers."""
 
-    def __init__(self, upstreams: Upstreams, inward: Pass = bytes, outward: Pass = bytes) -> None:
+    def __init__(self, upstreams: Upstreams, users: TokenUsers, inward: Pass = bytes, outward: Pass = bytes) -> None:
         self._upstreams = upstreams
+        self._users = users
         self._inward = inward
         self._outward = outward
 
@@ -53,7 +56,15 @@ class ObserveService:
         observer = _Observer(stream, self._inward(request or b""), self._outward)
         metadata = headers.metadata(stream.metadata.pairs, stream.metadata.is_gateway)
         connection = await ready_connection(self._upstreams)
-        observer.call = ResumableCall(self._upstreams, PATH, metadata, connection, observer, has_one_request=True)
+        observer.call = ResumableCall(
+            self._upstreams,
+            PATH,
+            metadata,
+            connection,
+            observer,
+            renew=self._users.renewal_of(identity_in(stream.metadata)),
+            has_one_request=True,
+        )
         observer.on_reconnect()
         await observer.call.run()
         if observer.error is not None:
@@ -71,6 +82,7 @@ class _Observer:
         self._outward = outward
         #: Of the leader that was told last: when its key was made, and when it was written.
         self._told = (0, 0)
+        self._is_resuming = False
         self.error: RpcError | None = None
 
     def on_message(self, message: bytes) -> None:
@@ -83,8 +95,12 @@ class _Observer:
             self._told = newest
             self._stream.send_now(self._outward(message))
 
+    def survives(self, error: RpcError) -> bool:
+        """Return whether a member's rate limit refused to reopen the stream, which is then tried again."""
+        return self._is_resuming and error.code is Code.RESOURCE_EXHAUSTED
+
     def on_loss(self, error: RpcError) -> None:
-        """See resumed_stream.Owner."""
+        self._is_resuming = True
 
     def on_reconnect(self) -> None:
         self.call.send(self._request)

@@ -20,7 +20,9 @@ from dualmode.http.interface import Pairs
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
-from dualmode.proxy.forwarding.retry_rule import ENDPOINT_LOSS_CODES
+from dualmode.proxy.forwarding.grpc_messages import client_error
+from dualmode.proxy.forwarding.retry_rule import ENDPOINT_LOSS_CODES, is_stale_token
+from dualmode.proxy.sharing.identities import Renew, with_token
 from dualmode.runtime.waking import Signal, WakeUp
 
 #: How long a client's stream is held when its member is lost and no other one takes it; for a client that wants to hear
@@ -36,6 +38,9 @@ class Owner(Protocol):
 
     def on_message(self, message: bytes) -> None:
         """May raise RpcError: then the call is over."""
+
+    def survives(self, error: RpcError) -> bool:
+        """Handle a member's refusal, and return whether the call should be reopened in spite of it."""
 
     def on_loss(self, error: RpcError) -> None:
         """The member was lost; whatever was sent and not answered is lost too."""
@@ -58,6 +63,7 @@ class ResumableCall:
         connection: UpstreamConnection,
         owner: Owner,
         *,
+        renew: Renew | None = None,
         has_one_request: bool = False,
     ) -> None:
         """Begun on a connection on which a stream may be opened now."""
@@ -66,6 +72,8 @@ class ResumableCall:
         self._cluster_generation = upstreams.cluster_generation
         self._path = path
         self.metadata = metadata
+        #: Replaces the token in `metadata` before each reconnection; None if the client brought the token.
+        self.renew = renew
         self._owner = owner
         self._unsent: list[bytes] = []
         self._wake = WakeUp()
@@ -127,13 +135,18 @@ class ResumableCall:
                     self._lost_at = math.inf
                     self._owner.on_message(message)
             except CallError as fault:
-                error, is_lost = RpcError(fault.code, fault.message), fault.code in ENDPOINT_LOSS_CODES
+                error, is_lost = client_error(fault), self._can_resume(fault)
             except RpcError as fault:  # a message that must not pass
                 error, is_lost = fault, False
             nursery.cancel_scope.cancel()
         if is_lost and not self.connection.is_open:
             error = RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {self.connection.reason}")
         return error, is_lost
+
+    def _can_resume(self, error: CallError) -> bool:
+        if is_stale_token(error.message):
+            return self.renew is not None
+        return error.code in ENDPOINT_LOSS_CODES or self._owner.survives(error)
 
     async def _leave(self, scope: trio.CancelScope) -> None:
         """With the endpoint, also where that could still finish what is open."""
@@ -164,8 +177,13 @@ class ResumableCall:
                 # So that one member that refuses is not asked without a pause.
                 await trio.sleep(PROXY_STREAM_PAUSE_SECONDS)
                 try:
+                    if self.renew is not None:
+                        token = await self.renew()
+                        self.metadata = with_token(self.metadata, token)
                     connection = await ready_connection(self._upstreams)
-                except CallError:
+                except RpcError as error:
+                    if error.code is Code.PERMISSION_DENIED:
+                        return False
                     continue
                 if self._upstreams.cluster_generation != self._cluster_generation:
                     return False

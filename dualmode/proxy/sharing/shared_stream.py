@@ -10,7 +10,7 @@ from google.protobuf.message import DecodeError
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.sharing.identities import Identity, metadata_of
+from dualmode.proxy.sharing.identities import Identity, Renew, identity_from, metadata_of
 from dualmode.proxy.sharing.resumable_call import ResumableCall
 from dualmode.proxy.sharing.shared_watches import SharedWatches
 from dualmode.proxy.sharing.watches import ClientStream
@@ -26,20 +26,22 @@ class SharedStream:
         upstreams: Upstreams,
         connection: UpstreamConnection,
         identity: Identity,
+        renew: Renew | None,
         on_end: Callable[[], None],
         on_message: Callable[[Any], None] | None,
     ) -> None:
         #: What the member is shown, and what the next one will be.
-        self.identity = self._next_identity = identity
+        self.identity = identity
+        self._is_resuming = False
         #: Under which those who join it look for it; None: nobody does.
         self.key: Identity | None = None
-        self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self)
+        self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self, renew=renew)
         self._on_end = on_end
         self.watches = SharedWatches(self.call.send, on_message)
 
-    def show_next(self, identity: Identity) -> None:
+    def show_next(self, identity: Identity, renew: Renew | None) -> None:
         """Members take this login of the user, too, and it is newer."""
-        self._next_identity = identity
+        self.call.renew = renew or self.call.renew
         self.call.metadata = metadata_of(identity)
 
     def leave(self, client: ClientStream) -> None:
@@ -58,11 +60,16 @@ class SharedStream:
         except DecodeError as fault:
             raise RpcError(Code.INTERNAL, f"the endpoint sent what is no watch response: {fault}") from None
 
+    def survives(self, error: RpcError) -> bool:
+        """Return whether a member's rate limit refused to reopen the stream, which is then tried again."""
+        return self._is_resuming and error.code is Code.RESOURCE_EXHAUSTED
+
     def on_loss(self, error: RpcError) -> None:
         self.watches.interrupt(error)
 
     def on_reconnect(self) -> None:
-        self.identity = self._next_identity
+        self.identity = identity_from(self.call.metadata)
+        self._is_resuming = True
         self.watches.begin_again()
 
     def on_end(self, error: RpcError) -> None:

@@ -15,10 +15,10 @@ from typing import Final
 import trio
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.grpc_messages import MessageForward
-from dualmode.proxy.sharing.identities import Identity, metadata_of, token_in
+from dualmode.proxy.sharing.identities import Identity, Renew, metadata_of, token_in
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.metadata import CallMetadata
@@ -27,10 +27,12 @@ from dualmode.rpc.metadata import CallMetadata
 _TOKENS: Final = 10_000
 #: What members have said of a token is believed for so long, as with answers that are kept for a user.
 _TAKEN_SECONDS: Final = 5.0
+#: How often a token check is tried while a member's rate limit refuses it.
+_RATE_LIMITED_ATTEMPTS: Final = 10
 _AUTHENTICATE: Final = b"/etcdserverpb.Auth/Authenticate"
 _RANGE: Final = b"/etcdserverpb.KV/Range"
 #: Allowed or not: who asks is looked at first.
-_QUESTION: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, count_only=True).SerializeToString()
+TOKEN_PROBE: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, count_only=True).SerializeToString()
 
 _NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
@@ -45,6 +47,7 @@ class TokenUsers:
         #: For questions of the proxy's own, which are nobody's call.
         self._own = MessageForward(upstreams, on_endpoint=lambda endpoint: None)
         self._users: dict[str, str] = {}
+        self._renewals: dict[str, Renew] = {}
         #: When members have last taken a token.
         self._taken_at: dict[str, float] = {}
 
@@ -65,21 +68,28 @@ class TokenUsers:
         call.reply(answer)
         self._on_login(token)
 
-    def note(self, user: str, token: str) -> None:
+    def note(self, user: str, token: str, renew: Renew | None = None) -> None:
         """A member has given this token to that user, perhaps because it takes the ones before no more."""
         for taken in [taken for taken in self._taken_at if self._users.get(taken) == user]:
             del self._taken_at[taken]
         self._users[token] = user
+        if renew is not None:
+            self._renewals[token] = renew
         if len(self._users) > _TOKENS:
             oldest = next(iter(self._users))
             del self._users[oldest]
             self._taken_at.pop(oldest, None)
+            self._renewals.pop(oldest, None)
 
     def user_of(self, identity: Identity) -> str | None:
         """Whose login a caller shows, as far as that is known."""
         return self._users.get(token_in(identity))
 
-    async def refusal(self, identity: Identity) -> RpcError | None:
+    def renewal_of(self, identity: Identity) -> Renew | None:
+        """Return the function that replaces the caller's token if the proxy logged in for the caller, else None."""
+        return self._renewals.get(token_in(identity))
+
+    async def refusal(self, identity: Identity, attempts: int = _RATE_LIMITED_ATTEMPTS) -> RpcError | None:
         """What members say to the token of a caller whose user is known; None when they take it. Raises RpcError when
         none answers."""
         token = token_in(identity)
@@ -87,10 +97,14 @@ class TokenUsers:
         if now - self._taken_at.get(token, -_TAKEN_SECONDS) < _TAKEN_SECONDS:
             return None
         try:
-            await self._own.unary(_RANGE, CallMetadata(metadata_of(identity)), _QUESTION)
+            await self._own.unary(_RANGE, CallMetadata(metadata_of(identity)), TOKEN_PROBE)
         except RpcError as error:
             if error.code in _NO_ANSWER:
                 raise
+            if isinstance(error, LimitReached) and error.retry_after_seconds is not None and attempts > 1:
+                # A rate limit says nothing about the token, and watch requests wait for their turn instead of failing.
+                await trio.sleep(error.retry_after_seconds)
+                return await self.refusal(identity, attempts - 1)
             if error.code is not Code.PERMISSION_DENIED:
                 return RpcError(error.code, error.message)
         self._taken_at[token] = now

@@ -13,7 +13,15 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
-from dualmode.proxy.sharing.identities import Identity, identity_in, of_user
+from dualmode.proxy.sharing.identities import (
+    Identity,
+    Renew,
+    identity_from,
+    identity_in,
+    metadata_of,
+    of_user,
+    with_token,
+)
 from dualmode.proxy.sharing.shared_stream import SharedStream
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watches import ClientStream
@@ -83,7 +91,7 @@ class SharedWatchService:
         identity = identity_in(stream.metadata)
         shared = await self._for(identity)
         client = shared.watches.open(stream)
-        attachment = self._attachments[client] = _Attachment(identity, shared)
+        attachment = self._attachments[client] = _Attachment(identity, self._users.renewal_of(identity), shared)
         changed = Signal()
 
         def on_drained() -> None:
@@ -112,6 +120,7 @@ class SharedWatchService:
         if attachment is None or attachment.shared.watches.has_one_client:
             return
         with suppress(RpcError):
+            await attachment.renew_token()
             if await self._users.refusal(attachment.identity) is None:
                 self._isolate(client)
 
@@ -155,12 +164,13 @@ class SharedWatchService:
     async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
         """Why nothing may be asked for with the token of another login of the same user; None when it may. With its own
         the member looks itself."""
+        await attachment.renew_token()
         shared, shown = attachment.shared, attachment.shared.identity
         if shown == attachment.identity:
             return None
         refusal = await self._users.refusal(attachment.identity)
         if refusal is None:
-            shared.show_next(attachment.identity)
+            shared.show_next(attachment.identity, attachment.renew)
             if await self._users.refusal(shown) is not None and shared.identity == shown:
                 await self._leave_old(attachment, client)
         return refusal
@@ -214,7 +224,14 @@ class SharedWatchService:
 
     def _stream(self, connection: UpstreamConnection, identity: Identity) -> SharedStream:
         rewrite = self._inside.on_response if self._inside is not None else None
-        stream = SharedStream(self._upstreams, connection, identity, lambda: self._forget(stream), rewrite)
+        stream = SharedStream(
+            self._upstreams,
+            connection,
+            identity,
+            self._users.renewal_of(identity),
+            lambda: self._forget(stream),
+            rewrite,
+        )
         return stream
 
     def _close_to_others(self, stream: SharedStream) -> None:
@@ -232,8 +249,14 @@ class SharedWatchService:
 class _Attachment:
     """What a client shows, and where its watches are."""
 
-    __slots__ = ("identity", "shared")
+    __slots__ = ("identity", "renew", "shared")
 
-    def __init__(self, identity: Identity, shared: SharedStream) -> None:
+    def __init__(self, identity: Identity, renew: Renew | None, shared: SharedStream) -> None:
         self.identity = identity
+        self.renew = renew
         self.shared = shared
+
+    async def renew_token(self) -> None:
+        """Replace a token that the proxy obtained for this client if it is no longer valid. Raises RpcError."""
+        if self.renew is not None:
+            self.identity = identity_from(with_token(metadata_of(self.identity), await self.renew()))

@@ -81,7 +81,7 @@ def test_every_call_that_changes_something_is_refused(service: str) -> None:
         "Maintenance": ["Alarm", "Defragment", "MoveLeader", "Downgrade"],
     }
     for method in changing[service]:
-        assert not passes(grpc(f"/etcdserverpb.{service}/{method}")), method
+        assert passes(grpc(f"/etcdserverpb.{service}/{method}")) is (method == "Authenticate"), method
     assert not passes(grpc(f"/etcdserverpb.{service}/SomethingNew"))
     assert not passes(grpc("/v3lockpb.Lock/Lock"))
     assert not passes(grpc("/v3electionpb.Election/Campaign"))
@@ -102,7 +102,7 @@ def test_every_call_that_changes_something_is_refused(service: str) -> None:
         ("PUT", "/v3/kv/txn", False),
         ("POST", "/v3/kv/deleterange", False),
         ("POST", "/v3/lease/grant", False),
-        ("POST", "/v3/auth/authenticate", False),
+        ("POST", "/v3/auth/authenticate", True),
         ("POST", "/v3/cluster/member/add", False),
         ("PUT", "/v2/keys/a", False),
         ("DELETE", "/v2/keys/a", False),

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 import pytest
+import trio
 
 from dualmode import limits
+from dualmode.client.status import CallError
 from dualmode.edge.mux import FixedRoute
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, LimitReached, RpcError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.identity.guard import IdentityGuard
-from dualmode.proxy.identity.logins import Login
+from dualmode.proxy.identity.logins import Login, Logins
+from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, upgraded
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
 from tests.rpc.fake_link import FakeLink
@@ -296,9 +301,33 @@ def test_a_page_with_a_certificate_gets_its_websocket(name: str) -> None:
     assert upgraded(guard(head, peer(name), Behind())) is None
 
 
-def test_a_refused_token_of_a_page_is_forgotten() -> None:
-    case = Case(head=RequestHead(b"POST", b"https", b"here", b"/v3/kv/put", ()))
+@pytest.mark.parametrize("status", [b"401", b"500"])
+def test_a_json_request_is_repeated_when_its_streamed_response_refuses_the_token(status: bytes) -> None:
+    case = Case(head=RequestHead(b"POST", b"https", b"here", b"/v3/lock/lock", ()))
+    case.client.on_data(b"{}", 2)
     case.logins.settle(Login("t1"))
-    link, stream_id = case.behind.calls[0]
-    link.start_response(stream_id, Fields((b":status", b"401")))
-    assert case.logins.token == ""
+    link, stream_id = case.behind.calls[-1]
+    link.start_response(stream_id, Fields((b":status", status)))
+    link.send_data(stream_id, b'{"message": "etcdserver: invalid ')
+    link.send_data(stream_id, b'auth token"}')
+    link.end_stream(stream_id)
+    case.logins.settle(Login("t2"))
+    assert [head.get(b"authorization") for head in case.behind.heads] == [b"t1", b"t2"]
+    assert case.behind.bodies == [b"{}", b"{}"]
+    assert not case.link.answer(1).is_ended
+
+
+async def test_a_rate_limited_login_is_reported_as_a_limit(tmp_path: Path) -> None:
+    class Limited:
+        async def unary(self, *arguments: object, **named: object) -> bytes:
+            raise CallError(Code.RESOURCE_EXHAUSTED, "limit reached", trailers=((b"grpc-retry-pushback-ms", b"250"),))
+
+    (tmp_path / "users").write_text("alice:secret")
+    member: Any = Limited()
+    logins = Logins(member, tmp_path / "users", TokenUsers(member))
+    async with trio.open_nursery() as nursery:
+        await nursery.start(logins.run)
+        with pytest.raises(LimitReached) as raised:
+            await logins.valid_token("alice")
+        nursery.cancel_scope.cancel()
+    assert raised.value.retry_after_seconds == 0.25

@@ -78,10 +78,15 @@ async def serving() -> AsyncIterator[Case]:
     upstreams: Any = FakeUpstreams()
     async with trio.open_nursery() as nursery:
         users = TokenUsers(upstreams)
-        watches, keep_alives = SharedWatchService(upstreams, users), KeepAliveService(upstreams)
+        watches, keep_alives = SharedWatchService(upstreams, users), KeepAliveService(upstreams, users)
         await nursery.start(watches.run)
         await nursery.start(keep_alives.run)
-        methods = [*users.methods(), *watches.methods(), *keep_alives.methods(), *ObserveService(upstreams).methods()]
+        methods = [
+            *users.methods(),
+            *watches.methods(),
+            *keep_alives.methods(),
+            *ObserveService(upstreams, users).methods(),
+        ]
         yield Case(nursery, upstreams, methods)
         nursery.cancel_scope.cancel()
 
@@ -146,6 +151,30 @@ async def test_a_client_that_has_said_all_is_answered_and_the_stream_ends_with_t
         other.on_reset(8)
         await wait_all_tasks_blocked()
         assert case.member.reset_code is not None
+
+
+async def test_a_refused_lease_ends_only_the_client_that_renews_it() -> None:
+    denied = 7, b"etcdserver: permission denied"
+    async with serving() as case:
+        answers = []
+        for lease_id in (1, 2, 3):
+            answers.append(case.open(KEEP_ALIVE, keep(lease_id))[1])
+            await wait_all_tasks_blocked()
+        idle = case.open(KEEP_ALIVE)[1]
+        case.member.fail(*denied)
+        await case.until_asked(KEEP_ALIVE, 2)
+        assert asked_for(case.member) == [1]
+        case.member.send(kept(1)[0])
+        await wait_all_tasks_blocked()
+        assert asked_for(case.member) == [1, 2]
+        case.member.end(*denied)
+        await case.until_asked(KEEP_ALIVE, 3)
+        assert asked_for(case.member) == [3]
+        case.member.send(kept(3)[0])
+        await wait_all_tasks_blocked()
+        assert answers[1].grpc_status == (7, "etcdserver: permission denied")
+        assert [answer.messages for answer in answers] == [kept(1), [], kept(3)]
+        assert not any(answer.is_ended for answer in (answers[0], answers[2], idle))
 
 
 async def test_a_refusal_is_the_clients_to_hear() -> None:
