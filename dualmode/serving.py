@@ -23,6 +23,7 @@ from dualmode.edge.http_date import HttpClock
 from dualmode.edge.listener import Listener, bind_all
 from dualmode.edge.mux import PartialMux
 from dualmode.edge.options import ServerOptions
+from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.monitor import CertificateMonitor
@@ -58,6 +59,8 @@ class Serving:
         StartError, with nothing left open. `other_certificates` are files that are only looked at for their end."""
         self._settings = settings
         self._flusher = flusher
+        #: Shared by the client servers and the peer transport. The peer server has its own: clients cannot starve it.
+        self.polling = Polling(flusher)
         groups = [settings.tls] if peer_tls is None else [settings.tls, peer_tls]
         #: Says when certificates end; whoever serves runs it.
         self.certificates = CertificateMonitor(
@@ -133,11 +136,13 @@ class Serving:
             HTTP: PartialMux(client_mux, has_grpc=False),
         }
         self._servers = [
-            Server(listeners, muxes[traffic], options, self._flusher)
+            Server(listeners, muxes[traffic], options, self._flusher, self.polling)
             for traffic, listeners in self._client_listeners.items()
         ]
         if self._metrics_listeners:
-            self._servers.append(Server(self._metrics_listeners, metrics_mux, self._options, self._flusher))
+            self._servers.append(
+                Server(self._metrics_listeners, metrics_mux, self._options, self._flusher, self.polling)
+            )
         async with trio.open_nursery() as nursery:
             for server in self._servers:
                 await nursery.start(server.run)

@@ -286,16 +286,12 @@ class Connection(FlusherMember):
         """Everything that these bytes bring (None: the peer's half has ended) is handled, and leaves in one write."""
         http, flusher = self._http, self._flusher
         assert http is not None
-        flusher.reader = self
         with flusher:
             events = http.receive(data or b"", self._server.now())
             self._streams.handle(self, events)
             if self._http1 is not None and self._server.polling.has_peer_ended:
                 self._server.options.on_reset()  # it has asked, and may be gone: whoever begins with it looks
-            is_answered = self.is_dirty
             flusher.mark(self)
-        if len(events) == 1 and (is_answered or not self._streams.sinks):
-            self._server.polling.answered += 1
         if data is None and (self._http1 is None or self._http1.is_finished):
             self._end()
 
@@ -347,8 +343,6 @@ class Connection(FlusherMember):
 
     def send_now(self) -> None:
         """Sends what the engine has, and does nothing else: nobody is served and nothing ends before `flush`."""
-        if self._flusher.is_silent:
-            return
         try:
             data = self._http.take_output()  # type: ignore[union-attr]
             if data:
@@ -359,8 +353,6 @@ class Connection(FlusherMember):
 
     def flush(self) -> None:
         """Sends what the engine has, and does what follows from that; called by the flusher."""
-        if self._flusher.is_silent:
-            return
         self.is_dirty = False
         http = self._http
         assert http is not None

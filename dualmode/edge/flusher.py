@@ -1,13 +1,13 @@
-"""Does: gathers the connections that have something to send, and sends each one's bytes in one write.
+"""Coalescing of output, so that each connection sends its pending responses in one write.
 
-Answers are made in two places: while a read is handled, and by whoever replies later (an apply pass that answers parked
-calls on many connections, a task of a stream). A write per answer would cost a system call each. So a connection that
-has output is only marked here, and everything marked leaves together:
+A connection that has output is only marked here. All marked connections are flushed together:
 
-* at the end of a read: the connection loop gathers (`with flusher:`) while it handles the read;
-* at the end of an apply pass: the same, around all its replies;
-* else at the end of the scheduler turn: the first mark wakes a task of the flusher, which runs when the tasks that are
-  due in this turn have run. So a task may send a hundred messages and awaits nothing for them to leave.
+* at the end of a `with flusher:` block, which surrounds the handling of one read;
+* at the end of an apply batch, which responds to parked calls on many connections;
+* otherwise by the flusher's own task, which the first mark wakes. A task can therefore send many messages without
+  awaiting anything.
+
+The flusher also tells the replica when a round of reads is over, so that the round's requests share one WAL write.
 """
 
 from __future__ import annotations
@@ -20,19 +20,16 @@ from outcome import Value
 
 
 class Flushable(Protocol):
-    """A connection, as the flusher sees it."""
+    """A connection whose output the flusher coalesces."""
 
     is_dirty: bool
 
     def flush(self) -> None:
-        """Clears `is_dirty` and sends what there is without blocking. Never raises."""
-
-    def send_now(self) -> None:
-        """Sends what there is and does nothing else, so that nobody is served or told anything. Never raises."""
+        """Clear `is_dirty` and send the pending output without blocking. Must not raise."""
 
 
 class FlusherMember:
-    """The same as a base: what extends it is called by compiled code without looking its methods up."""
+    """`Flushable` as a base class, whose methods compiled code calls directly."""
 
     __slots__ = ("is_dirty",)
 
@@ -42,32 +39,23 @@ class FlusherMember:
     def flush(self) -> None:
         raise NotImplementedError
 
-    def send_now(self) -> None:
-        raise NotImplementedError
-
 
 class Flusher:
-    """One per process: all servers and clients of a process may share it."""
+    """The connections that have pending output. All servers and clients on one event loop may share a flusher."""
 
     def __init__(self) -> None:
         self._dirty: list[FlusherMember | Flushable] = []
         self._sleeper: trio.lowlevel.Task | None = None
-        #: While true, marking wakes nobody: whoever set it will flush.
+        #: While true, `mark` does not wake the flusher's task. Code that sets this must call `flush`.
         self.is_gathering = False
         self._is_running = False
-        #: Called when a block that gathers ends, before anything leaves: whoever can answer at once what the block
-        #: parked does it here.
-        #: It is told whose read it was.
-        self.before_answers: Callable[[object], None] | None = None
-        #: The connection whose read is being handled, or was last.
-        self.reader: object = None
-        #: Whether a read is being handled, so that `before_answers` will be called.
-        self.is_reading = False
-        #: Nothing leaves: what this process has in memory is not to be relied on. Whoever ends that calls `flush`.
-        self.is_silent = False
+        self._is_in_round = False
+        self._after_round: Callable[[], None] | None = None
+        #: Counts the reads from a different client connection than the read before. Constant while one client is alone.
+        self.client_switches = 0
 
     def mark(self, connection: Flushable) -> None:
-        """Puts a connection on the list. Cheap, and from anywhere on the loop."""
+        """Schedule `connection` to be flushed."""
         if connection.is_dirty:
             return
         connection.is_dirty = True
@@ -77,34 +65,46 @@ class Flusher:
             trio.lowlevel.reschedule(sleeper, Value(None))
 
     def flush(self) -> None:
-        """Sends everything marked, also what sending makes others say (a lost connection resets its streams)."""
-        while self._dirty and not self.is_silent:
+        """Flush all marked connections, including those that are marked while flushing."""
+        while self._dirty:
             dirty, self._dirty = self._dirty, []
             for connection in dirty:
                 connection.flush()
         self.is_gathering = False
 
-    def send_now(self) -> None:
-        """Whoever is marked gets what there is for them, and stays marked: `flush` has still to come."""
-        for connection in self._dirty:
-            connection.send_now()
-
     def __enter__(self) -> None:
-        """Gather: what is marked leaves when the block ends. The block must not await."""
-        self.is_gathering = self.is_reading = True
+        """Hold back output until the block ends. The block must not await."""
+        self.is_gathering = True
 
     def __exit__(self, *_: object) -> None:
-        self.is_reading = False
-        try:
-            if self.before_answers is not None:
-                self.before_answers(self.reader)
-        finally:
-            self.flush()
+        self.flush()
+
+    def begin_round(self) -> None:
+        """Start a round of socket reads. The caller must not await before `end_round`."""
+        self._is_in_round = True
+
+    def call_after_round(self, callback: Callable[[], None]) -> bool:
+        """Have `callback` called once at the end of the current round; return False if no round is in progress.
+
+        There is room for one callback, the replica's. It must not raise.
+        """
+        if self._is_in_round:
+            self._after_round = callback
+        return self._is_in_round
+
+    def end_round(self) -> None:
+        """End a round of socket reads and run the callback that was deferred to this point."""
+        self._is_in_round = False
+        callback = self._after_round
+        if callback is not None:
+            self._after_round = None
+            callback()
 
     def start(self, nursery: trio.Nursery) -> None:
-        """Starts the task that flushes at the end of a turn, unless it runs already.
+        """Start the flusher's task in `nursery`, unless it is already running.
 
-        The first server or client does it; a process with several gives its outermost nursery before."""
+        A process with several servers or clients should call this first with its outermost nursery.
+        """
         if not self._is_running:
             self._is_running = True
             nursery.start_soon(self._run)
@@ -122,7 +122,7 @@ class Flusher:
             self._sleeper = None
             return trio.lowlevel.Abort.SUCCEEDED
 
-        if self._dirty and not self.is_silent:
+        if self._dirty:
             await trio.lowlevel.checkpoint()
             return
         self._sleeper = trio.lowlevel.current_task()

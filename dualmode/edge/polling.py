@@ -1,145 +1,114 @@
-"""Does: tells the connections of a server that their sockets have bytes, many of them in one turn of the loop.
+"""Dispatch of readable sockets to callbacks, many sockets per event-loop iteration.
 
-trio's own way to wait for a socket is a registration with the kernel, a task that wakes and another registration for
-every single read, which together cost more than most requests. Here all sockets stay registered in one epoll set of our
-own. A set is itself a descriptor that one can wait for: one task does, and then calls whoever has something to read. So
-a connection needs no task.
-
-A way around trio's loop costs as much as a small read. So while all who asked were answered at once, and no task has
-got anything to do, it is looked right here whether somebody has asked again. A client that is alone and does one thing
-after the other will ask again, which is waited for, asleep. Not for long, since the results of threads and peers wait
-too, and where it is in vain it is soon given up, and tried again now and then.
+trio waits for a socket by registering it with the kernel and waking a task for every read, which costs more than most
+requests. Here all sockets stay registered in one epoll set, and one task calls the callback of each readable socket, so
+a connection needs no task of its own. While no other task has work, that task does not return to trio between rounds
+(see `idle_wait`).
 """
 
 from __future__ import annotations
 
 import select
 import socket
-import time
 from collections.abc import Callable
 from typing import Final
 
 import trio
 
-#: Connections read from before other tasks get their turn. More of them share a write to the log, fewer wait less.
-READS_PER_TURN: Final = 256
-#: How long the loop stands still for the next request of a client that is alone and was just answered: longer than one
-#: on the same machine takes to ask again, and the kernel knows no shorter sleep here. And from when on other tasks get
-#: their turn in any case.
-NEXT_REQUEST_SECONDS: Final = 0.001
-POLLING_TURN_SECONDS: Final = 0.001
-#: What the kernel tells of a peer that has closed its half, also while there is something to read before its end.
+from dualmode.edge.flusher import Flusher
+from dualmode.edge.idle_wait import IdleWait
+
+#: Sockets read in one round. A larger round shares one WAL write among more requests; a smaller one has less latency.
+READS_PER_ROUND: Final = 256
+#: Reported when the peer has closed its half of the connection, even while unread data remains.
 _PEER_ENDED: Final[int] = select.EPOLLRDHUP
-#: After waiting in vain that many requests at most are not waited for.
-NEXT_REQUESTS_SKIPPED: Final = 64
-
-
-class WaitHeuristic:
-    """Asked at each chance to wait. After a vain wait twice as many chances are let pass as after the one before, up to
-    `limit`; one that was worth it makes good for all."""
-
-    __slots__ = ("_limit", "_next", "_passing")
-
-    def __init__(self, limit: int) -> None:
-        self._limit = limit
-        self._passing = 0
-        self._next = min(1, limit)
-
-    def allows(self) -> bool:
-        """Whether to take this chance."""
-        if self._passing:
-            self._passing -= 1
-            return False
-        return True
-
-    def note(self, has_come: bool) -> None:
-        """What came of a wait."""
-        if has_come:
-            self._next = min(1, self._limit)
-        else:
-            self._passing, self._next = self._next, min(2 * self._next, self._limit)
 
 
 class Polling:
-    """One per server; `run` is its task."""
+    """An epoll set with a callback for each socket.
 
-    def __init__(
-        self,
-        most_skipped: int = NEXT_REQUESTS_SKIPPED,
-        make_epoll: Callable[[], select.epoll] = select.epoll,
-        clock: Callable[[], float] = time.perf_counter,
-    ) -> None:
-        self._clock = clock
-        self._epoll = make_epoll()
+    Several servers and the peer transport may share one. Each of them runs `run` for as long as it has sockets here.
+    """
+
+    def __init__(self, flusher: Flusher, reads_per_round: int = READS_PER_ROUND) -> None:
+        self._flusher = flusher
+        self._reads_per_round = reads_per_round
+        self._epoll = select.epoll()
         self._watchers: dict[int, Callable[[], None]] = {}
-        #: Connections of this turn whose clients have asked for one thing and have their answer; they count themselves.
-        self.answered = 0
-        #: Whether the peer of whoever is called now has closed its half.
+        self._urgent: set[int] = set()
+        self._last_client = -1
+        self._users = 0
+        self._dispatcher = trio.Lock()
+        #: Whether the peer of the socket that is being dispatched has closed its half of the connection.
         self.has_peer_ended = False
-        #: Which descriptor had something to read last, -1 when it was several; and whether it had the time before, too.
-        self._last_reader = -1
-        self._is_alone = False
-        self._heuristic = WaitHeuristic(most_skipped)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Dispatch until cancelled.
+
+        Of several concurrent calls, one dispatches and the others stand by. The last one to end closes the set.
+        """
+        self._users += 1
         try:
+            await self._dispatcher.acquire()
+            try:
+                await self._dispatch_forever()
+            finally:
+                self._dispatcher.release()
+        finally:
+            self._users -= 1
+            if not self._users:
+                self._epoll.close()
+
+    async def _dispatch_forever(self) -> None:
+        if self._epoll.closed:
+            await trio.sleep_forever()  # The other users have shut down, and `watch` refuses new sockets.
+        with IdleWait(self._epoll.fileno()) as idle:
             while True:
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
-                ready = self._epoll.poll(0, READS_PER_TURN)
-                while self._turn(ready):
-                    await trio.lowlevel.checkpoint()
-                    ready = self._next_requests()
-        finally:
-            self._epoll.close()
+                self._dispatch_round()
+                while idle.wait():
+                    self._dispatch_round()
 
-    def _turn(self, ready: list[tuple[int, int]]) -> bool:
-        """Whether the next one is to follow as soon as other tasks have had theirs: a client that is alone has its
-        answer, and will ask again."""
-        until = self._clock() + POLLING_TURN_SECONDS
-        while self._call(ready):
-            if self._clock() >= until:
-                return self._is_alone
-            ready = self._next_requests()
-        return False
-
-    def _call(self, ready: list[tuple[int, int]]) -> bool:
-        """Whether all of them were answered."""
-        if not ready:
-            return False
-        self.answered = 0
-        reader, watchers = ready[0][0] if len(ready) == 1 else -1, self._watchers
-        self._is_alone = reader == self._last_reader != -1
-        self._last_reader = reader
+    def _dispatch_round(self) -> None:
+        flusher, watchers = self._flusher, self._watchers
+        ready: list[tuple[int, int]] = self._epoll.poll(0, self._reads_per_round)
+        if len(ready) == self._reads_per_round:
+            ready += [(descriptor, 0) for descriptor in self._urgent]
+        flusher.begin_round()
         for descriptor, events in ready:
             on_readable = watchers.get(descriptor)
-            if on_readable is not None:  # else one before it in this turn has ended it
-                self.has_peer_ended = events & _PEER_ENDED != 0
-                on_readable()
-        return len(ready) == self.answered
+            if on_readable is None:
+                continue  # An earlier callback of this round has closed the socket.
+            if descriptor != self._last_client and descriptor not in self._urgent:
+                self._last_client = descriptor
+                flusher.client_switches += 1
+            self.has_peer_ended = events & _PEER_ENDED != 0
+            on_readable()
+        flusher.end_round()
 
-    def _next_requests(self) -> list[tuple[int, int]]:
-        """What has come since, or comes within a moment."""
-        if not self._is_alone or not self._heuristic.allows():
-            return self._epoll.poll(0, READS_PER_TURN)
-        ready = self._epoll.poll(NEXT_REQUEST_SECONDS, READS_PER_TURN)
-        self._heuristic.note(has_come=bool(ready))
-        return ready
+    def watch(self, sock: socket.socket, on_readable: Callable[[], None], is_urgent: bool = False) -> None:
+        """Call `on_readable` whenever `sock` has data, has been closed by its peer or has failed, until `forget`.
 
-    def watch(self, sock: socket.socket, on_readable: Callable[[], None]) -> None:
-        """Calls `on_readable` whenever there is something to read, also the peer's end or an error, until `forget`.
+        The callback must neither block nor raise. It is called again while unread data remains. An urgent socket is
+        served in every round, however many others are readable, so its callback may find nothing to read.
 
-        It must neither block nor raise, and should read: it is called again while bytes are left. Raises OSError when
-        the kernel has no room, and `trio.ClosedResourceError` when the socket is closed or `run` has ended.
+        Raises OSError if the kernel cannot watch more sockets, and `trio.ClosedResourceError` if the socket is closed
+        or `run` has ended.
         """
         descriptor = sock.fileno()
         if descriptor < 0 or self._epoll.closed:
             raise trio.ClosedResourceError
         self._epoll.register(descriptor, select.EPOLLIN | _PEER_ENDED)
         self._watchers[descriptor] = on_readable
+        if is_urgent:
+            self._urgent.add(descriptor)
 
     def forget(self, sock: socket.socket, is_closing: bool = False) -> None:
-        """Ends `watch`, if it is on. To be called before a socket is closed: the kernel then takes it out by itself."""
+        """Stop watching `sock`, if it is watched. Call this before closing it.
+
+        With `is_closing`, the socket is left in the epoll set, because closing it removes it.
+        """
         descriptor = sock.fileno()
+        self._urgent.discard(descriptor)
         if self._watchers.pop(descriptor, None) is not None and not is_closing and not self._epoll.closed:
             self._epoll.unregister(descriptor)

@@ -53,7 +53,12 @@ class Server:
     """
 
     def __init__(
-        self, listeners: Sequence[Listener], mux: Mux, options: ServerOptions, flusher: Flusher | None = None
+        self,
+        listeners: Sequence[Listener],
+        mux: Mux,
+        options: ServerOptions,
+        flusher: Flusher | None = None,
+        polling: Polling | None = None,
     ) -> None:
         """Raises StartError when TLS is asked for and there is no certificate."""
         for listener in listeners:
@@ -64,7 +69,7 @@ class Server:
         self.flusher = flusher or Flusher()
         self.now = trio.current_time
         #: Tells connections that there is something to read.
-        self.polling = Polling()
+        self.polling = polling or Polling(self.flusher)
         #: With the address that each came from, as `Admission` counts it.
         self.connections: dict[Connection, str | None] = {}
         self.handshakes = HandshakeQueue()

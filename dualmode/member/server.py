@@ -143,9 +143,6 @@ class MemberServer:
         self.log_compactor = self._make_log_compactor()
         self._make_snapshot_services()
         self._compacted = self.store.compacted
-        # The write of a client that is alone goes to the log where the connection that has read it ends its
-        # `with flusher` (`edge/connection.py`).
-        flusher.before_answers = self.replica.single_writes.at_end_of_read
         self._make_services(peer_client)
 
     def _make_snapshot_services(self) -> None:

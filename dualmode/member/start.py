@@ -92,6 +92,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         peer_urls = tuple(map(str, cluster.advertise_peer_urls))
         transport = PeerTransport(
             PeerIdentity(opened.member_id, opened.cluster_id, peer_urls, ETCD_VERSION, data_dirs=data_dirs),
+            serving.polling,
             snapshot_dir=prepare_snapshot_dir(settings.member_dir),
             stream_tls=stream_tls,
             call_tls=call_tls,

@@ -21,6 +21,7 @@ from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
+from dualmode.peer.inbound_stream import Body
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url
 
@@ -30,59 +31,52 @@ else:
     h11 = lazily("h11")
 
 
-class OpenedStream:
-    """The answer to our GET. `status` is looked at before anything is read."""
+class _H11Body:
+    """A response body that is not chunked, decoded by h11."""
 
-    def __init__(self, socket_stream: SocketStream, connection: h11.Connection, response: h11.Response) -> None:
-        self._socket_stream = socket_stream
+    def __init__(self, connection: h11.Connection) -> None:
         self._connection = connection
-        self._is_over = False
-        self._chunked: ChunkedBody | None = None
-        self.status = response.status_code
-        self.fields: Pairs = tuple((bytes(name).lower(), bytes(value)) for name, value in response.headers)
-        if self.status == 200 and self.get(b"transfer-encoding") is not None:  # h11 refuses any but "chunked"
-            self._chunked = ChunkedBody()
-            #: What has come behind the head.
-            self._begin = connection.trailing_data[0]
+        self.is_over = False
 
-    def get(self, name: bytes) -> bytes | None:
-        """The first value under a lower-case name."""
-        return next((value for key, value in self.fields if key == name), None)
-
-    async def read(self) -> bytes:
-        """Some bytes of the body, all that have come; b"" at its end. Raises `PeerError` and `OSError`. How long a
-        peer may be silent is for the caller to say: a scope for each read would cost more than the read."""
-        if self._chunked is not None:
-            return await self._read_chunks(self._chunked)
+    def feed(self, data: bytes) -> bytes:
+        """Return the body bytes contained in `data` and in h11's buffer. Raises `PeerError`."""
+        if data:
+            self._connection.receive_data(data)
         pieces: list[bytes] = []
-        while not self._is_over:
-            event = _next(self._connection)
+        while not self.is_over and (event := _next(self._connection)) is not h11.NEED_DATA:
             if type(event) is h11.Data:
                 pieces.append(bytes(event.data))
-            elif event is not h11.NEED_DATA:
-                self._is_over = True
-            elif pieces:
-                break
             else:
-                await _feed(self._socket_stream, self._connection)
+                self.is_over = True
         return b"".join(pieces)
 
-    async def _read_chunks(self, body: ChunkedBody) -> bytes:
-        data, self._begin = body.feed(self._begin), b""
-        while not data and not body.is_over:
-            received = await self._socket_stream.receive()
-            if received is None:
-                raise PeerError("it has closed the connection")
-            data = body.feed(received)
-        return data
+
+class OpenedStream:
+    """A peer's response to a stream request, with its headers read and its body still in the socket."""
+
+    def __init__(self, socket_stream: SocketStream, connection: h11.Connection, response: h11.Response) -> None:
+        self.socket_stream = socket_stream
+        self.status = response.status_code
+        self.fields: Pairs = tuple((bytes(name).lower(), bytes(value)) for name, value in response.headers)
+        is_chunked = self.status == 200 and self.get(b"transfer-encoding") is not None  # h11 allows only "chunked".
+        self.body: Body = ChunkedBody() if is_chunked else _H11Body(connection)
+        #: Data that arrived with the headers and has not been fed to `body`.
+        self.buffered = connection.trailing_data[0] if is_chunked else b""
+
+    def get(self, name: bytes) -> bytes | None:
+        """Return the first value of the header `name`, which must be in lower case."""
+        return next((value for key, value in self.fields if key == name), None)
 
     async def read_all(self) -> bytes:
-        """A short body, as a refusal has it. Raises `trio.TooSlowError` too."""
-        body = b""
+        """Read the short body of an error response. Raises `PeerError`, `OSError` or `trio.TooSlowError`."""
+        content = self.body.feed(self.buffered)
         with trio.fail_after(limits.PEER_READ_SECONDS):
-            while len(body) < limits.PEER_BODY_BYTES and (piece := await self.read()):
-                body += piece
-        return body
+            while len(content) < limits.PEER_BODY_BYTES and not self.body.is_over:
+                data = await self.socket_stream.receive()
+                if data is None:
+                    break
+                content += self.body.feed(data)
+        return content
 
 
 @asynccontextmanager

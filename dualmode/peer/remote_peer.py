@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 import trio
 
 from dualmode import limits
+from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.peer.attached_stream import APPEND, MESSAGE, Attached
 from dualmode.peer.data_dir_identity import MISMATCH, Difference
@@ -25,12 +26,9 @@ from dualmode.peer.refusals import ADDRESSEE_MISMATCH, in_words, says_removed
 from dualmode.peer.stream_reader import StreamReader
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import log
-from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import httpx
-else:
-    httpx = lazily("httpx")
 
 #: A peer that cannot be reached is told of once in this time.
 PEER_COMPLAINT_SECONDS: Final = 30.0
@@ -49,6 +47,7 @@ class RemotePeer:
         peer_urls: tuple[str, ...],
         identity: PeerIdentity,
         receiver: RaftReceiver,
+        polling: Polling,
         tls: ClientTls | None,
         client: Callable[[], AbstractAsyncContextManager[httpx.AsyncClient]],
         start_task: Callable[..., bool],
@@ -74,7 +73,7 @@ class RemotePeer:
         self.active_since: float | None = None
         self._identity = identity
         self._receiver = receiver
-        self._reader = StreamReader(self, identity, receiver, tls, start_task, read_seconds, local_address)
+        self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, local_address)
         self._pipeline = Pipeline(self, identity, client, start_task)
         self._attached: dict[str, Attached] = {}
         self._reading = 0

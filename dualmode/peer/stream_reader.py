@@ -8,33 +8,26 @@ from typing import Final, Protocol
 
 import trio
 
+from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.peer.append_stream import AppendDecoder
 from dualmode.peer.attached_stream import APPEND
 from dualmode.peer.data_dir_identity import HEADER
-from dualmode.peer.dial import OpenedStream, opened_stream
+from dualmode.peer.dial import opened_stream
 from dualmode.peer.identity_headers import VERSION, request_fields
+from dualmode.peer.inbound_stream import InboundStream
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
 from dualmode.peer.message_stream import MessageDecoder
 from dualmode.peer.peer_counters import PeerCounters
-from dualmode.raft import Message
 from dualmode.urls import Url, parse_url
 
 #: etcd dials a stream again after this long.
 PEER_REDIAL_SECONDS: Final = 0.1
-#: How much later the silence of a stream may be noticed, so that its deadline is not moved for every message.
-PEER_READ_SLACK_SECONDS: Final = 0.5
 
 
 #: What ends a stream, and is tried again.
 FAULTS: Final = (PeerError, OSError, trio.TooSlowError, trio.ClosedResourceError, ValueError)
-
-
-class Decoder(Protocol):
-    """Of either kind of stream."""
-
-    def feed(self, data: bytes) -> list[Message]: ...
 
 
 class Peer(Protocol):
@@ -66,6 +59,7 @@ class StreamReader:
         peer: Peer,
         identity: PeerIdentity,
         receiver: RaftReceiver,
+        polling: Polling,
         tls: ClientTls | None,
         start_task: Callable[..., object],
         read_seconds: float,
@@ -74,6 +68,7 @@ class StreamReader:
         self._peer = peer
         self._identity = identity
         self._receiver = receiver
+        self._polling = polling
         self._tls = tls
         self._start_task = start_task
         self._read_seconds = read_seconds
@@ -110,28 +105,19 @@ class StreamReader:
                 return
             if self._peer.is_kept_apart(stream.get(HEADER), answers=True):
                 return
-            decoder: Decoder = (
+            decoder = (
                 AppendDecoder(self._identity.member_id, self._peer.member_id) if kind == APPEND else MessageDecoder()
+            )
+            inbound = InboundStream(
+                stream.socket_stream, stream.body, decoder, self._receiver, self._peer.counters, self._polling
             )
             self._peer.began(kind)
             reason = "it has ended the stream"
             try:
-                await self._read(stream, decoder)
+                await inbound.run(stream.buffered, self._read_seconds)
             except trio.TooSlowError:
                 reason = f"it has said nothing for {self._read_seconds:g} s"
             except FAULTS as error:
                 reason = reason_of(error)
             finally:
                 self._peer.ended(reason)
-
-    async def _read(self, stream: OpenedStream, decoder: Decoder) -> None:
-        receive, counters = self._receiver.receive, self._peer.counters
-        with trio.fail_after(self._read_seconds) as silence:
-            while data := await stream.read():
-                # Moving a deadline costs something: not for every message, so it lies a little late.
-                now = trio.current_time()
-                if silence.deadline - now < self._read_seconds:
-                    silence.deadline = now + self._read_seconds + PEER_READ_SLACK_SECONDS
-                counters.received_bytes += len(data)
-                for message in decoder.feed(data):
-                    receive(message)

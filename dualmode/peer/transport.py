@@ -16,6 +16,7 @@ import trio
 
 from dualmode import limits
 from dualmode.edge.connection_pool import KeptConnections
+from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
 from dualmode.peer.append_stream import EntryBlocks
@@ -58,6 +59,7 @@ class PeerTransport:
     def __init__(
         self,
         identity: PeerIdentity,
+        polling: Polling,
         *,
         snapshot_dir: Path,
         stream_tls: ClientTls | None = None,
@@ -79,6 +81,7 @@ class PeerTransport:
         self.peers: dict[int, RemotePeer] = {}
         #: Of the streams of appends to all of them.
         self.entry_blocks = EntryBlocks()
+        self._polling = polling
         self._stream_tls = stream_tls
         self._call_tls = call_tls
         self._read_seconds = read_seconds
@@ -118,6 +121,7 @@ class PeerTransport:
             tuple(peer_urls),
             self.identity,
             self.receiver,
+            self._polling,
             self._stream_tls,
             self._client,
             self.start_soon,
@@ -240,6 +244,7 @@ class PeerTransport:
         try:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self._tasks.run, nursery)
+                nursery.start_soon(self._polling.run)
                 while self._readers:
                     nursery.start_soon(self._readers.pop(0))
                 nursery.start_soon(self._beat)

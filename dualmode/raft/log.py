@@ -280,11 +280,6 @@ class Log:
         self.applying_size = max(self.applying_size - self._bounded_size(entries), 0)
         self.applying_paused = self.applying_size >= self.max_applying_size
 
-    def acknowledge_alone(self, index: int) -> None:
-        """Entries up to `index` are in the storage, committed and applied, without having been here."""
-        self.unstable.offset = self.unstable.in_progress = index + 1
-        self.commit = self.applying = self.applied = index
-
     def hold(self, index: int) -> None:
         """What was handed out behind `index` could not be applied yet: it is handed out again when the log is held no
         more."""

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.raft import alone, membership, proposals
+from dualmode.raft import membership, proposals
 from dualmode.raft.conf_change import AnyConfChange
 from dualmode.raft.config import Config
 from dualmode.raft.core import Core, RandomTimeout
@@ -289,23 +289,6 @@ class RawNode:
     def go_on_applying(self) -> None:
         """The owner can apply committed entries again."""
         self.core.log.is_held = False
-
-    # --- past the cycle, while there is nobody else -----------------------------------------------------------
-
-    def entries_alone(self, batch: Sequence[bytes]) -> list[Entry]:
-        """The next entries, with this data, for an owner that makes them durable and applies them before it does
-        anything else with this node, and then calls `acknowledge_alone`; or forgets them. None: the cycle has
-        to do it."""
-        if self._outstanding is not None or not alone.is_alone(self.core):
-            return []
-        return alone.next_entries(self.core, batch)
-
-    def acknowledge_alone(self, entries: Sequence[Entry]) -> HardState:
-        """What `entries_alone` gave is in the storage, and applied. Returns the hard state, which can be written with
-        the next entries."""
-        alone.acknowledge(self.core, entries[-1].index)
-        self._shown_hard = self.core.hard_state()
-        return self._shown_hard
 
 
 def _check_from_peer(message: Message) -> None:

@@ -17,7 +17,6 @@ import trio
 from dualmode.edge.address import listen_sockets
 from dualmode.edge.listener import bind_all
 from dualmode.edge.options import ServerOptions
-from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.http.engines import ENGINES
 from dualmode.http.native import Http2Options, ServerConnection
@@ -34,7 +33,6 @@ async def serving(
     options: ServerOptions | None = None,
     http2: Http2Options | None = None,
     close: bool = True,
-    polling: Polling | None = None,
     time_limit_seconds: float = 20,
 ) -> AsyncIterator[tuple[Server, str]]:
     """A running server and the address of its first listener."""
@@ -43,7 +41,6 @@ async def serving(
     if options.http2 is ServerConnection:
         options = replace(options, http2=lambda classify: ENGINES[engine].server(classify, http2 or Http2Options()))
     server = Server(listeners, mux, options)
-    server.polling = polling or server.polling
     with trio.fail_after(time_limit_seconds):
         async with trio.open_nursery() as nursery:
             await nursery.start(server.run)

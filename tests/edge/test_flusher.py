@@ -1,16 +1,9 @@
 """When marked connections are flushed."""
 
-import pytest
 import trio
 import trio.testing
 
-from dualmode.edge.connection import LONG_ANSWER_BYTES
 from dualmode.edge.flusher import Flusher
-from dualmode.edge.mux import MuxBuilder
-from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link
-from tests.edge.peers import dial, serving
-from tests.edge.toy import OK, Whole
 
 
 class Recorder:
@@ -22,20 +15,6 @@ class Recorder:
     def flush(self) -> None:
         self.is_dirty = False
         self.notes.append(self.name)
-
-    def send_now(self) -> None:
-        self.notes.append(f"{self.name} now")
-
-
-async def test_what_leaves_early_is_flushed_all_the_same() -> None:
-    notes: list[str] = []
-    flusher, a, b = Flusher(), Recorder("a", notes), Recorder("b", notes)
-    with flusher:
-        flusher.mark(a)
-        flusher.send_now()
-        flusher.mark(b)
-        flusher.mark(a)
-    assert notes == ["a now", "a", "b"]
 
 
 async def test_a_connection_is_flushed_once_however_often_it_is_marked() -> None:
@@ -125,17 +104,13 @@ async def test_a_flusher_can_be_started_again_after_its_nursery() -> None:
     assert notes == ["a", "a"]
 
 
-@pytest.mark.parametrize("size_bytes", [5, LONG_ANSWER_BYTES])
-async def test_what_is_answered_after_the_flusher_fell_silent_does_not_leave(size_bytes: int) -> None:
-    answered = trio.Event()
-
-    def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        server.flusher.is_silent = True
-        link.respond(stream_id, OK, bytes(size_bytes))
-        answered.set()
-
-    async with serving(MuxBuilder().path(b"/", Whole(answer)).build()) as (server, address):
-        client = await dial(address)
-        await client.send_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n")
-        await answered.wait()
-    assert await client.receive_some() == b""
+def test_a_deferred_callback_runs_once_at_the_end_of_the_round() -> None:
+    flusher, calls = Flusher(), list[str]()
+    assert not flusher.call_after_round(lambda: calls.append("outside"))
+    for _ in range(2):
+        flusher.begin_round()
+        if not calls:
+            assert flusher.call_after_round(lambda: calls.append("inside"))
+            assert calls == []
+        flusher.end_round()
+    assert calls == ["inside"]

@@ -1,7 +1,6 @@
-"""What is watched in `Polling` is called for its socket's bytes, until it is forgotten."""
+"""`Polling` calls the callback of each readable socket until the socket is forgotten."""
 
-import itertools
-import select
+import contextlib
 import socket
 from collections.abc import Callable
 
@@ -9,12 +8,8 @@ import pytest
 import trio
 import trio.testing
 
-from dualmode.edge.mux import MuxBuilder
-from dualmode.edge.polling import POLLING_TURN_SECONDS, Polling
-from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Sink
-from tests.edge.peers import H2Peer, dial, serving, until
-from tests.edge.toy import OK, Notes, Streamed, Whole, echo
+from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 
 
 def pair() -> tuple[socket.socket, socket.socket]:
@@ -30,7 +25,7 @@ def reading(sock: socket.socket, heard: list[bytes]) -> Callable[[], None]:
 
 @pytest.fixture
 async def polling(nursery: trio.Nursery) -> Polling:
-    polling = Polling()
+    polling = Polling(Flusher())
     nursery.start_soon(polling.run)
     return polling
 
@@ -108,7 +103,7 @@ async def test_a_closed_socket_is_not_watched(polling: Polling) -> None:
 
 
 async def test_nothing_is_watched_when_polling_has_ended() -> None:
-    polling, (ours, theirs) = Polling(), pair()
+    polling, (ours, theirs) = Polling(Flusher()), pair()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(polling.run)
         polling.watch(ours, lambda: None)
@@ -119,102 +114,45 @@ async def test_nothing_is_watched_when_polling_has_ended() -> None:
     polling.forget(ours)  # nothing happens
 
 
-class Client:
-    """Asks again as soon as it is answered, `questions` times, and is answered at once."""
-
-    def __init__(self, polling: Polling, questions: int) -> None:
-        self.polling, self.questions = polling, questions
-        self.ours, self.theirs = pair()
-        self.notes: list[str] = []
-        polling.watch(self.ours, self.answer)
-
-    def ask(self) -> None:
-        self.questions -= 1
-        self.theirs.send(b"?")
-
-    def answer(self) -> None:
-        self.ours.recv(1)
-        self.notes.append("answer")
-        self.polling.answered += 1
-        if self.questions:
-            self.ask()
-
-    async def note_turns(self) -> None:
-        """What every other task of the loop would see."""
-        while self.questions:
-            await trio.lowlevel.checkpoint()
-            self.notes.append("turn")
-
-
-async def test_who_asks_again_at_once_is_answered_in_the_same_turn_but_not_for_ever(nursery: trio.Nursery) -> None:
-    in_a_row, readings = 8, itertools.count()
-    polling = Polling(clock=lambda: next(readings) * POLLING_TURN_SECONDS / (in_a_row - 0.5))
-    nursery.start_soon(polling.run)
-    client = Client(polling, 10 * in_a_row)
-    client.ask()
-    await client.note_turns()
+async def test_a_second_user_takes_over_when_the_first_one_ends(nursery: trio.Nursery) -> None:
+    polling, (ours, theirs), heard = Polling(Flusher()), pair(), list[bytes]()
+    polling.watch(ours, reading(ours, heard))
+    async with trio.open_nursery() as first:
+        first.start_soon(polling.run)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.start_soon(polling.run)
+        await trio.testing.wait_all_tasks_blocked()
+        first.cancel_scope.cancel()
+    theirs.send(b"x")
     await trio.testing.wait_all_tasks_blocked(0.01)
-    runs = "".join("a" if note == "answer" else " " for note in client.notes).split()
-    assert sum(len(run) for run in runs) == 10 * in_a_row
-    # Tasks run in any order within a turn, so there may be two turns of the polling between two of another task.
-    assert {len(run) for run in runs} <= {in_a_row, 2 * in_a_row}
+    assert heard == [b"x"]
 
 
-class CountingEpoll:
-    """Counts how often somebody has waited in it."""
+async def test_an_urgent_socket_does_not_wait_behind_a_backlog(nursery: trio.Nursery) -> None:
+    polling, pairs, heard = Polling(Flusher(), reads_per_round=2), [pair() for _ in range(10)], list[bytes]()
+    for ours, theirs in pairs:
+        polling.watch(ours, reading(ours, heard))
+        theirs.send(b"x")
+    urgent, sender = pair()
 
-    def __init__(self) -> None:
-        self.epoll, self.waits = select.epoll(), 0
+    def read_urgent() -> None:
+        with contextlib.suppress(BlockingIOError):
+            heard.append(urgent.recv(1))
 
-    def poll(self, timeout: float, most: int) -> list[tuple[int, int]]:
-        self.waits += timeout > 0
-        return self.epoll.poll(timeout, most)
-
-    def __getattr__(self, name: str) -> object:
-        return getattr(self.epoll, name)
-
-
-async def test_the_next_request_is_waited_for_when_the_last_is_answered() -> None:
-    epoll = CountingEpoll()
-
-    def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
-        return Notes(link, stream_id)
-
-    def reply(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        link.respond(stream_id, OK, b"answer")
-
-    builder = MuxBuilder().path(b"/whole", Whole(reply)).path(b"/parked", Whole(park)).path(b"/echo", Streamed(echo))
-    # The clock stands still: how long an answer takes here is not to end a turn.
-    polling = Polling(most_skipped=0, make_epoll=lambda: epoll, clock=lambda: 0.0)
-    async with serving(builder.build(), polling=polling) as (_, address):
-        peer = H2Peer(await dial(address))
-
-        async def waits_after_sending() -> int:
-            before = epoll.waits
-            await peer.flush()
-            await trio.testing.wait_all_tasks_blocked(0.01)
-            return epoll.waits - before
-
-        await peer.request(b"/whole")
-        peer.open(b"/whole")
-        assert await waits_after_sending() == 1
-        peer.open(b"/parked")
-        assert await waits_after_sending() == 0
-        stream_id = peer.open(b"/echo", end=False)
-        await waits_after_sending()
-        peer.h2.send_data(stream_id, b"hello")
-        assert await waits_after_sending() == 1
-
-
-@pytest.mark.parametrize(("askers", "is_waited_for"), [(1, True), (2, False)])
-async def test_who_is_not_alone_is_not_waited_for(nursery: trio.Nursery, askers: int, is_waited_for: bool) -> None:
-    """What threads have done for one of them would wait as well."""
-    epoll = CountingEpoll()
-    polling = Polling(most_skipped=0, make_epoll=lambda: epoll)
+    polling.watch(urgent, read_urgent, is_urgent=True)
+    sender.send(b"!")
     nursery.start_soon(polling.run)
-    clients = [Client(polling, 0) for _ in range(askers)]
-    for number in range(10):
-        client = clients[number % askers]
-        client.theirs.send(b"?")
-        await until(lambda client=client, number=number: len(client.notes) > number // askers)
-    assert (epoll.waits > 0) is is_waited_for
+    await trio.testing.wait_all_tasks_blocked(0.01)
+    assert heard == [b"x"] * 2 + [b"!"] + [b"x"] * 8
+
+
+async def test_a_busy_socket_alternates_with_a_runnable_task(polling: Polling) -> None:
+    (ours, theirs), notes = pair(), list[str]()
+    theirs.send(b"x")
+    polling.watch(ours, lambda: notes.append("r"))  # It never reads, so the socket stays readable.
+    for _ in range(20):
+        await trio.lowlevel.checkpoint()
+        notes.append("t")
+    polling.forget(ours)
+    assert "rrr" not in "".join(notes)
+    assert notes.count("r") >= 15

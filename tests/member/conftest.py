@@ -2,8 +2,8 @@
 
 import math
 import os
-from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
@@ -38,6 +38,17 @@ class Room:
 
     def __call__(self, directory: Path) -> os.statvfs_result:
         return os.statvfs_result((1, 1, 100, 0, 0 if self.is_full else 50, 0, 0, 0, 0, 255))
+
+
+@contextmanager
+def read_round(member: MemberServer) -> Iterator[None]:
+    """Run the block as a round of socket reads, at whose end the replica processes what the block has proposed."""
+    member.flusher.begin_round()
+    try:
+        with member.flusher:
+            yield
+    finally:
+        member.flusher.end_round()
 
 
 class StartMember(Protocol):

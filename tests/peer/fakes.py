@@ -13,8 +13,10 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.edge.address import listen_sockets
+from dualmode.edge.flusher import Flusher
 from dualmode.edge.listener import bind_all
 from dualmode.edge.options import ServerOptions
+from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ClientTls, ServerTls
 from dualmode.errors import DualmodeError
@@ -148,6 +150,7 @@ async def speaking(
     snapshot_dir.mkdir(exist_ok=True)
     transport = PeerTransport(
         PeerIdentity(member_id, cluster_id, (url,), version),
+        Polling(Flusher()),
         snapshot_dir=snapshot_dir,
         stream_tls=client_tls() if client_tls else None,
         call_tls=client_tls() if client_tls else None,

@@ -119,7 +119,7 @@ class Network:
         message = decode_message(body)
         self.trace.note("deliver", f"{message.type.name} {_short(message)}")
         life.transport.heard_of(sender)
-        life.receiver.receive(message)
+        life.read(lambda: life.receiver.receive(message))
 
     def _tell_removed(self, sender: int, to: int) -> None:
         if self.reaches(sender, to):

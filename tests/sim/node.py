@@ -31,8 +31,6 @@ from tests.sim.plan import Plan
 from tests.sim.trace import Trace
 
 _DATE_SECONDS = 1_700_000_000.0
-#: Between two looks whether what a member has said leaves it.
-_LOOK_SECONDS = 0.01
 
 
 class LostError(Exception):
@@ -65,8 +63,7 @@ class Life:
         self.scope = trio.CancelScope()
         #: Cancelled at the crash, in whatever task they are: streams of clients.
         self.streams: dict[Any, None] = {}
-        #: What streams were told while nothing leaves the member.
-        self.unsaid: list[Callable[[], None]] = []
+        self._dice = random.Random(f"reads {node.plan.seed} {node.name} {number}")
         self._open(random.Random(f"{node.plan.seed} {node.name} {number}"))
 
     def _open(self, dice: random.Random) -> None:
@@ -131,7 +128,7 @@ class Life:
 
     def _observe(self, observer: Observer) -> None:
         passes: Any = self.member.replica._passes
-        run, publish, tell = passes.run, passes._publish, passes.tell
+        run, publish = passes.run, passes._publish
         storage: Any = self.opened.raft_storage
         append = storage.append
 
@@ -144,30 +141,12 @@ class Life:
             observer.on_commits(self, commits)
             publish(commits)
 
-        untold: list[Any] = []
-
-        def ran(entries: list[Any], make_durable: Callable[[], bool] | None = None) -> None:
-            def note_durable() -> bool:
-                if make_durable is not None and not make_durable():
-                    untold.extend(entries)
-                    return False
-                observer.on_applying(self, entries)
-                return True
-
-            run(entries, note_durable)
-            if not untold:
-                observer.on_applied(self)
-
-        def told() -> None:
-            observer.on_applying(self, untold[:])
-            untold.clear()
-            unsaid, self.unsaid = self.unsaid, []
-            for say in unsaid:
-                say()
-            tell()
+        def ran(entries: list[Any]) -> None:
+            observer.on_applying(self, entries)
+            run(entries)
             observer.on_applied(self)
 
-        passes.run, passes.tell, passes._publish, storage.append = ran, told, published, logged
+        passes.run, passes._publish, storage.append = ran, published, logged
         observer.on_opened(self)
 
     async def live(self) -> None:
@@ -223,9 +202,7 @@ class Life:
         self.node.disk.crash(is_power_cut)
         self.scope.cancel()
 
-    async def call(
-        self, handler: Callable[[Any, bytes], None], message: bytes, timeout_seconds: float = 2.0, client: object = None
-    ) -> bytes:
+    async def call(self, handler: Callable[[Any, bytes], None], message: bytes, timeout_seconds: float = 2.0) -> bytes:
         """A client's unary call. Raises the call's `RpcError`, or `LostError`."""
         network = self.node.network
         await trio.sleep(network.delay_seconds)
@@ -234,11 +211,9 @@ class Life:
         refusal, answer = None, b""
         with trio.move_on_after(timeout_seconds) as scope:
             try:
-                answer = await self._call(handler, message, client)
+                answer = await self._call(handler, message)
             except RpcError as error:
                 refusal = error
-            while self.member.flusher.is_silent:  # noqa: ASYNC110 - the wire is what is simulated here
-                await trio.sleep(_LOOK_SECONDS)
             await trio.sleep(network.delay_seconds)
         # What a process says while it dies reaches nobody.
         if scope.cancelled_caught or not self.is_alive:
@@ -247,13 +222,21 @@ class Life:
             raise refusal
         return answer
 
-    async def _call(self, handler: Callable[[Any, bytes], None], message: bytes, client: object) -> bytes:
-        """As a connection does it: what can be answered at once is, at the end of the read."""
-        call, flusher = LocalCall(), self.member.flusher
-        flusher.reader = client or call
-        with flusher:
-            handler(call, message)
+    async def _call(self, handler: Callable[[Any, bytes], None], message: bytes) -> bytes:
+        call = LocalCall()
+        self.read(lambda: handler(call, message))
         return await call.result()
+
+    def read(self, handle: Callable[[], None]) -> None:
+        """Run `handle` as a socket read. Most are processed at once; the others wait for the task and form batches."""
+        flusher, is_round = self.member.flusher, self._dice.random() < 0.7
+        if is_round:
+            flusher.begin_round()
+        try:
+            with flusher:
+                handle()
+        finally:
+            flusher.end_round()
 
 
 class Node:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import Any
 
 import trio
@@ -102,9 +101,7 @@ class ClientStream:
     def send_now(self, message: bytes) -> None:
         if not self.is_open:
             return
-        if self._life.member.flusher.is_silent:
-            self._life.unsaid.append(partial(self.send_now, message))
-        elif self._unread is None:
+        if self._unread is None:
             self._on_message(bytes(message))
         else:
             self._unread.append(bytes(message))

@@ -34,12 +34,12 @@ async def any_life(world: World, dice: random.Random) -> Life:
     return dice.choice(lives)
 
 
-async def ask(history: History, life: Life, draw: Callable[[int], Any], client: object = None) -> Operation:
+async def ask(history: History, life: Life, draw: Callable[[int], Any]) -> Operation:
     """Sends the KV request that `draw` makes for the number of the operation, notes its outcome and gives it."""
     operation = history.begin(draw)
     name, response_class = _RESPONSES[type(operation.request)]
     try:
-        answer = await life.call(getattr(life.member.kv, name), operation.request.SerializeToString(), client=client)
+        answer = await life.call(getattr(life.member.kv, name), operation.request.SerializeToString())
     except LostError:
         history.failed(operation, None)
     except RpcError as error:
@@ -64,7 +64,7 @@ class Writer:
         world, dice = self._world, self._dice
         while not world.is_over.is_set():
             life = await any_life(world, dice)
-            operation = await ask(self._history, life, self._traffic.draw, self)
+            operation = await ask(self._history, life, self._traffic.draw)
             if operation.ending is Ending.DONE:
                 self._traffic.learn(operation.response)
             await trio.sleep(dice.expovariate(1 / 0.03))

@@ -48,7 +48,6 @@ class Passes:
         waiting: WaitingProposals,
         changes: ProposedChanges,
         publish: Callable[[list[Commit]], None],
-        send_now: Callable[[], None],
     ) -> None:
         self._node = node
         self._applier = applier
@@ -56,19 +55,11 @@ class Passes:
         self._waiting = waiting
         self._changes = changes
         self._publish = publish
-        self._send_now = send_now
         #: The configuration as of the applied index.
         self.conf_state = conf_state
-        #: Of a pass whose entries the log has not synced yet, since the disk is full.
-        self._untold: tuple[Answers, list[Commit]] = ([], [])
 
-    def run(self, entries: list[Entry], make_durable: Callable[[], bool] | None = None) -> None:
-        """One pass over `entries`; answers whoever proposed them here.
-
-        Entries that are not on the disk for good yet come with `make_durable`, which waits until they are. Before that
-        the store is not written and nobody answered. Their answers leave first of all: somebody waits for them alone.
-        It says False when the disk has no room for them; then `tell` is to be called when it has.
-        """
+    def run(self, entries: list[Entry]) -> None:
+        """Apply `entries` as one store batch, then respond to the requests that were proposed on this member."""
         store, applier, waiting = self._store, self._applier, self._waiting
         answers: Answers = []
         applied_before = store.applied_index
@@ -85,28 +76,11 @@ class Passes:
                 self._apply_unknown(entry, answers)
         last = entries[-1]
         if last.index > applied_before:
-            store.seal_pass(last.index, last.term)
+            commits = store.end_pass(last.index, last.term)
         else:
-            store.seal_pass(applied_before, store.applied_term)
-        if make_durable is None:
-            commits = store.write_sealed()
-            _answer(answers)
-        elif make_durable():
-            _answer(answers)
-            self._send_now()
-            commits = store.write_sealed()
-        else:
-            self._untold = answers, store.postpone_sealed()
-            return
-        if commits:  # behind the answers: whoever writes need not wait until thousands have heard of it
-            self._publish(commits)
-
-    def tell(self) -> None:
-        """What became of entries that are durable at last."""
-        (answers, commits), self._untold = self._untold, ([], [])
-        self._store.backend.may_write_postponed = True
+            commits = store.end_pass(applied_before, store.applied_term)
         _answer(answers)
-        if commits:
+        if commits:  # behind the answers: whoever writes need not wait until thousands have heard of it
             self._publish(commits)
 
     def _apply_unknown(self, entry: Entry, answers: Answers) -> None:
@@ -172,6 +146,14 @@ class Applying:
         self._moved = Signal()
         self._on_applied = on_applied
 
+    def apply_now(self, entries: list[Entry]) -> bool:
+        """Apply `entries` if they fit into one batch and nothing has to be waited for; return whether they did."""
+        count = len(entries)
+        if count > limits.PROPOSALS_PER_BATCH or self.long.short(entries) < count or not self._store.backend.can_write:
+            return False
+        self.apply(entries)
+        return True
+
     async def apply_all(self, entries: list[Entry]) -> int:
         """Usually one pass. After a restart there may be thousands of entries: others get the loop in between. Gives
         the index up to which all is applied: what comes behind has to be prepared first."""
@@ -191,22 +173,16 @@ class Applying:
             start += len(piece)
         return entries[-1].index
 
-    def apply(self, entries: list[Entry], make_durable: Callable[[], bool] | None = None) -> None:
+    def apply(self, entries: list[Entry]) -> None:
         """One pass; then everybody is answered who waited for it. See `Passes.run`."""
         self._flusher.is_gathering = True
-        self._passes.run(entries, make_durable)
+        self._passes.run(entries)
         store = self._store
         self._counters.applied_index = entries[-1].index
         self._moved.set()
         for read in self._reads.applied(store.applied_index):
             read.serve()
         self._on_applied()
-        self._flusher.flush()
-
-    def tell(self) -> None:
-        """See `Passes.tell`."""
-        self._flusher.is_gathering = True
-        self._passes.tell()
         self._flusher.flush()
 
     def installed(self, conf_state: ConfState) -> None:

@@ -61,8 +61,8 @@ class LogWriter:
         self._is_behind = False
         #: Whether that is since there is no room.
         self._lacks_room = False
-        #: Whether something was appended that `sync_at_once` has to make durable.
-        self.owes_sync = False
+        #: Whether `write_now` has appended a Ready and found no disk space to sync it.
+        self._owes_sync = False
         #: Indexes of changes of members that the log has, and no commit index that it has covers.
         self._changes = _uncommitted_changes(storage)
 
@@ -75,58 +75,38 @@ class LogWriter:
         """Whether a change of members may be applied once this has been written, and nobody may hear of it before."""
         return bool(self._changes) and ready.hard_state is not None and ready.hard_state.commit >= self._changes[0]
 
-    # --- At once, where nobody is at work -----------------------------------------------------------------------
+    def write_now(self, ready: Ready, is_alone: bool) -> bool:
+        """Persist `ready` on the event loop if that is expected to be quick. If this returns False, call `write`.
 
-    def is_quick(self, for_one_client: bool) -> bool:
-        """Whether a write can begin now, and is expected to be over before anybody notices that the loop stands still;
-        `for_one_client`: before anybody but this one does."""
+        `is_alone` means that no other client would be delayed, which makes a longer sync acceptable.
+        """
+        settles_change = self.settles_change(ready)
+        if not ready.entries and not ready.must_sync and not settles_change:
+            self._take_state(ready)
+            return True
         disk = self._disk_sync
-        return (
-            (disk.is_quick or (for_one_client and disk.is_bearable))
-            and not self._wal.is_full
-            and not self._turn.locked()
-        )
-
-    def append_at_once(self, entries: list[Entry]) -> bool:
-        """Appends here and now what nobody else has to agree on; False when the disk is full, and nothing was written.
-        Nobody may hear of it, and the store may not have it, before `sync_at_once`."""
-        if self._append(entries) is None:
+        if self._turn.locked() or self._wal.is_full or not (disk.is_quick or (is_alone and disk.is_bearable)):
             return False
-        if self._fsync:
-            self._wal.begin_sync()
-            self.owes_sync = True
-        self._keep(entries)
-        return True
-
-    def sync_at_once(self) -> bool:
-        """Makes durable what `append_at_once` has appended, here and now. False when the disk is full, which some file
-        systems say no sooner: `sync_owed` waits for room."""
-        if self.owes_sync:
+        self._take_state(ready)
+        must_sync = self._append(ready.entries)
+        if must_sync is None:
+            return False
+        if (must_sync or settles_change) and self._fsync:
             try:
-                self._disk_sync.sync_inline(self._wal.sync)
-            except NoSpaceError as error:
+                disk.sync_inline(self._wal.sync)
+            except NoSpaceError as error:  # Some file systems report a full disk only now.
                 self._note_room(error)
+                self._owes_sync = True
                 return False
-            self.owes_sync = False
+        self._keep(ready.entries)
         return True
-
-    async def sync_owed(self) -> None:
-        """Makes durable what `sync_at_once` could not."""
-        async with self._turn:
-            await self._sync()
-        self.owes_sync = False
-
-    def take_hard_state(self, hard_state: HardState) -> None:
-        """It goes with the next batch."""
-        self._storage.set_hard_state(hard_state)
-        self._unsaved = hard_state
-
-    # --- In turn --------------------------------------------------------------------------------------------------
 
     async def write(self, ready: Ready) -> None:
-        """Writes and syncs, waiting for the disk and, as long as it takes, for room on it."""
-        settles_change = self.settles_change(ready)
-        self._take_state(ready)
+        """Persist `ready`, waiting for the disk and, for as long as it takes, for free space on it."""
+        settles_change, is_appended = self.settles_change(ready), self._owes_sync
+        self._owes_sync = False
+        if not is_appended:
+            self._take_state(ready)
         if not ready.entries and not ready.must_sync and not settles_change:
             return
         if self._turn.locked():
@@ -134,7 +114,7 @@ class LogWriter:
         else:
             self._turn.acquire_nowait()
         try:
-            must_sync = self._append(ready.entries)
+            must_sync = True if is_appended else self._append(ready.entries)
             while must_sync is None:
                 await trio.sleep(self._full_retry_seconds)
                 must_sync = self._append(ready.entries)
@@ -205,7 +185,8 @@ class LogWriter:
 
     def _take_state(self, ready: Ready) -> None:
         if ready.hard_state is not None:
-            self.take_hard_state(ready.hard_state)
+            self._storage.set_hard_state(ready.hard_state)
+            self._unsaved = ready.hard_state
         if ready.entries or ready.snapshot is not None:
             self._is_behind = True
 

@@ -89,8 +89,6 @@ class PendingRequests:
         self._next_request_id = next_request_id
         self._flush = flush
         self._wake = wake
-        #: Called when the first of some proposals waits.
-        self.on_proposal = wake
         self._admit = admit
         self.incoming = IncomingProposals()
         self.waiting = WaitingProposals()
@@ -148,7 +146,7 @@ class PendingRequests:
     ) -> None:
         incoming = self.incoming.proposals
         if not incoming:  # else the replica knows, or cannot propose before it hears of something else
-            self.on_proposal()
+            self._wake()
         incoming.append(Proposal(data, kind, request, reply, self._deadlines.deadline, caller, request_id, term))
 
     def propose_change(self, change: ConfChange, reply: Reply) -> None:

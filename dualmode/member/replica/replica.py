@@ -17,6 +17,7 @@ from typing import Any, Final
 
 import trio
 
+from dualmode import errors
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.applying import Applying, Passes
@@ -27,15 +28,16 @@ from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.peer_messages import PeerMessages
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.pending_requests import PendingRequests
-from dualmode.member.replica.raft_cycle import RaftCycle
 from dualmode.member.replica.replica_counters import ReplicaCounters
-from dualmode.member.replica.single_writes import SingleWrites
-from dualmode.member.replica.trace import Trace
+from dualmode.member.replica.trace import Trace, tell_slow
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.conf_changes import changes_members
 from dualmode.raft import (
     ConfState,
+    Entry,
+    Message,
+    MessageType,
     ProgressState,
     ProposalDropped,
     RawNode,
@@ -55,7 +57,29 @@ LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
 #: How often the file system is asked: who fills a disk is quick.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
+#: WAL writes without a read from a second client connection, after which the first client counts as alone.
+WRITES_UNTIL_ALONE: Final = 16
+#: A write of more entries than this serves concurrent requests, even if they share a connection.
+_ENTRIES_WHEN_ALONE: Final = 2
+
+#: When the messages of a Ready may be sent.
+_BEFORE_WRITE: Final = 0
+_AFTER_WRITE: Final = 1
+_AFTER_APPLY: Final = 2
+
 _log = log.get("replica")
+
+
+class _Batch:
+    """A Ready and the progress of its handling."""
+
+    __slots__ = ("is_written", "ready", "send_stage", "trace")
+
+    def __init__(self, ready: Ready, send_stage: int) -> None:
+        self.ready = ready
+        self.send_stage = send_stage
+        self.trace = Trace()
+        self.is_written = False
 
 
 class LateHeartbeats:
@@ -132,18 +156,20 @@ class Replica:
             wake=self._wake_up,
             admit=admit,
         )
-        self._passes = Passes(node, conf_state, applier, pending.waiting, pending.changes, publish, flusher.send_now)
+        self._passes = Passes(node, conf_state, applier, pending.waiting, pending.changes, publish)
         #: What is committed reaches the store here.
         long = LongRequests(applier, pending.waiting)
         self.applying = Applying(store, self._passes, pending.reads, counters, flusher, long, on_applied)
-        self._cycle = RaftCycle(
-            node, pending, self.leadership, applier, self._passes, counters, slow_apply_seconds, self._wake_up
-        )
-        #: What goes past the task.
-        self.single_writes = SingleWrites(
-            node, self._cycle, pending, log_writer, self.applying, store, flusher, self._wake_up
-        )
-        pending.on_proposal = self.single_writes.on_proposal
+        self._slow_apply_seconds = slow_apply_seconds
+        #: The batch that the task has to complete, because it involves waiting. Nothing else is processed until then.
+        self._blocked: _Batch | None = None
+        #: Whether `_after_reads` may process: true while `run` is running and nothing has failed.
+        self._is_running = False
+        #: An exception from `_after_reads`, which the task raises.
+        self._error: Exception | None = None
+        self._client_switches = 0
+        self._writes_until_alone = 0
+        self._after_reads_callback: Callable[[], None] = self._after_reads
         self._wake = WakeUp()
         #: What the transport and the node say to each other.
         self.peer_messages = PeerMessages(
@@ -178,7 +204,8 @@ class Replica:
     @property
     def has_sole_voter(self) -> bool:
         """Whether this member decides alone."""
-        return self._cycle.has_sole_voter
+        conf_state = self._passes.conf_state
+        return conf_state.voters == (self.node.id,) and not conf_state.voters_outgoing
 
     @property
     def is_learner(self) -> bool:
@@ -198,27 +225,56 @@ class Replica:
         self._wake_up()
 
     def _wake_up(self) -> None:
-        self._wake.set()
+        """Have pending work processed: at the end of the current round of reads if there is one, else by the task."""
+        if not self._flusher.call_after_round(self._after_reads_callback):
+            self._wake.set()
+
+    def _after_reads(self) -> None:
+        """Process what a round of reads has brought, without a task switch."""
+        if not self._is_running or self._blocked is not None:
+            return  # The task looks for work when it starts and when it has completed the blocked batch.
+        try:
+            self._process()
+        except Exception as error:  # A polling callback must not raise.
+            self._error, self._is_running = error, False
+        if self._error is not None or self._blocked is not None or self._has_work():
+            self._wake.set()
 
     # --- The task ----------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Works until cancelled. Raises `StorageError` when the disk does not take what it must."""
+        """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
             try:
-                # What is committed is applied first: before, the node does not even know that it is a voter.
-                await self._turn()
+                # The node does not know that it is a voter until the committed entries have been applied.
+                await self._work()
                 if self.has_sole_voter:
-                    # Nobody else could vote: waiting for an election timeout would only delay the start.
+                    # No other member can vote, so waiting for an election timeout would only delay the start.
                     self.node.campaign()
+                self._is_running = True
                 while True:
                     self._wake.clear()
-                    await self._turn()
-                    if not self._has_work():
-                        await self._wake.wait()
+                    await self._work()
+                    if self._has_work():
+                        self._wake.set()
+                    await self._wake.wait()
             finally:
+                self._is_running = False
                 self._stop()
+
+    async def _work(self) -> None:
+        """Process pending work, including the steps that involve waiting."""
+        if self._error is not None:
+            raise self._error
+        if self._blocked is None:
+            self._process()
+        while (batch := self._blocked) is not None:
+            await self._complete(batch)
+            self._blocked = None
+            self._handle_readies()
+        if self.applying.long.is_preparing:
+            await self._prepare()
 
     def _has_work(self) -> bool:
         if (
@@ -244,13 +300,10 @@ class Replica:
             self.leadership.tick()
             self._wake_up()
 
-    async def _turn(self) -> None:
-        """Everything there is to do now, up to the next wait."""
-        if self.single_writes.fault is not None:
-            raise self.single_writes.fault
-        self.single_writes.is_held = True
-        if self._log_writer.owes_sync:
-            await self.single_writes.wait_for_room()
+    # --- The write path ----------------------------------------------------------------------------------------
+
+    def _process(self) -> None:
+        """Feed Raft the ticks, messages and requests that have gathered, and handle the result as far as possible."""
         if self._ticks_due:
             self._ticks_due -= 1
             now, before = trio.current_time(), self._ticked_at
@@ -266,41 +319,137 @@ class Replica:
         if self._may_change_members:
             self._propose_change()
         if pending.incoming:
-            self._cycle.propose_batch()
-        if len(pending.reads):
-            self._ask_for_reads()
-        while (ready := self._cycle.next_ready()) is not None:
-            await self._act_on(ready)
-        if self.applying.long.is_preparing:
-            await self._prepare()
-        self.single_writes.is_held = False
+            self._propose_batch()
+        self._handle_readies()
 
-    async def _act_on(self, ready: Ready) -> None:
-        trace = Trace()
-        messages, is_leading = ready.messages, self.node.state is StateType.LEADER
-        settles_change = self._log_writer.settles_change(ready)
-        if messages and is_leading and not settles_change:
-            self._send(ready)
-        if ready.snapshot is not None:
-            await self.install(ready, ready.snapshot)
-            self.node.go_on_applying()  # what was being prepared is in the snapshot
+    def _propose_batch(self) -> None:
+        """Append waiting proposals to the leader's log, or forward them to the leader.
+
+        Without a leader, or during a leadership transfer, they keep waiting. No other member has seen them, so a later
+        attempt is safe.
+        """
+        if not self.leadership.takes_proposals:
+            return
+        node, pending = self.node, self.pending
+        if pending.incoming.has_bound:
+            term = node.term if node.state is StateType.LEADER else -1
+            pending.fail(pending.incoming.take_outdated(term), errors.LEADER_CHANGED)
+        batch = pending.incoming.take_batch()
+        if pending.incoming.may_be_given_up:
+            batch = pending.without_given_up(batch)
+        if not batch:
+            return
+        try:
+            if node.state is StateType.LEADER:
+                first_index = node.propose_many([proposal.data for proposal in batch])
+                pending.fail(pending.waiting.enter(first_index, node.term, batch), errors.LEADER_CHANGED)
+            else:
+                entries = [Entry(data=proposal.data) for proposal in batch]
+                node.step(Message(MessageType.PROPOSAL, sender=node.id, entries=entries))
+                pending.waiting.enter_forwarded(batch)
+        except ProposalDropped:
+            pending.incoming.put_back(batch)
+            self.leadership.refused()
+
+    def _handle_readies(self) -> None:
+        """Persist, send and apply until Raft has nothing left or a batch has to wait."""
+        node = self.node
+        while True:
+            self._ask_for_reads()
+            if not node.has_ready():
+                return
+            batch = self._begin(node.ready())
+            if not self._complete_now(batch):
+                self._blocked = batch
+                return
+
+    def _begin(self, ready: Ready) -> _Batch:
+        if ready.hard_state is not None and ready.hard_state.term != self.applier.headers.term:
+            self.applier.headers.term = ready.hard_state.term
+        if self.node.state is StateType.LEADER:
+            stage = _AFTER_WRITE if self._log_writer.settles_change(ready) else _BEFORE_WRITE
         else:
-            await self._log_writer.write(ready)
-        trace.step("wrote and synced the log")
-        # A vote, or a word that counts toward a quorum, must not leave before a change of who counts has been applied.
-        waits = not is_leading and changes_members(ready.committed_entries)
-        if messages and (settles_change if is_leading else not waits):
-            self._send(ready)
-        for state in ready.read_states:
-            self.pending.reads.on_index(state.context, state.index)
-        applied = None
-        if ready.committed_entries:
-            applied = await self.applying.apply_all(ready.committed_entries)
-        elif ready.read_states:
+            # A vote or an acknowledgement must not be sent before a change of the voters has been applied.
+            stage = (
+                _AFTER_APPLY if ready.committed_entries and changes_members(ready.committed_entries) else _AFTER_WRITE
+            )
+        batch = _Batch(ready, stage)
+        self._send(batch, _BEFORE_WRITE)
+        return batch
+
+    def _complete_now(self, batch: _Batch) -> bool:
+        """Complete `batch` without waiting. If this returns False, `_complete` continues where it stopped."""
+        ready = batch.ready
+        if ready.snapshot is not None or not self._log_writer.write_now(ready, self._is_alone(ready)):
+            return False
+        self._after_write(batch)
+        if ready.committed_entries and not self.applying.apply_now(ready.committed_entries):
+            return False
+        self._finish(batch, None)
+        return True
+
+    async def _complete(self, batch: _Batch) -> None:
+        ready = batch.ready
+        if not batch.is_written:
+            if ready.snapshot is not None:
+                await self.install(ready, ready.snapshot)
+                self.node.go_on_applying()  # The snapshot includes any entry that was being prepared.
+            else:
+                await self._log_writer.write(ready)
+            self._after_write(batch)
+        applied = await self.applying.apply_all(ready.committed_entries) if ready.committed_entries else None
+        self._finish(batch, applied)
+
+    def _is_alone(self, ready: Ready) -> bool:
+        """Return whether blocking the event loop to write `ready` would delay no client other than its own."""
+        if not ready.entries:
+            return False
+        if self._flusher.client_switches != self._client_switches or len(ready.entries) > _ENTRIES_WHEN_ALONE:
+            self._client_switches = self._flusher.client_switches
+            self._writes_until_alone = WRITES_UNTIL_ALONE
+        elif self._writes_until_alone:
+            self._writes_until_alone -= 1
+        return not self._writes_until_alone
+
+    def _after_write(self, batch: _Batch) -> None:
+        ready = batch.ready
+        batch.is_written = True
+        if ready.must_sync or ready.snapshot is not None:
+            batch.trace.step("wrote and synced the log")
+        self._send(batch, _AFTER_WRITE)
+        if ready.read_states:
+            for state in ready.read_states:
+                self.pending.reads.on_index(state.context, state.index)
             self.applying.serve_reads()
-        if waits:
-            self._send(ready)
-        self._cycle.finish(ready, trace, applied)
+
+    def _finish(self, batch: _Batch, applied: int | None) -> None:
+        """Report `batch` to Raft as done; with `applied`, its committed entries only up to that index."""
+        ready, trace = batch.ready, batch.trace
+        self._send(batch, _AFTER_APPLY)
+        trace.step("applied and answered")
+        self.node.advance(ready, applied)
+        self._note_leadership()
+        if trace.took_seconds() > self._slow_apply_seconds:
+            self.counters.slow_applies += 1
+            tell_slow(
+                _log,
+                trace.took_seconds(),
+                self._slow_apply_seconds,
+                entries_written=len(ready.entries),
+                entries_applied=len(ready.committed_entries),
+                steps=trace.lines(),
+            )
+
+    def _note_leadership(self) -> None:
+        # After a restart, the commit index in the WAL may be lower than what was acknowledged. The first entry of the
+        # new term brings it up to date.
+        node, pending = self.node, self.pending
+        is_up_to_date = self.store.applied_term == node.term
+        pending.can_read_now = node.leader == node.id and is_up_to_date and self.has_sole_voter
+        if self.leadership.look(pending.now):
+            self.counters.leader_changes += self.leadership.leader != 0  # Losing a leader does not count as a change.
+            pending.reads.ask_again()
+            self._wake_up()
 
     async def _prepare(self) -> None:
         """Some of what a long request needs; then it is everybody else's turn."""
@@ -312,10 +461,12 @@ class Replica:
                 self.node.go_on_applying()
         await trio.lowlevel.checkpoint()
 
-    def _send(self, ready: Ready) -> None:
-        self._flusher.is_gathering = True
-        self.peer_messages.send(ready.messages, commit_moved=ready.hard_state is not None)
-        self._flusher.flush()
+    def _send(self, batch: _Batch, stage: int) -> None:
+        ready = batch.ready
+        if batch.send_stage == stage and ready.messages:
+            self._flusher.is_gathering = True
+            self.peer_messages.send(ready.messages, commit_moved=ready.hard_state is not None)
+            self._flusher.flush()
 
     @property
     def _may_change_members(self) -> bool:

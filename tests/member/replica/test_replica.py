@@ -19,7 +19,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import ConfState, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import outcome, until
-from tests.member.conftest import QUICK_DISK, Room, StartMember, ask
+from tests.member.conftest import QUICK_DISK, Room, StartMember, ask, read_round
 from tests.storage.full_disk import full_disk
 from tests.storage.own_mounts import run_with_own_mounts
 from tests.storage.wal.disk import TestedDisk, no_room
@@ -181,28 +181,13 @@ class Answers:
         raise error
 
 
-async def test_who_is_alone_is_answered_before_the_read_ends(tmp_path: Path, start_member: StartMember) -> None:
-    request, answers = put(b"a"), Answers()
-    async with start_member(tmp_path, environment=QUICK_DISK) as member:
-        await trio.testing.wait_all_tasks_blocked()
-        with member.flusher:
-            member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, answers)
-        assert pb.PutResponse.FromString(answers.messages.pop()).header.revision == 2
-        member.flusher.reader = "another connection"
-        with member.flusher:
-            member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, answers)
-        assert answers.messages == []
-        await trio.testing.wait_all_tasks_blocked()
-        assert pb.PutResponse.FromString(answers.messages.pop()).header.revision == 3
-
-
-async def test_who_is_alone_with_a_full_disk_waits_for_room(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_write_to_a_full_disk_waits_for_space(tmp_path: Path, start_member: StartMember) -> None:
     disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
     async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
         await trio.testing.wait_all_tasks_blocked()
         disk.faults["write"] = no_room
         request, reply = put(b"a"), AwaitableReply()
-        with member.flusher:
+        with read_round(member):
             member.replica.pending.propose(requests.PUT, request.SerializeToString(), request, reply)
         disk.faults.clear()
         with trio.fail_after(20):
@@ -210,27 +195,27 @@ async def test_who_is_alone_with_a_full_disk_waits_for_room(tmp_path: Path, star
         assert pb.PutResponse.FromString(await ask(member, requests.PUT, put(b"b"))).header.revision == 3
 
 
-def propose(member: MemberServer, kind: int, request: Any, is_alone: bool) -> AwaitableReply:
-    """As a connection does it that nobody else keeps company, or whoever else."""
+def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -> AwaitableReply:
+    """Propose `request` from a round of socket reads, or else from a task."""
     reply = AwaitableReply()
-    with member.flusher if is_alone else nullcontext():
+    with read_round(member) if is_from_read else nullcontext():
         member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
     return reply
 
 
-@pytest.mark.parametrize("is_alone", [True, False])
+@pytest.mark.parametrize("is_from_read", [True, False])
 async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written_later(
-    tmp_path: Path, start_member: StartMember, is_alone: bool
+    tmp_path: Path, start_member: StartMember, is_from_read: bool
 ) -> None:
     """A quota: nobody sees that there is no room before the store has refused something."""
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, put(b"a"))
         store, free_space = member.store, member.replica.free_space
         with full_disk(store.backend):
-            answer = await propose(member, requests.PUT, put(b"b"), is_alone).result()  # the log has it
+            answer = await propose(member, requests.PUT, put(b"b"), is_from_read).result()  # the log has it
             assert pb.PutResponse.FromString(answer).header.revision == 3
             assert [len(store.select(b"a", b"c", revision)) for revision in (0, 2)] == [2, 1]
-            deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_alone)
+            deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_from_read)
             free_space.look()
             with pytest.raises(RpcError) as caught:
                 await ask(member, requests.PUT, put(b"c"))
@@ -251,9 +236,9 @@ def test_a_disk_that_refuses_files_though_it_has_room_ends_no_member(tmp_path: P
     run_with_own_mounts("tests.member.replica.on_a_disk_without_inodes", tmp_path)
 
 
-@pytest.mark.parametrize("is_alone", [True, False])
+@pytest.mark.parametrize("is_from_read", [True, False])
 async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_write_before_there_is(
-    tmp_path: Path, start_member: StartMember, is_alone: bool
+    tmp_path: Path, start_member: StartMember, is_from_read: bool
 ) -> None:
     disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
     async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
@@ -268,16 +253,14 @@ async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_w
             return no_room()
 
         disk.faults["sync"] = refuse
-        reply = propose(member, requests.PUT, put(b"b"), is_alone)
+        reply = propose(member, requests.PUT, put(b"b"), is_from_read)
         await refused.wait()
-        # The memory of who was alone is ahead of the disk: it says nothing more, to whoever reads.
-        assert (member.store.revision, member.flusher.is_silent) == ((3, True) if is_alone else (2, False))
-        assert not is_alone or not member.store.backend.can_write
+        assert member.store.revision == 2
         assert (reply.is_over, published) == (False, [])
         disk.faults.clear()
         with trio.fail_after(20):
             assert pb.PutResponse.FromString(await reply.result()).header.revision == 3
-        assert (member.flusher.is_silent, published) == (False, [3])
+        assert published == [3]
         await ask(member, requests.PUT, put(b"c"))
     async with start_member(tmp_path) as member:
         assert (member.store.revision, member.store.count(b"a", b"d")) == (4, 3)

@@ -1,4 +1,4 @@
-"""A client that is alone, whose writes are answered before its read ends (`member/replica/single_writes.py`)."""
+"""Writes that the replica handles at the end of a round of reads, and their fallback to its task."""
 
 from __future__ import annotations
 
@@ -14,42 +14,21 @@ from dualmode.errors import RpcError, StorageError
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.peers import NoPeers
-from dualmode.member.replica.single_writes import WRITES_IN_COMPANY
+from dualmode.member.replica.replica import WRITES_UNTIL_ALONE
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.raft import Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
-from tests.member.conftest import QUICK_DISK, StartMember, ask
+from tests.member.conftest import QUICK_DISK, StartMember, ask, read_round
 from tests.storage.wal.disk import TestedDisk, is_broken, no_room
 
 PUT = pb.PutRequest(key=b"a", value=b"v")
 
 
-class Told:
-    """A client on a connection of its own, which notes what the store's files have when its answer leaves."""
-
-    def __init__(self, member: MemberServer, notes: list[str]) -> None:
-        self._member = member
-        self._notes = notes
-        self.is_dirty = False
-
-    def reply(self, message: bytes) -> None:
-        self._member.flusher.mark(self)
-
-    def fail(self, error: RpcError) -> None:
-        raise error
-
-    def send_now(self) -> None:
-        self._notes.append(f"answered, {rows(self._member)} rows")
-
-    def flush(self) -> None:
-        self.is_dirty = False
-
-
 class Learners(NoPeers):
-    """The way to them."""
+    """A transport that records what is sent."""
 
     def __init__(self) -> None:
         self.sent: list[Message] = []
@@ -58,13 +37,9 @@ class Learners(NoPeers):
         self.sent.extend(messages)
 
 
-def rows(member: MemberServer) -> int:
-    return len(list(member.store.backend.scan(b"", b"\xff")))
-
-
-def put_alone(member: MemberServer, reply: Any) -> None:
-    """As a connection does it that has read one Put."""
-    with member.flusher:
+def put_from_read(member: MemberServer, reply: Any) -> None:
+    """Propose a Put as a connection does."""
+    with read_round(member):
         member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
 
 
@@ -81,38 +56,40 @@ async def test_a_learner_hears_of_it_at_once(tmp_path: Path, start_member: Start
         await trio.testing.wait_all_tasks_blocked()
         learners.sent.clear()
         reply = AwaitableReply()
-        put_alone(member, reply)
+        put_from_read(member, reply)
         await reply.result()
         assert [len(message.entries) for message in learners.sent if message.to == 77][:1] == [1]
 
 
-async def test_a_disk_that_fails_ends_the_member_and_nothing_more_is_said(
-    tmp_path: Path, start_member: StartMember
-) -> None:
-    reply, is_silent, disk = AwaitableReply(), False, TestedDisk()
+async def test_a_failed_sync_stops_the_member_and_applies_nothing(tmp_path: Path, start_member: StartMember) -> None:
+    reply, revision, disk = AwaitableReply(), 0, TestedDisk()
     with pytest.RaisesGroup(StorageError, allow_unwrapped=True, flatten_subgroups=True):
         async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
             await ask(member, requests.PUT, PUT)
             disk.faults["sync"] = is_broken
-            put_alone(member, reply)  # raises nothing: it is not the fault of the connection that has read it
-            is_silent = member.flusher.is_silent  # whoever reads now might see what is not durable
+            put_from_read(member, reply)  # The error must not reach the connection.
+            disk.faults.clear()
+            put_from_read(member, AwaitableReply())
+            revision = member.store.revision
             await trio.sleep_forever()
-    assert (is_silent, reply.is_over) == (True, False)
+    assert revision == 2
+    with pytest.raises(RpcError, match="server stopped"):
+        await reply.result()
 
 
-async def test_the_answer_leaves_when_the_log_is_durable_and_before_the_store_is_written(
+async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(
     tmp_path: Path, start_member: StartMember
 ) -> None:
-    disk = TestedDisk()
+    disk, replies = TestedDisk(), [AwaitableReply() for _ in range(5)]
     async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, PUT)
-        before, revision = rows(member), member.store.revision
-        disk.notes.clear()
-        disk.faults["sync"] = lambda: disk.notes.append(f"applied {member.store.revision - revision}")
-        put_alone(member, Told(member, disk.notes))
-        notes, after = disk.notes[:], rows(member)
-    assert notes[:5] == ["write", "begin_write_out", "sync", "applied 1", f"answered, {before} rows"]
-    assert after > before
+        at_sync: list[tuple[int, bool]] = []
+        disk.faults["sync"] = lambda: at_sync.append((member.store.revision, any(one.is_over for one in replies)))
+        with read_round(member):
+            for reply in replies:
+                member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
+        assert all(reply.is_over for reply in replies)
+        assert at_sync == [(2, False)]
 
 
 async def test_where_there_is_no_room_the_write_waits_for_it_and_happens_once(
@@ -123,36 +100,25 @@ async def test_where_there_is_no_room_the_write_waits_for_it_and_happens_once(
         await ask(member, requests.PUT, PUT)
         revision, reply = member.store.revision, AwaitableReply()
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
-        put_alone(member, reply)
+        put_from_read(member, reply)
         assert (refusals, reply.is_over) == ([], False)
         await reply.result()
-        put_alone(member, again := AwaitableReply())
+        put_from_read(member, again := AwaitableReply())
         assert again.is_over
     assert member.store.revision == revision + 2
 
 
-async def test_a_start_finds_what_was_written_past_the_cycle(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_restart_finds_the_writes(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, PUT)
         for _ in range(3):
-            put_alone(member, reply := AwaitableReply())
+            put_from_read(member, reply := AwaitableReply())
             assert reply.is_over
         revision, committed = member.store.revision, member.replica.node.committed
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         assert member.store.revision == revision
         # Behind it stands the empty entry with which it leads again.
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
-
-
-async def test_what_holds_in_one_term_only_is_for_the_task(tmp_path: Path, start_member: StartMember) -> None:
-    async with start_member(tmp_path, environment=QUICK_DISK) as member:
-        await ask(member, requests.PUT, PUT)
-        pending, bound, put = member.replica.pending, AwaitableReply(), AwaitableReply()
-        pending.propose_as_leader(requests.PUT, PUT.SerializeToString(), PUT, bound)
-        put_alone(member, put)
-        assert (bound.is_over, put.is_over) == (False, False)
-        await bound.result()
-        await put.result()
 
 
 @pytest.mark.parametrize(("is_watched", "way"), [(False, "inline"), (True, "thread")])
@@ -180,18 +146,13 @@ async def test_a_slow_disk_is_waited_for_in_place_while_nobody_else_is_there(
             await self.disk.sync(sync)
 
     async with start_member(tmp_path, environment=Environment(make_disk_sync=Slow)) as member:
-        writer, other = object(), object()
-        for _ in range(WRITES_IN_COMPANY + 2):
-            if is_watched:
-                member.flusher.reader = other
-                with member.flusher:  # reads something
-                    pass
-            member.flusher.reader = writer
+        for _ in range(WRITES_UNTIL_ALONE + 2):
+            member.flusher.client_switches += 2 if is_watched or not member.flusher.client_switches else 0
             reply = AwaitableReply()
-            put_alone(member, reply)
+            put_from_read(member, reply)
             await reply.result()
     assert ways[-1] == way
-    assert "thread" in ways  # nobody was known to be alone at first
+    assert ways[-3 - WRITES_UNTIL_ALONE // 2] == "thread"  # The client does not count as alone at first.
 
 
 def test_a_disk_is_slow_for_one_client_later_than_for_many() -> None:

@@ -1,0 +1,98 @@
+"""Waiting for a descriptor without a pass through trio's scheduler.
+
+One iteration of trio's loop costs more CPU time than handling a small request, and a replicated write wakes the three
+members seven times in all. While trio has nothing to do, it makes no difference whether trio or a task sleeps in the
+kernel, provided that the task wakes for everything that would wake trio: its sockets, other threads, deadlines and
+cancellation.
+
+trio has no public way to get its epoll descriptor or, cheaply, its next deadline. This module is the only one that
+reads trio's internals. If a release of trio moves them, `IdleWait.wait` always returns False, which is slower
+but correct.
+"""
+
+from __future__ import annotations
+
+import select
+from typing import Any, Final
+
+import trio
+
+#: Upper limit of one wait, which keeps the timeout within the range of poll(2).
+_LONGEST_WAIT_SECONDS: Final = 60.0
+
+
+class _RunnableTasks:
+    """A trio instrument that tracks the tasks that are scheduled and have not run yet.
+
+    The runner's own queue omits the tasks of the batch that is being run.
+    """
+
+    def __init__(self) -> None:
+        self.tasks: set[trio.lowlevel.Task] = set()
+        self.task_scheduled = self.tasks.add
+        self.before_task_step = self.tasks.discard
+
+
+class IdleWait:
+    """A blocking wait for `descriptor` that ends as soon as trio has work.
+
+    Use it as a context manager inside a task, and pass a checkpoint before the first `wait`.
+    """
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+        self._poll = select.poll()
+        self._runnable: Any = _RunnableTasks()
+        self._runner: Any = None
+        self._task: Any = trio.lowlevel.current_task()
+
+    def __enter__(self) -> IdleWait:
+        found = _find_runner()
+        if found is not None:
+            self._runner, trio_descriptor = found
+            self._poll.register(self._descriptor, select.POLLIN)
+            self._poll.register(trio_descriptor, select.POLLIN)
+            trio.lowlevel.add_instrument(self._runnable)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._runner is not None:
+            self._runner.instruments.remove_instrument(self._runnable)
+            self._runner = None
+
+    @trio.lowlevel.enable_ki_protection
+    def wait(self) -> bool:
+        """Return True when the descriptor is readable, or False when the caller must yield to trio."""
+        runner = self._runner
+        if runner is None or self._runnable.tasks or runner.waiting_for_idle:
+            return False
+        if self._task._cancel_status.effectively_cancelled:
+            return False
+        timeout_seconds = min(runner.deadlines.next_deadline() - runner.clock.current_time(), _LONGEST_WAIT_SECONDS)
+        if timeout_seconds <= 0:
+            return False
+        # Instruments that time the loop's iterations must not count the sleep.
+        instruments = runner.instruments
+        if "before_io_wait" in instruments:
+            instruments.call("before_io_wait", timeout_seconds)
+        ready = self._poll.poll(timeout_seconds * 1000)
+        if "after_io_wait" in instruments:
+            instruments.call("after_io_wait", timeout_seconds)
+        return len(ready) == 1 and ready[0][0] == self._descriptor
+
+
+def _find_runner() -> tuple[Any, int] | None:
+    """Return trio's runner and its epoll descriptor, or None if a task must not sleep in trio's place.
+
+    A guest run shares its thread with another event loop, and a mock clock does not measure real time.
+    """
+    try:
+        core: Any = vars(trio)["_core"]._run
+        runner = core.GLOBAL_RUN_CONTEXT.runner
+        if runner.is_guest or type(runner.clock) is not core.SystemClock:
+            return None
+        _ = runner.waiting_for_idle, runner.deadlines.next_deadline, runner.instruments.call
+        _ = core.GLOBAL_RUN_CONTEXT.task._cancel_status.effectively_cancelled
+        return runner, runner.io_manager._epoll.fileno()
+    except (AttributeError, KeyError):
+        return None

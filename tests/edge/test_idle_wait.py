@@ -1,0 +1,79 @@
+"""`IdleWait` sleeps in trio's place only while trio has nothing to do."""
+
+import socket
+import threading
+from collections.abc import Iterator
+
+import pytest
+import trio
+import trio.testing
+
+from dualmode.edge.idle_wait import IdleWait
+
+Pair = tuple[socket.socket, socket.socket]
+
+
+@pytest.fixture
+def pair() -> Iterator[Pair]:
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        yield ours, theirs
+
+
+async def test_returns_true_when_the_descriptor_becomes_readable(pair: Pair) -> None:
+    """This also fails if a release of trio has moved the internals that `IdleWait` reads."""
+    with IdleWait(pair[0].fileno()) as idle:
+        await trio.testing.wait_all_tasks_blocked()
+        sender = threading.Timer(0.01, pair[1].send, (b"x",))
+        sender.start()
+        assert idle.wait()
+        sender.join()
+
+
+async def test_yields_to_another_task_of_the_same_batch(pair: Pair) -> None:
+    pair[1].send(b"x")
+    results: list[bool] = []
+
+    async def wait() -> None:
+        results.append(idle.wait())
+
+    with IdleWait(pair[0].fileno()) as idle:
+        await trio.testing.wait_all_tasks_blocked()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(wait)
+            nursery.start_soon(wait)
+    assert results == [False, True]
+
+
+async def test_yields_at_a_deadline(pair: Pair) -> None:
+    with IdleWait(pair[0].fileno()) as idle:
+        await trio.testing.wait_all_tasks_blocked()
+        with trio.move_on_after(0.01) as scope:  # noqa: ASYNC100 - the deadline is what is tested
+            assert not idle.wait()
+            assert trio.current_time() < scope.deadline + 30
+
+
+async def test_yields_when_its_task_is_cancelled(pair: Pair) -> None:
+    pair[1].send(b"x")
+    with IdleWait(pair[0].fileno()) as idle, trio.CancelScope() as scope:
+        await trio.testing.wait_all_tasks_blocked()
+        scope.cancel()
+        assert not idle.wait()
+
+
+async def test_yields_to_a_call_from_another_thread(pair: Pair) -> None:
+    with IdleWait(pair[0].fileno()) as idle:
+        await trio.testing.wait_all_tasks_blocked()
+        began = trio.current_time()
+        caller = threading.Timer(0.01, trio.lowlevel.current_trio_token().run_sync_soon, (lambda: None,))
+        caller.start()
+        assert not idle.wait()
+        assert trio.current_time() < began + 30
+        caller.join()
+
+
+async def test_never_sleeps_under_a_mock_clock(pair: Pair, mock_clock: trio.testing.MockClock) -> None:
+    pair[1].send(b"x")
+    with IdleWait(pair[0].fileno()) as idle:
+        await trio.testing.wait_all_tasks_blocked()
+        assert not idle.wait()
