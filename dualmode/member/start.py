@@ -29,6 +29,7 @@ from dualmode.member.cluster.joining import (
 from dualmode.member.peering import Peering
 from dualmode.member.replica.free_space import segment_bytes
 from dualmode.member.replica.open_member import Bootstrap, open_member
+from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.routes import MemberRoutes
 from dualmode.member.server import MemberServer
 from dualmode.member.state.cluster.membership import Membership
@@ -131,6 +132,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
     cluster = settings.cluster
     if list_segments(settings.wal_dir):
         return Bootstrap("", {}, "")
+    check_has_never_run(settings.member_dir, settings.wal_dir)  # before joining, which may replace a member
     members = {name: tuple(map(str, urls)) for name, urls in cluster.initial_cluster.items()}
     discovery, advertised = cluster.discovery, tuple(map(str, cluster.advertise_peer_urls))
     if discovery.url:

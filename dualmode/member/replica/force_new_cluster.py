@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 from dualmode.api import etcdserverpb
-from dualmode.errors import StartError
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.state.cluster.force_new_cluster import lone_member_entries
 from dualmode.peer.codec import encode_conf_state
@@ -21,24 +20,12 @@ from dualmode.storage.wal import Recovered, WriteAheadLog
 _log = log.get("member")
 
 
-def check_reaches(wal: WriteAheadLog, applied: LogSnapshot) -> None:
-    """That the log has all that the store has applied. Raises StartError."""
-    if wal.last_index < applied.index:
-        raise StartError(
-            f"the end of the write-ahead log in {wal.directory} is missing: it ends with entry {wal.last_index}, and "
-            f"the store has applied entry {applied.index}. Log files were deleted, or a power cut took what the disk "
-            "had failed to write. Put the files back. Or, if this member has a cluster, remove it there and add it "
-            "again with an empty data dir. Or, if it is alone, start it once with --force-new-cluster: it goes on with "
-            f"what the store has, which is all up to entry {applied.index}"
-        )
-
-
-def go_on_behind_store(wal: WriteAheadLog, recovered: Recovered, store: Store, applied: LogSnapshot) -> Recovered:
+def continue_after_store(wal: WriteAheadLog, recovered: Recovered, store: Store, applied: LogSnapshot) -> Recovered:
     """The log goes on behind what the store has applied, if it does not reach so far."""
     if wal.last_index >= applied.index:
         return recovered
     _log.warning(
-        "the end of the write-ahead log is missing: going on with what the store has",
+        "the end of the write-ahead log is missing: continuing with the data in the store",
         last_index=wal.last_index,
         applied_index=applied.index,
     )
@@ -65,7 +52,7 @@ def forget_others(
     unapplied = [one for one in entries if one.index > applied.index]
     added = lone_member_entries(own_id, peer_urls, applied.conf_state, unapplied, term, last_index)
     _log.warning(
-        "forcing a new cluster: this member forgets all others. Have them join again with empty data dirs",
+        "forcing a new cluster: all other members are removed; add them again with empty data directories",
         changes=len(added),
         last_index=last_index,
     )

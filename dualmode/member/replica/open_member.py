@@ -7,16 +7,18 @@ apply those the store has not seen. What was decided about the others stands: th
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
-from dualmode.errors import NoSpaceError, StartError, StorageError
+from dualmode.errors import NoSpaceError, StartError
 from dualmode.member.replica import store_directories
-from dualmode.member.replica.force_new_cluster import check_reaches, forget_others, go_on_behind_store
+from dualmode.member.replica.force_new_cluster import continue_after_store, forget_others
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.raft_node import raft_storage
+from dualmode.member.replica.start_checks import StoredState, check_has_never_run
 from dualmode.member.state import identity
 from dualmode.member.state.cluster.conf_changes import add_member_entry
 from dualmode.member.state.cluster.membership import Membership
@@ -82,7 +84,7 @@ class OpenMember:
             try:
                 self.store.backend.close()
             except NoSpaceError as error:
-                _log.warning("the store was not flushed: the next start reads more of the log", error=str(error))
+                _log.warning("could not flush the store; the next start will replay more of the log", error=str(error))
             finally:
                 self.lock.release()
 
@@ -122,49 +124,34 @@ def _open(
 ) -> OpenMember:
     is_new = not list_segments(wal_dir)
     if is_new:
-        _check_has_never_run(member_dir, wal_dir)
+        check_has_never_run(member_dir, wal_dir)
         _make_log(wal_dir, bootstrap)
-    backend = Backend.open(store_directories.take_up(member_dir, wal_dir))
-    try:
+    directory = store_directories.select(member_dir, wal_dir)
+    stored = StoredState.read(directory)
+    wal, recovered = stored.open_log(wal_dir, segment_bytes, disk, is_forced=alone_at is not None)
+    with ExitStack() as on_failure:
+        on_failure.callback(wal.close)
+        if recovered.repaired:
+            _log.warning(
+                "removed an incomplete write from the end of the write-ahead log; this is normal after a crash",
+                detail=recovered.repaired,
+            )
+        backend = Backend.open(directory)
+        on_failure.callback(backend.close)
         store = Store(backend)
+        applied = LogSnapshot(store.applied_index, store.applied_term, Membership(store).conf_state())
+        if alone_at is not None and not is_new:
+            recovered = continue_after_store(wal, recovered, store, applied)
+            recovered = forget_others(wal, recovered, applied, alone_at)
         log_snapshot = LogSnapshot.read(store)
-        wal, recovered = WriteAheadLog.open(wal_dir, log_snapshot.index, log_snapshot.term, segment_bytes, disk)
-        try:
-            if recovered.repaired:
-                _log.warning(
-                    "repaired the write-ahead log, whose last write a crash had cut off: nothing is to be done",
-                    detail=recovered.repaired,
-                )
-            applied = LogSnapshot(store.applied_index, store.applied_term, Membership(store).conf_state())
-            if alone_at is not None and not is_new:
-                recovered = go_on_behind_store(wal, recovered, store, applied)
-                log_snapshot = LogSnapshot.read(store)
-                recovered = forget_others(wal, recovered, applied, alone_at)
-            check_reaches(wal, applied)
-        except BaseException:
-            wal.close()
-            raise
-    except BaseException:
-        backend.close()
-        raise
+        store_directories.remove_unused(member_dir)
+        on_failure.pop_all()
     metadata = etcdserverpb.Metadata.FromString(recovered.metadata)
     log_snapshot = replace(log_snapshot, term=recovered.snapshot_term)
     storage = raft_storage(recovered, log_snapshot, applied)
     return OpenMember(
         metadata.NodeID, metadata.ClusterID, store, wal, storage, log_snapshot, applied.conf_state, lock, is_new
     )
-
-
-def _check_has_never_run(member_dir: Path, wal_dir: Path) -> None:
-    """A log is made before its store. Raises `StorageError` where there is a store and no log: a member that began anew
-    there would take writes, and lose them, or those before, when its log is back."""
-    store = store_directories.current(member_dir)
-    if (store / "CURRENT").exists():
-        raise StorageError(
-            f"there is no log in {wal_dir}, and {store} is of a member that has run: is the disk of the log mounted, "
-            "and is this the --wal-dir that it had? Nothing was changed. If the log is lost, replace the member; if it "
-            "was alone, restore the newest backup"
-        )
 
 
 def _members(bootstrap: Bootstrap) -> list[Member]:

@@ -16,10 +16,9 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import log
 from dualmode.storage.backend import Backend
-from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.failures import classify
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog, read_snapshots
 from dualmode.storage.wal.files import sync_directory
@@ -50,9 +49,7 @@ def take(member_dir: Path, index: int) -> Path:
             incoming(member_dir, index).rename(taken)
         sync_directory(member_dir)
     except OSError as error:
-        if error.errno in OUT_OF_SPACE:
-            raise NoSpaceError(f"no room to put the snapshot in place in {member_dir}") from error
-        raise StorageError(f"cannot put the snapshot in place: {error}") from error
+        raise classify("install the snapshot in", member_dir, error) from error
     drop_older(member_dir, index)
     return taken
 
@@ -75,23 +72,32 @@ def in_use_or_waiting(member_dir: Path) -> list[Path]:
     return [path for path in (current(member_dir), *_named(member_dir, _INCOMING)) if path.is_dir()]
 
 
-def take_up(member_dir: Path, wal_dir: Path) -> Path:
-    """Before a start: takes a store that the log has recorded and a crash left waiting, drops everything else, and
-    gives the folder in use. Raises `StorageError`."""
+def select(member_dir: Path, wal_dir: Path) -> Path:
+    """Return the store directory to start from, finishing a snapshot installation that a crash interrupted."""
     in_use = current(member_dir)
     waiting = _named(member_dir, _INCOMING)
     if waiting:
         recorded = {index for index, _ in read_snapshots(wal_dir)}
         ready = [_index_of(path) for path in waiting if _index_of(path) in recorded]
         if ready and ready[-1] > _applied_index(in_use):
-            _log.warning("a snapshot was recorded and not put in place: doing that now", snapshot_index=ready[-1])
-            WriteAheadLog.open(wal_dir, ready[-1])[0].close()  # what it says is on the disk from here on
+            _log.warning("finishing the interrupted installation of a snapshot", snapshot_index=ready[-1])
+            WriteAheadLog.open(wal_dir, ready[-1])[0].close()  # makes the snapshot record durable
             in_use = take(member_dir, ready[-1])
-    others = [loading(member_dir), *_named(member_dir, _INCOMING)]
-    others += [path for path in (member_dir / _FIRST, *_named(member_dir, _TAKEN)) if path != in_use]
-    for path in others:
-        shutil.rmtree(path, ignore_errors=True)
     return in_use
+
+
+def remove_unused(member_dir: Path) -> None:
+    """Delete all stores but the current one. Call this only after that one has opened successfully."""
+    others = [loading(member_dir), member_dir / _FIRST, *_named(member_dir, _TAKEN), *_named(member_dir, _INCOMING)]
+    in_use = current(member_dir)
+    for path in others:
+        if path != in_use:
+            shutil.rmtree(path, ignore_errors=True)
+
+
+def snapshot_index(directory: Path) -> int:
+    """Return the index of the snapshot that a store directory was created from, or 0 for the first store."""
+    return _index_of(directory) if directory.name.startswith(_TAKEN) else 0
 
 
 def _named(member_dir: Path, prefix: str) -> list[Path]:
@@ -108,7 +114,7 @@ def _index_of(path: Path) -> int:
 def _applied_index(directory: Path) -> int:
     if not (directory / "CURRENT").exists():
         return -1
-    backend = Backend.open(directory)
+    backend = Backend.open(directory, read_only=True)
     try:
         return Store(backend).applied_index
     finally:

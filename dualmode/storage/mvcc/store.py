@@ -41,6 +41,7 @@ from dualmode.storage.view import View
 EMPTY_STORE_BYTES: Final = 5 * 4 * 1024
 
 
+_PROGRESS_ROWS: Final = 1_000_000
 _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
 
@@ -69,7 +70,7 @@ class Store:
 
     def _open(self, backend: Backend) -> None:
         stored = backend.get(rows.STATE)
-        if stored is None and next(backend.scan(b"", b"\xff"), None) is not None:
+        if stored is None and backend.rows(b"", rows.REVISION, limit=1):
             raise backend.report_corruption("the store has rows but no state row")
         self.backend = backend
         self.state = rows.State() if stored is None else rows.State.decode(stored)
@@ -312,6 +313,22 @@ class Store:
         run = self.start_hash(revision)
         run.step(0)
         return run.result()
+
+    def verify(self, report_progress: Callable[[int], None]) -> None:
+        """Read every row, which checks its checksum, and count the records. Raises `CorruptionError`.
+
+        `report_progress` is called with the number of rows read after every million.
+        """
+        # An interrupted deletion leaves records above the current revision; they are not counted yet.
+        end = rows.revision_row(self.state.revision + 1, 0)
+        records = 0
+        for count, (row, _) in enumerate(self.backend.scan(b"", b"\xff"), 1):
+            if rows.REVISION <= row < end:
+                records += 1
+            if count % _PROGRESS_ROWS == 0:
+                report_progress(count)
+        if records != self.state.record_count:
+            raise self.backend.report_corruption(f"the store holds {records} of {self.state.record_count} records")
 
     # --- Reading etcd buckets --------------------------------------------------------------------------------
 

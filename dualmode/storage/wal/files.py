@@ -15,6 +15,7 @@ from pathlib import Path
 
 from dualmode.errors import StorageError
 from dualmode.storage.disk_space import free_bytes
+from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.records import parse_segment_name
 
 
@@ -35,7 +36,7 @@ def list_segments(directory: Path) -> list[tuple[int, int, Path]]:
     except FileNotFoundError:
         return []
     except OSError as error:
-        raise StorageError(f"cannot read {directory}: {error}") from error
+        raise classify("read", directory, error) from error
     parsed = ((parse_segment_name(name), name) for name in names)
     return [(*numbers, directory / name) for numbers, name in parsed if numbers is not None]
 
@@ -50,7 +51,7 @@ def segments_from(directory: Path, snapshot_index: int) -> list[tuple[int, int, 
         if index <= snapshot_index:
             start = number
     if start is None:
-        raise StorageError(f"{directory}: all segments begin behind the snapshot at index {snapshot_index}")
+        raise corruption(directory, f"the segment that continues the store after entry {snapshot_index} is missing")
     return consecutive(found[start:])
 
 
@@ -58,7 +59,7 @@ def consecutive(found: list[tuple[int, int, Path]]) -> list[tuple[int, int, Path
     """The same segments. Raises `StorageError` when one in the middle is missing."""
     for (sequence, _, _), (following, _, path) in itertools.pairwise(found):
         if following != sequence + 1:
-            raise StorageError(f"the write-ahead log segment before {path} is missing")
+            raise corruption(path.parent, f"the segment before {path.name} is missing")
     return found
 
 
@@ -88,7 +89,7 @@ def open_locked(path: Path) -> int:
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
-        raise StorageError(f"cannot open {path}: {error}") from error
+        raise classify("open", path, error) from error
     try:
         _lock(descriptor, path)
     except BaseException:
@@ -148,7 +149,7 @@ def made_aside(directory: Path, suffix: str) -> Iterator[Path]:
         making.rename(directory)
         sync_directory(directory.parent)
     except OSError as error:
-        raise StorageError(f"cannot make a write-ahead log in {directory}: {error}") from error
+        raise classify("create a write-ahead log in", directory, error) from error
 
 
 def sync_directory(directory: Path) -> None:

@@ -13,14 +13,14 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NoReturn
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.failures import OUT_OF_SPACE, corruption
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
@@ -43,10 +43,11 @@ from dualmode.storage.wal.records import (
     encode_snapshot,
     segment_name,
 )
-from dualmode.storage.wal.recovery import replay_segments
+from dualmode.storage.wal.recovery import check_synced_end, cut_torn_tail, replay_segments
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.segment_end import SegmentEnd
-from dualmode.storage.wal.tail import make_last
+from dualmode.storage.wal.sync_mark import SyncMark
+from dualmode.storage.wal.tail import make_durable
 
 
 @dataclass(slots=True)
@@ -58,6 +59,8 @@ class Recovered:
     entries: list[LogEntry] = field(default_factory=list)  #: behind the snapshot, consecutive
     snapshot_term: int = 0  #: of the entry that the snapshot ends with, as the log has it
     repaired: str | None = None  #: what was cut off because a crash tore it, for the log
+    last_index: int = 0  #: The index of the last entry or snapshot.
+    stored_index: int = 0  #: An index that the store is known to have reached; see `Replay.stored_index`.
 
 
 class WriteAheadLog:
@@ -78,13 +81,14 @@ class WriteAheadLog:
         self.written_bytes = 0  #: since it was opened
         self._segments = segments
         #: Older ones that the start did not read, and that nobody has released yet.
-        self._unread: list[Path] = []
+        self._released: list[Path] = []
         self._encoder = encoder
         self._segment_bytes = segment_bytes
         self._disk = disk
         self._end = SegmentEnd(segments[-1].descriptor, 0, disk, is_synced=True)
         self._state: HardState | None = None
         self._failure: str | None = None
+        self._sync_mark = SyncMark()
         self._one_at_a_time = threading.Lock()
 
     # --- Opening -----------------------------------------------------------------------------------------------
@@ -99,7 +103,7 @@ class WriteAheadLog:
         """
         path = Path(directory)
         if list_segments(path):
-            raise StorageError(f"there is a write-ahead log in {path} already")
+            raise StorageError(f"cannot create a write-ahead log in {path}: there is one already")
         with made_aside(path, ".tmp") as making:
             making.mkdir(mode=0o700, parents=True)
             first = making / segment_name(0, 0)
@@ -121,6 +125,7 @@ class WriteAheadLog:
         snapshot_term: int = 0,
         segment_bytes: int = limits.WAL_SEGMENT_BYTES,
         disk: DiskCalls = KERNEL,
+        check: Callable[[Recovered], None] | None = None,
     ) -> tuple[WriteAheadLog, Recovered]:
         """Opens the log for appending and gives what it holds behind the snapshot.
 
@@ -135,21 +140,37 @@ class WriteAheadLog:
         try:
             for sequence, index, name in names:
                 segments.append(Segment(sequence, index, name, open_locked(name)))
-            replay, content, repaired = replay_segments(segments, lambda: Replay(snapshot_index, snapshot_term))
+            replay, content, torn = replay_segments(segments, lambda: Replay(snapshot_index, snapshot_term))
+            check_synced_end(segments[-1], replay.end)
             metadata = replay.metadata
             if metadata is None:
-                raise StorageError(f"{segments[0].path}: no metadata record")
+                raise corruption(segments[0].path, "the segment has no metadata record")
+            recovered = Recovered(
+                metadata,
+                replay.hard_state,
+                replay.entries,
+                replay.snapshot_term,
+                None,
+                replay.last_index,
+                replay.stored_index,
+            )
+            if check is not None:
+                check(recovered)
+            if torn is not None:
+                recovered.repaired = cut_torn_tail(segments[-1], torn)
             log = cls(path, metadata, segments, Encoder(replay.crc or 0), segment_bytes, disk)
-            log._unread = [one for _, _, one in list_segments(path) if one.name < segments[0].path.name]
+            log._released = [one for _, _, one in list_segments(path) if one.name < segments[0].path.name]
             log._state = replay.hard_state
             log.last_index = replay.last_index
-            offset = make_last(segments, content, replay, log._encoder, segment_bytes)
+            offset = make_durable(segments, content, replay, log._encoder, segment_bytes)
             log._end = SegmentEnd(segments[-1].descriptor, offset, disk, is_synced=True)
         except BaseException:
             for segment in segments:
                 os.close(segment.descriptor)
             raise
-        return log, Recovered(metadata, replay.hard_state, replay.entries, replay.snapshot_term, repaired)
+        log._sync_mark.open(path)
+        log._mark_synced()
+        return log, recovered
 
     # --- Writing ---------------------------------------------------------------------------------------------
 
@@ -208,6 +229,10 @@ class WriteAheadLog:
             self._end.sync()
         except OSError as error:
             self._refuse("sync", error)
+        self._mark_synced()
+
+    def _mark_synced(self) -> None:
+        self._sync_mark.advance(self._segments[-1].sequence, self._end.offset)
 
     def _check(self) -> None:
         """Before anything is appended: what was appended before has to be there."""
@@ -260,6 +285,7 @@ class WriteAheadLog:
             self._fail("cut", error)
         self._segments.append(Segment(last.sequence + 1, self.last_index + 1, path, descriptor))
         self._end = SegmentEnd(descriptor, len(head), self._disk, self._end.is_synced)
+        self._mark_synced()
 
     def release(self, index: int, keep: int = limits.WAL_SEGMENTS_KEPT) -> list[str]:
         """Deletes segments that a start from the snapshot at `index` does not read, but keeps the newest `keep` ones.
@@ -271,22 +297,23 @@ class WriteAheadLog:
             for number, segment in enumerate(self._segments):
                 if segment.index <= index:
                     needed = number
-            unread = len(self._unread)
-            count = min(unread + needed, unread + len(self._segments) - keep)
+            for _ in range(needed):  # closed even if they are kept, or --max-wals 0 would use up the descriptors
+                self._released.append(self._close_oldest())
+            count = min(len(self._released), len(self._released) + len(self._segments) - keep)
             deleted = []
             for _ in range(count):
-                path = self._unread.pop(0) if self._unread else self._let_go_of_oldest()
+                path = self._released.pop(0)
                 try:
                     path.unlink(missing_ok=True)
                 except OSError as error:
                     if error.errno not in OUT_OF_SPACE:
                         raise StorageError(f"cannot delete {path}: {error}") from error
-                    self._unread.insert(0, path)  # some file systems need room even for that
+                    self._released.insert(0, path)  # some file systems need room even for that
                     break
                 deleted.append(path.name)
             return deleted
 
-    def _let_go_of_oldest(self) -> Path:
+    def _close_oldest(self) -> Path:
         segment = self._segments.pop(0)
         os.close(segment.descriptor)
         return segment.path
@@ -302,6 +329,7 @@ class WriteAheadLog:
                 for segment in self._segments:
                     os.close(segment.descriptor)
                 self._segments = []
+                self._sync_mark.close()
                 self._failure = self._failure or "the write-ahead log is closed"
 
     def _write(self, data: bytes, crc_before: int) -> None:
@@ -316,9 +344,11 @@ class WriteAheadLog:
         """The disk has not done what it should: a full one will, when there is room."""
         if error.errno not in OUT_OF_SPACE:
             self._fail(doing, error)
-        raise NoSpaceError(f"no room on the disk to {doing} the write-ahead log {self._segments[-1].path}") from error
+        raise NoSpaceError(
+            f"cannot {doing} the write-ahead log {self._segments[-1].path}: no space left on device"
+        ) from error
 
     def _fail(self, doing: str, error: OSError) -> NoReturn:
         path = self._segments[-1].path
-        self._failure = f"cannot {doing} the write-ahead log {path}: {error}; what is on the disk is unknown: stop"
+        self._failure = f"cannot {doing} the write-ahead log {path}: {error}; its state on disk is unknown"
         raise StorageError(self._failure) from error

@@ -11,24 +11,22 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.failures import REPLACE_OR_RESTORE, classify, corruption
 from dualmode.storage.wal.files import Segment, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage, is_zero
+from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME, read_sync_mark
 from dualmode.storage.wal.torn_writes import is_torn
 
 #: Read at once, into the same memory: most of a segment is room, whose zeros nobody keeps.
 _PIECE_BYTES: Final = 1 << 16
 
 
-def replay_segments(
-    segments: list[Segment], begin: Callable[[], Replay], repair: bool = True
-) -> tuple[Replay, bytes, str | None]:
-    """Reads the segments into what `begin` makes; repairs a torn tail. Gives that, what the last segment held, and says
-    what was done.
+def replay_segments(segments: list[Segment], begin: Callable[[], Replay]) -> tuple[Replay, bytes, Damage | None]:
+    """Read the segments, without changing them, into the `Replay` that `begin` creates.
 
-    Zeros at the end of a file say nothing where all records hang together. Where they do not, whole files are judged.
+    Returns the replay, the content of the last segment and its torn tail, if any. Raises `CorruptionError` for any
+    other damage.
     """
     replay, content = begin(), b""
     try:
@@ -36,25 +34,36 @@ def replay_segments(
             content = _reading(segment, _read_written)
             replay.take(content)
     except Damage:
+        # Trailing zeros were skipped, but they matter for telling a torn write from corruption.
         replay = begin()
-        return replay, *_replay_whole(segments, replay, repair)
+        content, torn = _replay_whole(segments, replay)
+        return replay, content, torn
     return replay, content, None
 
 
-def _replay_whole(segments: list[Segment], replay: Replay, repair: bool) -> tuple[bytes, str | None]:
+def _replay_whole(segments: list[Segment], replay: Replay) -> tuple[bytes, Damage | None]:
     content = b""
     for segment in segments:
         content = _reading(segment, _read_all)
         try:
             replay.take(content)
         except Damage as damage:
-            if segment is segments[-1] and is_torn(content, damage, replay.crc or 0):
-                return content, _repair(segment, damage) if repair else None
-            raise StorageError(
-                f"{segment.path}: {damage.reason} at offset {damage.offset}; if this member has others, remove it "
-                "and add it again with an empty data dir; if it is alone, restore the newest backup"
-            ) from None
+            committed = replay.hard_state[2] if replay.hard_state else 0
+            if segment is segments[-1] and is_torn(content, damage, replay.crc or 0, committed):
+                return content, damage
+            raise corruption(segment.path, f"{damage.reason} at offset {damage.offset}") from None
     return content, None
+
+
+def check_synced_end(last: Segment, end: int) -> None:
+    """Raise `CorruptionError` if the log, which is intact up to `end` in `last`, was once synced further."""
+    directory = last.path.parent
+    sequence, offset = read_sync_mark(directory)
+    remedy = f"{REPLACE_OR_RESTORE}, or delete {directory / SYNC_MARK_NAME} to start without the lost writes"
+    if sequence > last.sequence:
+        raise corruption(directory, f"the segment after {last.path.name} is missing", remedy)
+    if sequence == last.sequence and offset > end:
+        raise corruption(last.path, f"the log was synced up to offset {offset} but is intact only up to {end}", remedy)
 
 
 def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
@@ -68,8 +77,8 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
             try:
                 segments.append(Segment(sequence, index, path, os.open(path, os.O_RDONLY | os.O_CLOEXEC)))
             except OSError as error:
-                raise StorageError(f"cannot read {path}: {error}") from error
-        replay, _, _ = replay_segments(segments, lambda: Replay(-1, 0, keep_entries=False), repair=False)
+                raise classify("read", path, error) from error
+        replay, _, _ = replay_segments(segments, lambda: Replay(-1, 0, keep_entries=False))
     finally:
         for segment in segments:
             os.close(segment.descriptor)
@@ -77,18 +86,15 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
     return [snapshot for snapshot in replay.snapshots if snapshot[0] <= committed]
 
 
-def _repair(segment: Segment, damage: Damage) -> str:
+def cut_torn_tail(segment: Segment, damage: Damage) -> str:
+    """Truncate `segment` at `damage`, keeping a copy of the original, and return a description for the log."""
     broken = segment.path.with_name(segment.path.name + ".broken")
     try:
         shutil.copyfile(segment.path, broken)
         os.ftruncate(segment.descriptor, damage.offset)
         os.fsync(segment.descriptor)
     except OSError as error:
-        if error.errno in OUT_OF_SPACE:
-            raise NoSpaceError(
-                f"no room for a copy of {segment.path}, whose end is torn; nothing was changed"
-            ) from error
-        raise StorageError(f"cannot repair {segment.path}: {error}") from error
+        raise classify("repair the torn end of", segment.path, error) from error
     return f"{segment.path} was torn at offset {damage.offset} ({damage.reason}); the original is kept as {broken.name}"
 
 
@@ -96,7 +102,7 @@ def _reading(segment: Segment, read: Callable[[int], bytes]) -> bytes:
     try:
         return read(segment.descriptor)
     except OSError as error:
-        raise StorageError(f"cannot read {segment.path}: {error}") from error
+        raise classify("read", segment.path, error) from error
 
 
 def _read_all(descriptor: int) -> bytes:

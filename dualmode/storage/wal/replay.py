@@ -39,6 +39,8 @@ class Replay:
         self.hard_state: HardState | None = None
         self.entries: list[LogEntry] = []  #: with indexes snapshot_index + 1, + 2, ...
         self.snapshots: list[tuple[int, int]] = []  #: (index, term) of every snapshot record
+        #: The newest snapshot that was committed when it was recorded, with its members. The store had reached it.
+        self.stored_index = 0
         self.crc: int | None = None  #: running checksum; None until the first record of the first segment
         self.last_index = 0
         self.end = 0  #: where the records of the segment taken last end
@@ -114,6 +116,8 @@ class Replay:
             index, term = decode_snapshot(record)
             self.snapshots.append((index, term))
             self.last_index = max(self.last_index, index)
+            if self.hard_state is not None and index <= self.hard_state[2] and names_members(record):
+                self.stored_index = max(self.stored_index, index)
             if index == self.snapshot_index and term != self.snapshot_term and names_members(record):
                 self._begin_behind(index, term)
 

@@ -14,8 +14,7 @@ from __future__ import annotations
 import os
 from typing import Final
 
-from dualmode.errors import NoSpaceError, StorageError
-from dualmode.storage.failures import OUT_OF_SPACE
+from dualmode.storage.failures import OUT_OF_SPACE, classify
 from dualmode.storage.wal.files import Segment, preallocate, sync_directory, write_all
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
@@ -24,7 +23,7 @@ from dualmode.storage.wal.replay import Replay
 _PAGE_BYTES: Final = 64 * 1024
 
 
-def make_last(segments: list[Segment], content: bytes, replay: Replay, encoder: Encoder, segment_bytes: int) -> int:
+def make_durable(segments: list[Segment], content: bytes, replay: Replay, encoder: Encoder, segment_bytes: int) -> int:
     """`content` is what was read of the last segment, and `replay` has found good. Gives the offset at which the log
     goes on. Raises `StorageError`."""
     last = segments[-1]
@@ -44,9 +43,7 @@ def make_last(segments: list[Segment], content: bytes, replay: Replay, encoder: 
             os.fsync(segment.descriptor)
         sync_directory(last.path.parent)
     except OSError as error:
-        if error.errno in OUT_OF_SPACE:
-            raise NoSpaceError(f"no room to write the end of {last.path} anew: make room, and start again") from error
-        raise StorageError(f"cannot write to {last.path}: {error}") from error
+        raise classify("rewrite the end of", last.path, error) from error
     return offset
 
 

@@ -1,25 +1,77 @@
-"""Decides: whether damage in the last segment is a write that a crash tore (cut it off) or a disk that lies (refuse).
+"""The rules that tell a write torn by a crash, which is cut off, from corruption, which refuses the start.
 
-A crash leaves sectors of an unsynced write unwritten, and unwritten sectors of a preallocated file are zero; or the
-file ends early. So a damaged record is torn when one of its 512-byte sectors is all zero or when it goes on behind the
-end of the file. That is etcd's rule. Two additions keep flipped bits from passing as torn, which would cut off entries
-that were acknowledged: padding does not count as a zero sector, and a length field that is wrong while a whole record
-with the right checksum stands behind it is a flipped bit. But not when the length field is zero and the last of its
-sector: then that sector alone may be what the crash left out, and the record begins with the next one, which is there.
+A crash leaves sectors of an unsynced write unwritten, and those are zero in a preallocated file; or the file ends
+early. Following etcd, a damaged record can therefore be torn if one of its 512-byte sectors is all zeros or if it
+extends past the end of the file. Three more rules protect acknowledged entries:
+
+- Padding does not count as a zero sector.
+- A wrong length field in front of an intact record is a flipped bit. The exception is a zero length field at the very
+  end of a sector: the crash may have left out only that sector.
+- Only the last write can be torn, so damage is corruption if intact records show that a later sync completed.
 """
 
 from __future__ import annotations
+
+from typing import Final
 
 from google_crc32c import extend as extend_crc
 
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
-from dualmode.storage.wal.records import CRC, SECTOR_BYTES
-from dualmode.storage.wal.scan import Damage, is_zero
+from dualmode.storage.wal.records import CRC, ENTRY, LENGTH_FIELD, SECTOR_BYTES, STATE
+from dualmode.storage.wal.scan import Damage, chained_crc, decode_entry, is_zero, read_frame
+
+#: The first bytes of an entry record, which follow its length field.
+_ENTRY_START: Final = bytes((0x08, ENTRY, 0x10))
 
 
-def is_torn(segment: bytes, damage: Damage, running_crc: int) -> bool:
-    """Whether the last segment was torn at `damage.offset`. `running_crc` is the checksum before that frame."""
+def is_torn(segment: bytes, damage: Damage, running_crc: int, committed: int = 0) -> bool:
+    """Return whether a crash can explain `damage` in the last segment.
+
+    `running_crc` is the checksum and `committed` the commit index before the damaged frame.
+    """
+    return _looks_unwritten(segment, damage, running_crc) and not _has_later_sync(segment, damage, committed)
+
+
+def _has_later_sync(segment: bytes, damage: Damage, committed: int) -> bool:
+    """Return whether intact records after the damage prove that it had been synced."""
+    position = segment.find(_ENTRY_START, damage.record_end or damage.offset + 8)
+    while position >= 0:
+        if position % 8 == 0:
+            is_proof, end = _follow_chain(segment, position - 8, committed)
+            if is_proof:
+                return True
+            position = max(position, end)
+        position = segment.find(_ENTRY_START, position + 1)
+    return False
+
+
+def _follow_chain(segment: bytes, offset: int, committed: int) -> tuple[bool, int]:
+    """Return whether the intact records from `offset` on span a sync, and the offset at which the search stopped.
+
+    An append writes its entries and then its hard state, and is synced before the next one starts. The sequence entry,
+    hard state, entry therefore spans a sync. The first record's checksum cannot be verified, but it seeds the chain.
+    """
+    crc: int | None = None
+    has_state = False
+    try:
+        while offset + 8 <= len(segment):
+            record = read_frame(segment, offset, LENGTH_FIELD.unpack_from(segment, offset)[0])
+            crc = record.crc if crc is None else chained_crc(record, crc)
+            if record.type == ENTRY:
+                if record.data is None or decode_entry(record).index <= committed:
+                    break  # not part of this log: a stored value can contain anything
+                if has_state:
+                    return True, offset
+            elif record.type == STATE:
+                has_state = True
+            offset = record.end
+    except Damage:
+        pass
+    return False, offset
+
+
+def _looks_unwritten(segment: bytes, damage: Damage, running_crc: int) -> bool:
     offset = damage.offset
     end = damage.record_end
     if end is None:  # the length is nonsense: judge by the sector it stands in

@@ -110,7 +110,7 @@ async def test_a_log_without_its_end_is_told_of_and_a_member_alone_goes_on_with_
         await put_many(member, 20)
     shutil.rmtree(wal)
     kept.rename(wal)
-    with pytest.raises(StartError, match="--force-new-cluster: it goes on with what the store has"):
+    with pytest.raises(StartError, match="--force-new-cluster to continue with the data in the store"):
         open_member(tmp_path / "member", wal, BOOTSTRAP)
     async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS, alone_at=("http://127.0.0.1:2380",)) as member:
         assert member.store.get(b"19") is not None

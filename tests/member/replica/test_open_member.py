@@ -1,21 +1,30 @@
-"""What a member has open, at its end."""
+"""Opening a member's data directory: what is refused, and that a refusal destroys nothing."""
 
+import os
+import shutil
 from pathlib import Path
 
 import pytest
+import trio
 
-from dualmode.errors import StorageError
+from dualmode.api import etcdserverpb as pb
+from dualmode.errors import CorruptionError, StorageError
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.open_member import open_member
+from dualmode.member.state import requests
 from dualmode.storage.backend import Backend
-from tests.member.conftest import BOOTSTRAP
+from dualmode.storage.failures import CORRUPTION_MARKER
+from tests.member.conftest import BOOTSTRAP, ask, running_member
+
+#: Large enough to be stored in a blob file.
+VALUE = b"v" * 20_000
 
 
 def test_who_took_a_snapshot_closes_the_store_it_has_now(tmp_path: Path) -> None:
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     former = opened.store.backend
-    store_directories.incoming(tmp_path, 7).mkdir()
-    opened.store.replace_backend(Backend.open(store_directories.take(tmp_path, 7)))
+    store_directories.incoming(tmp_path, 1).mkdir()
+    opened.store.replace_backend(Backend.open(store_directories.take(tmp_path, 1)))
     former.close()
     opened.store.begin_pass()
     opened.store.bucket_put(b"test", b"key", b"value")
@@ -34,9 +43,85 @@ def test_a_member_whose_log_is_not_there_does_not_begin_anew(tmp_path: Path) -> 
     for there_is_a_folder in (False, True):
         if there_is_a_folder:
             (tmp_path / "wal").mkdir()
-        with pytest.raises(StorageError, match="is the disk of the log mounted"):
+        with pytest.raises(StorageError, match="the log's disk is mounted"):
             open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP)
         assert not (tmp_path / "wal").exists() or not list((tmp_path / "wal").iterdir())
     (tmp_path / "wal").rmdir()
     (tmp_path / "elsewhere").rename(tmp_path / "wal")
     open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP).close()
+
+
+async def run_once(data_dir: Path) -> Path:
+    """Write a key to a new member, stop it and return its member directory."""
+    async with running_member(data_dir) as member:
+        await ask(member, requests.PUT, pb.PutRequest(key=b"first"))  # a start reads the first record
+        await ask(member, requests.PUT, pb.PutRequest(key=b"key", value=VALUE))
+    return data_dir / "member"
+
+
+def assert_refused_twice(member_dir: Path, message: str) -> None:
+    def data_files() -> dict[Path, int]:
+        return {path: path.stat().st_size for pattern in ("*/*.sst", "wal/*") for path in member_dir.glob(pattern)}
+
+    before = data_files()
+    for _ in range(2):
+        with pytest.raises(CorruptionError, match=message):
+            open_member(member_dir, member_dir / "wal", BOOTSTRAP)
+        assert data_files() == before
+
+
+async def test_a_member_that_had_a_store_never_creates_one(tmp_path: Path) -> None:
+    member_dir = await run_once(tmp_path)
+    (member_dir / "store" / "CURRENT").unlink()
+    assert_refused_twice(member_dir, "CURRENT: the file is missing")
+    shutil.rmtree(member_dir / "store")
+    assert_refused_twice(member_dir, "the store is missing")
+    assert not (member_dir / "store").exists()
+
+
+def test_a_first_start_that_was_killed_before_it_created_the_store_is_repeated(tmp_path: Path) -> None:
+    open_member(tmp_path, tmp_path / "wal", BOOTSTRAP).close()
+    shutil.rmtree(tmp_path / "store")
+    opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
+    assert opened.raft_storage.last_index() == 1
+    opened.close()
+
+
+def test_a_restored_store_is_not_rolled_back_by_a_truncated_manifest(tmp_path: Path) -> None:
+    opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
+    (manifest,) = (tmp_path / "store").glob("MANIFEST-*")
+    empty_bytes = manifest.stat().st_size
+    opened.store.begin_pass()
+    opened.store.put(b"restored", b"not in the log")
+    opened.store.end_pass(1, 1)
+    opened.wal.save_snapshot(1, 1, b"\x08\x01")
+    opened.close()
+    os.truncate(manifest, empty_bytes)
+    assert_refused_twice(tmp_path, "the store ends at entry 0 but had reached entry 1")
+
+
+async def test_a_former_store_is_kept_while_the_current_one_does_not_open(tmp_path: Path) -> None:
+    member_dir = await run_once(tmp_path)
+    (member_dir / f"store-{2:016x}").mkdir()
+    assert_refused_twice(member_dir, "the store is missing")
+
+
+async def test_corruption_stops_the_member_and_later_starts_until_the_file_is_restored(tmp_path: Path) -> None:
+    member_dir = await run_once(tmp_path)
+    (blob,) = (member_dir / "store").glob("*.blob")
+    intact = blob.read_bytes()
+    blob.write_bytes(intact[:1000] + b"?" + intact[1001:])
+
+    async def read_and_wait() -> None:
+        async with running_member(tmp_path) as member:
+            with pytest.raises(CorruptionError):
+                member.store.get(b"key")
+            await trio.sleep(30)
+
+    with pytest.RaisesGroup(CorruptionError, flatten_subgroups=True):
+        await read_and_wait()
+    assert_refused_twice(member_dir, "restore the newest backup")
+    blob.write_bytes(intact)
+    async with running_member(tmp_path) as member:
+        assert VALUE in (member.store.get(b"key") or b"")
+    assert not (member_dir / "store" / CORRUPTION_MARKER).exists()

@@ -68,8 +68,9 @@ def refuse(*_: object) -> None:
 
 def settled(member_dir: Path) -> tuple[Path, int]:
     """What a start finds, which a second start finds again: (folder, applied index)."""
-    found = store_directories.take_up(member_dir, member_dir / "wal")
-    assert store_directories.take_up(member_dir, member_dir / "wal") == found
+    found = store_directories.select(member_dir, member_dir / "wal")
+    store_directories.remove_unused(member_dir)
+    assert store_directories.select(member_dir, member_dir / "wal") == found
     assert {path.name for path in member_dir.iterdir()} == {"wal", found.name}
     return found, applied_index(found)
 
@@ -154,10 +155,11 @@ def test_only_what_is_older_is_dropped(member_dir: Path) -> None:
 @pytest.mark.parametrize("name", ["store-backup", "store.incoming-old", "store-1f", "store-000000000000001f.bak"])
 def test_a_folder_of_somebody_else_is_left_alone(member_dir: Path, name: str) -> None:
     (member_dir / name).mkdir()
-    assert store_directories.take_up(member_dir, member_dir / "wal") == member_dir / "store"
+    assert store_directories.select(member_dir, member_dir / "wal") == member_dir / "store"
+    store_directories.remove_unused(member_dir)
     assert (member_dir / name).exists()
 
 
 def test_a_store_that_is_not_there_cannot_be_taken(member_dir: Path) -> None:
-    with pytest.raises(StorageError, match="cannot put the snapshot in place"):
+    with pytest.raises(StorageError, match="cannot install the snapshot"):
         store_directories.take(member_dir, INDEX)

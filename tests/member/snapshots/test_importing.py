@@ -107,7 +107,7 @@ def test_a_damaged_database_is_refused(etcd: EtcdDir, target: Path) -> None:
 
 def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 8, 8)
-    with pytest.raises(StartError, match="it ends with entry 8, and the store has applied entry 10"):
+    with pytest.raises(StartError, match="it ends at entry 8, but the store has applied entry 10"):
         import_data_dir(etcd.path, target)
     assert not target.exists()
 

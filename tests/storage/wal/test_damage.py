@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import os
 import random
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
-from dualmode.errors import StorageError
+from dualmode.errors import CorruptionError, StorageError
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
+from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 from dualmode.storage.wal.torn_writes import is_torn
 
 SEGMENT_BYTES = 4096
@@ -56,7 +58,7 @@ def judge(content: bytes) -> Verdict:
         replay.take(content)
     except Damage as damage:
         assert damage.offset == replay.end  # noqa: PT017
-        if is_torn(content, damage, replay.crc or 0):
+        if is_torn(content, damage, replay.crc or 0, replay.hard_state[2] if replay.hard_state else 0):
             return Verdict(replay.entries, damage.offset, None)
         return Verdict(replay.entries, None, damage.reason)
     if replay.metadata is None or not replay.snapshots:
@@ -91,6 +93,7 @@ def test_a_torn_tail_is_cut_off_and_the_original_kept(tmp_path: Path, preallocat
             continue
         path.write_bytes(content[:cut] + bytes(SEGMENT_BYTES - cut if preallocated else 0))
         repaired.unlink(missing_ok=True)
+        (tmp_path / "wal" / SYNC_MARK_NAME).unlink(missing_ok=True)  # the tail was never synced
         log, recovered = WriteAheadLog.open(tmp_path / "wal", segment_bytes=SEGMENT_BYTES)
         assert is_prefix(recovered.entries, entries)
         assert (recovered.repaired is not None) == repaired.exists()
@@ -150,7 +153,9 @@ def test_a_flipped_bit_names_file_and_offset(tmp_path: Path) -> None:
     damaged = bytearray(path.read_bytes())
     damaged[end - 20] ^= 4
     path.write_bytes(damaged)
-    with pytest.raises(StorageError, match=rf"{path}: checksum mismatch at offset \d+; if this member has others"):
+    with pytest.raises(
+        StorageError, match=rf"{path}: checksum mismatch at offset \d+; if this member belongs to a cluster"
+    ):
         WriteAheadLog.open(tmp_path / "wal", segment_bytes=SEGMENT_BYTES)
     assert path.read_bytes() == damaged
 
@@ -202,3 +207,87 @@ def test_a_lost_sector_of_which_the_length_field_is_the_last_part_is_torn(tmp_pa
     content[offset - 8 : offset] = bytes(8)
     verdict = judge(bytes(content))
     assert (len(verdict.entries), verdict.torn_at, verdict.fault) == (index, offset - 8, None)
+
+
+# --- Only the last unsynced write can be torn --------------------------------------------------------------------
+
+
+def write_synced(directory: Path, count: int, segment_bytes: int = 1 << 16) -> None:
+    """Write a log as a member does: each entry is appended with a hard state and synced."""
+    WriteAheadLog.create(directory, METADATA, segment_bytes).close()
+    log, _ = WriteAheadLog.open(directory, segment_bytes=segment_bytes)
+    for index in range(1, count + 1):
+        log.append([LogEntry(0, 2, index, b"value %03d" % index * 20)], (2, VOTE, index - 1))
+        log.sync()
+        log.cut_if_full()
+    log.close()
+
+
+def zero_sector(content: bytes, sector: int) -> bytes:
+    return content[: sector * 512] + bytes(512) + content[(sector + 1) * 512 :]
+
+
+def test_a_zeroed_sector_before_a_later_sync_is_corruption_even_without_the_sync_mark(tmp_path: Path) -> None:
+    write_synced(tmp_path / "wal", 40)
+    content = only_segment(tmp_path / "wal").read_bytes()
+    for sector in range(content.index(b"value 038") // 512):
+        assert judge(zero_sector(content, sector)).fault is not None, sector
+
+
+def test_any_sector_of_one_large_last_write_can_be_torn(tmp_path: Path) -> None:
+    """The write even contains a value that is itself a log."""
+    write_synced(tmp_path / "other", 5)
+    foreign = only_segment(tmp_path / "other").read_bytes().rstrip(b"\0")
+    write_synced(tmp_path / "wal", 10)
+    log, _ = WriteAheadLog.open(tmp_path / "wal", segment_bytes=1 << 16)
+    start = log._end.offset
+    log.append([], (2, VOTE, 10))  # needs no sync
+    log.append([LogEntry(0, 2, 11 + shift, b"x" * shift + foreign) for shift in range(16)], (2, VOTE, 11))
+    end = log._end.offset
+    log.close()
+    content = only_segment(tmp_path / "wal").read_bytes()
+    for sector in range(start // 512 + 1, end // 512):
+        verdict = judge(zero_sector(content, sector))
+        assert verdict.torn_at is not None, sector
+        assert len(verdict.entries) >= 10
+
+
+@pytest.mark.parametrize("damage", ["truncated", "zeroed", "deleted"])
+def test_the_loss_of_the_last_synced_write_is_refused_until_the_mark_is_deleted(tmp_path: Path, damage: str) -> None:
+    directory = tmp_path / "wal"
+    write_synced(directory, 20, SEGMENT_BYTES)
+    last = max(directory.glob("*.wal"))
+    content = last.read_bytes()
+    offset = content.index(b"value 020")
+    if damage == "truncated":
+        os.truncate(last, offset)
+    elif damage == "zeroed":
+        last.write_bytes(zero_sector(zero_sector(content, offset // 512), offset // 512 + 1))
+    else:
+        last.unlink()
+    before = {path: path.read_bytes() for path in directory.iterdir()}
+    with pytest.raises(CorruptionError, match=f"delete {directory / SYNC_MARK_NAME} to start without"):
+        WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
+    assert {path: path.read_bytes() for path in directory.iterdir()} == before
+    (directory / SYNC_MARK_NAME).unlink()
+    log, recovered = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
+    log.close()
+    assert 0 < len(recovered.entries) < 20
+
+
+def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:
+    write_synced(tmp_path / "wal", 3)
+    mark = tmp_path / "wal" / SYNC_MARK_NAME
+    mark.write_bytes(b"\x7f" + mark.read_bytes()[1:])
+    log, recovered = WriteAheadLog.open(tmp_path / "wal", segment_bytes=1 << 16)
+    log.close()
+    assert len(recovered.entries) == 3
+
+
+def test_released_segments_that_are_kept_hold_no_descriptor(tmp_path: Path) -> None:
+    write_synced(tmp_path / "wal", 30, 512)
+    before = len(os.listdir("/proc/self/fd"))
+    log, _ = WriteAheadLog.open(tmp_path / "wal", segment_bytes=512)
+    assert log.release(30, keep=1000) == []
+    assert len(os.listdir("/proc/self/fd")) - before <= 3
+    log.close()

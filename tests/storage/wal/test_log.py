@@ -15,6 +15,7 @@ import pytest
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
 from dualmode.storage.wal.records import SNAPSHOT, encode_snapshot
+from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 from tests.storage.wal.disk import TestedDisk, is_broken, no_room
 
 SEGMENT_BYTES = 4096
@@ -40,7 +41,7 @@ def test_a_new_log_is_empty_and_private(tmp_path: Path) -> None:
     create(tmp_path / "wal").close()
     assert reopen(tmp_path / "wal") == ([], None)
     assert os.listdir(tmp_path) == ["wal"]
-    (path,) = (tmp_path / "wal").iterdir()
+    (path,) = (tmp_path / "wal").glob("*.wal")
     assert path.name == "0000000000000000-0000000000000000.wal"
     assert path.stat().st_mode & 0o777 == 0o600
     assert path.stat().st_size == SEGMENT_BYTES
@@ -66,7 +67,7 @@ def test_zeros_that_were_written_are_no_room(tmp_path: Path) -> None:
 
 def test_a_log_without_room_gets_it_when_it_is_opened(tmp_path: Path) -> None:
     WriteAheadLog.create(tmp_path / "wal", METADATA, segment_bytes=0).close()
-    (path,) = (tmp_path / "wal").iterdir()
+    (path,) = (tmp_path / "wal").glob("*.wal")
     assert path.stat().st_size < SEGMENT_BYTES
     assert reopen(tmp_path / "wal") == ([], None)
     assert path.stat().st_size == SEGMENT_BYTES
@@ -123,7 +124,7 @@ def test_segments_are_cut_and_read_from_a_snapshot_on(tmp_path: Path) -> None:
             log.save_snapshot(index, 1, b"conf")
             snapshots.append((index, 1))
     log.close()
-    names = sorted(path.name for path in (tmp_path / "wal").iterdir())
+    names = sorted(path.name for path in (tmp_path / "wal").glob("*.wal"))
     assert len(names) > 4
     assert not any(name.endswith(".tmp") for name in names)
     assert reopen(tmp_path / "wal") == (entries(1, 300), (1, 9, 300))
@@ -237,7 +238,7 @@ def test_released_segments_are_deleted_but_for_the_newest(tmp_path: Path) -> Non
     assert log.release(350, keep=0) != []
     log.close()
     assert reopen(directory, 350, 1)[0] == entries(351, 401)
-    with pytest.raises(StorageError, match="all segments begin behind"):
+    with pytest.raises(StorageError, match="continues the store after entry 0 is missing"):
         WriteAheadLog.open(directory, 0, 0)
     assert read_snapshots(directory) == [(350, 1)]
 
@@ -262,7 +263,7 @@ def test_segments_that_a_start_did_not_read_are_released_too(tmp_path: Path) -> 
     deleted = log.release(400, keep=1)
     log.close()
     assert deleted == before[:-1]
-    assert [path.name for path in directory.iterdir()] == before[-1:]
+    assert [path.name for path in directory.glob("*.wal")] == before[-1:]
 
 
 def test_of_segments_that_a_start_did_not_read_as_many_are_kept_as_wanted(tmp_path: Path) -> None:
@@ -297,6 +298,7 @@ def test_an_empty_last_segment_is_begun_again(tmp_path: Path) -> None:
     newest = max(directory.iterdir())
     for size in (0, 16, 30):
         os.truncate(newest, size)
+        (directory / SYNC_MARK_NAME).unlink(missing_ok=True)  # the head was never synced
         log, recovered = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES)
         assert recovered.entries == entries(1, last)
         assert recovered.hard_state == (1, 9, 50)
@@ -341,7 +343,7 @@ def test_a_full_disk_leaves_the_log_as_it_was(tmp_path: Path) -> None:
     log.append(entries(1, 3), (1, 9, 1))
     disk.faults["write"] = no_room
     for _ in range(2):
-        with pytest.raises(NoSpaceError, match="no room"):
+        with pytest.raises(NoSpaceError, match="no space left"):
             log.append(entries(4, 4), (2, 9, 3))
     with pytest.raises(NoSpaceError):
         log.save_snapshot(2, 1)
@@ -358,7 +360,7 @@ def test_a_full_disk_at_a_cut_leaves_the_old_segment_in_use(tmp_path: Path) -> N
     while not log.is_full:
         log.append(entries(log.last_index + 1, log.last_index + 1))
     disk.faults["new_segment"] = no_room
-    with pytest.raises(NoSpaceError, match="no room on the disk to cut"):
+    with pytest.raises(NoSpaceError, match=r"cannot cut .* no space left"):
         log.cut_if_full()
     disk.faults.clear()
     log.append(entries(log.last_index + 1, log.last_index + 1))
@@ -366,7 +368,7 @@ def test_a_full_disk_at_a_cut_leaves_the_old_segment_in_use(tmp_path: Path) -> N
     last = log.last_index
     log.close()
     assert reopen(directory)[0] == entries(1, last)
-    assert len(os.listdir(directory)) == 2
+    assert len([name for name in os.listdir(directory) if name != SYNC_MARK_NAME]) == 2
 
 
 def test_what_a_full_disk_has_dropped_at_a_sync_is_written_once_more(tmp_path: Path) -> None:
@@ -378,7 +380,7 @@ def test_what_a_full_disk_has_dropped_at_a_sync_is_written_once_more(tmp_path: P
     log.append(entries(6, 6), (1, 9, 3))
     disk.faults["sync"] = no_room
     for _ in range(2):
-        with pytest.raises(NoSpaceError, match="no room"):
+        with pytest.raises(NoSpaceError, match="no space left"):
             log.sync()
     disk.faults.clear()
     log.sync()
@@ -402,11 +404,11 @@ def test_a_sync_that_failed_is_never_tried_again(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 1))
     disk.faults["sync"] = is_broken
-    with pytest.raises(StorageError, match="unknown: stop"):
+    with pytest.raises(StorageError, match="on disk is unknown"):
         log.sync()
     disk.faults.clear()
     for call in (log.sync, lambda: log.append(entries(2, 2)), lambda: log.save_snapshot(1, 1)):
-        with pytest.raises(StorageError, match="unknown: stop"):
+        with pytest.raises(StorageError, match="on disk is unknown"):
             call()
     log.close()
 

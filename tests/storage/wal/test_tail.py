@@ -95,7 +95,7 @@ def test_what_a_failed_sync_lost_is_written_anew(tmp_path: Path, disk: Disk, bat
         last += 40
     log.append(entries(last + 1, last + 30), (1, 1, last) if moves_commit else None)
     disk.fails = True
-    with pytest.raises(StorageError, match="unknown: stop"):
+    with pytest.raises(StorageError, match="on disk is unknown"):
         log.sync()
     log.close()
     disk.fails = False
@@ -123,5 +123,5 @@ def test_all_files_of_a_log_that_was_copied_are_synced_by_a_start(tmp_path: Path
     for path in directory.iterdir():
         (copy / path.name).write_bytes(path.read_bytes())
     WriteAheadLog.open(copy, segment_bytes=1 << 16)[0].close()
-    assert len(list(copy.iterdir())) == 2
-    assert all(disk.synced(path) for path in (copy, *copy.iterdir()))
+    assert len(list(copy.glob("*.wal"))) == 2
+    assert all(disk.synced(path) for path in (copy, *copy.glob("*.wal")))
