@@ -39,6 +39,16 @@ class Asker:
         request = getattr(pb, f"{begins_with}Request")(**fields)
         return call(request, timeout=self._timeout_seconds, metadata=self._metadata)
 
+    def snapshot(self) -> bytes:
+        """Return a snapshot of the member's store, with its trailing hash."""
+        call = self._channel.unary_stream(
+            "/etcdserverpb.Maintenance/Snapshot",
+            request_serializer=pb.SnapshotRequest.SerializeToString,
+            response_deserializer=pb.SnapshotResponse.FromString,
+        )
+        responses = call(pb.SnapshotRequest(), timeout=self._timeout_seconds, metadata=self._metadata)
+        return b"".join(response.blob for response in responses)
+
     def __enter__(self) -> Asker:
         return self
 
