@@ -24,6 +24,7 @@ from dualmode.edge.listener import Listener, bind_all
 from dualmode.edge.mux import PartialMux
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
+from dualmode.edge.readiness import Readiness
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.monitor import CertificateMonitor
@@ -76,6 +77,9 @@ class Serving:
             http2=lambda classify: engine(classify, http2_options),
             http1=partial(Http1ServerConnection, date=http2_options.date),
             tls=tls,
+            enforces_revocation=settings.enforces_revocation,
+            max_age_seconds=settings.max_connection_age_seconds,
+            max_age_grace_seconds=settings.max_connection_age_grace_seconds,
         )
         if settings.max_connections > self._options.connections:
             _log.warning(
@@ -99,6 +103,7 @@ class Serving:
             self.abandon()
             raise
         self._servers: list[Server] = []
+        self._readiness = Readiness()
 
     def _bind(self, urls: Sequence[Url]) -> list[Listener]:
         return bind_all(listen_sockets(map(str, urls)), reuse_port=self._settings.reuse_port)
@@ -130,6 +135,7 @@ class Serving:
         """Serves until `close` has done its work. Raises what a listener raises. See `ServerOptions` for what is called
         when."""
         options = replace(self._options, on_tick=on_tick, on_reset=on_reset, admission=self._admission)
+        client_mux, metrics_mux = self._readiness.wrap(client_mux), self._readiness.wrap(metrics_mux)
         muxes = {
             GRPC_AND_HTTP: client_mux,
             GRPC: PartialMux(client_mux, has_grpc=True),
@@ -159,11 +165,18 @@ class Serving:
             _log.info("serving peer traffic", address=listener.address)
         await server.run(task_status=task_status)
 
+    async def drain(self) -> None:
+        """Fail readiness checks, and keep serving for --drain-delay so that load balancers can react."""
+        self._readiness.is_draining = True
+        if self._servers and self._settings.drain_delay_seconds:
+            _log.info("draining: readiness checks now fail", delay_seconds=self._settings.drain_delay_seconds)
+            await trio.sleep(self._settings.drain_delay_seconds)
+
     async def close(self) -> None:
         """Stops accepting clients, lets calls in flight finish for a while, then cuts. Other members are served on."""
         async with trio.open_nursery() as nursery:
             for server in self._servers:
-                nursery.start_soon(server.close, limits.DRAIN_TIMEOUT_SECONDS)
+                nursery.start_soon(server.close, self._settings.drain_timeout_seconds)
 
 
 async def until_cancelled(live: Callable[[trio.Event], Awaitable[None]]) -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import h2.events
 import trio
+import trio.testing
 
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
@@ -44,3 +46,30 @@ async def test_plain_http_is_kept_apart_where_it_has_urls_of_its_own(tmp_path: P
     assert await statuses(tmp_path, *apart) == {own: (200, 404), http: (404, 200)}
     shared = f"--listen-client-urls=http://{both}", f"--listen-client-http-urls=http://{both}"
     assert await statuses(tmp_path, *shared) == {both: (200, 200)}
+
+
+async def test_a_drain_fails_readiness_before_goaway(tmp_path: Path, mock_clock: trio.testing.MockClock) -> None:
+    client, metrics = (f"127.0.0.1:{free_port()}" for _ in range(2))
+    flags = f"--listen-client-urls=http://{client}", f"--listen-metrics-urls=http://{metrics}", "--drain-delay=3s"
+    serving = Serving(settings_of(*flags).serving, tmp_path, Flusher())
+    mux = MuxBuilder().fallback(Whole(answer)).build()
+
+    async def stop() -> None:
+        await serving.drain()
+        await serving.close()
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serving.run, mux, mux, ())
+        peer, probe = H2Peer(await dial(client)), H2Peer(await dial(metrics))
+        assert await peer.request(b"/readyz") == (200, b"")
+        nursery.start_soon(stop)
+        await trio.testing.wait_all_tasks_blocked()
+        mock_clock.jump(2.9)
+        for path, status in ((b"/readyz", 503), (b"/proxy/health", 503), (b"/livez", 200), (b"/v3/kv/put", 200)):
+            assert (await peer.request(path))[0] == (await probe.request(path))[0] == status
+        assert not any(isinstance(event, h2.events.ConnectionTerminated) for event in peer.events)
+        mock_clock.jump(0.2)
+        while not any(isinstance(event, h2.events.ConnectionTerminated) for event in peer.events):
+            assert not peer.is_ended
+            await peer.pump()
+        mock_clock.autojump_threshold = 0

@@ -119,6 +119,17 @@ GROUPS: Final = (
             Option("max-connections-per-address", COUNT, "0",
                    "Maximum number of client connections from one IP address. Unix sockets are exempt. 0 means no "
                    "limit.", BOTH, DUALMODE),
+            Option("max-connection-age", DURATION, "0",
+                   "Age, give or take 10%, at which a client connection is closed gracefully so that the client "
+                   "reconnects. 0 means no limit.", BOTH, DUALMODE),
+            Option("max-connection-age-grace", DURATION, "30s",
+                   "Time that calls and watches may continue on a connection that has reached --max-connection-age. 0 "
+                   "means no limit.", BOTH, DUALMODE),
+            Option("drain-delay", DURATION, "0",
+                   "Time for which the server keeps serving clients after SIGTERM or SIGINT while its readiness checks "
+                   "fail.", BOTH, DUALMODE),
+            Option("drain-timeout", DURATION, f"{limits.DRAIN_TIMEOUT_SECONDS:g}s",
+                   "Time that calls in flight get to finish at shutdown, after --drain-delay.", BOTH, DUALMODE),
             Option("max-concurrent-streams", COUNT, str(limits.HTTP2_CONCURRENT_STREAMS),
                    "Maximum number of concurrent HTTP/2 streams (calls) on one client connection. 0 and values above "
                    "the default select the default.", BOTH, etcd_default="unlimited"),
@@ -313,6 +324,10 @@ GROUPS: Final = (
             Option("client-crl-file", FILE, "",
                    "Path to the certificate revocation list (CRL) for client certificates.", BOTH,
                    place=(CLIENT_TLS, "crl-file")),
+            Option("enforce-revocation", BOOL, "false",
+                   "Close open client connections whose certificate has expired or is in --client-crl-file. On a "
+                   "member, also cancel watches whose user was deleted or may no longer read the keys.", BOTH,
+                   DUALMODE),
             Option("client-cert-allowed-cn", LIST, "",
                    "Accept only client certificates with one of these common names.", BOTH, DUALMODE,
                    place=(CLIENT_TLS, "allowed-cn")),

@@ -83,6 +83,11 @@ class ServingSettings:
     has_status_page: bool
     status_page_writes: bool
     has_extensive_metrics: bool
+    enforces_revocation: bool
+    max_connection_age_seconds: float  #: 0 means no limit
+    max_connection_age_grace_seconds: float  #: 0 means no limit
+    drain_delay_seconds: float
+    drain_timeout_seconds: float
 
 
 @dataclass(frozen=True, slots=True)

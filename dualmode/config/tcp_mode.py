@@ -31,6 +31,7 @@ REFUSED: Final = {
     "auto-tls": _TLS,
     "client-cert-auth": _TLS,
     "client-crl-file": _TLS,
+    "enforce-revocation": _TLS,
     "client-cert-allowed-cn": _TLS,
     "client-cert-allowed-hostname": _TLS,
     "listen-client-http-urls": _NO_ANSWERS,

@@ -13,6 +13,8 @@ thrown away), over.
 
 from __future__ import annotations
 
+import math
+import random
 import ssl
 from collections.abc import Awaitable, Callable
 from functools import partial
@@ -61,6 +63,8 @@ class Host(Protocol):
 
 #: Answers of this length are handed to the kernel one by one, shorter ones leave together.
 LONG_ANSWER_BYTES: Final = 64 * 1024
+#: Spreads the reconnects of clients that connected together.
+_MAX_AGE_JITTER: Final = (0.9, 1.1)
 
 _log = log.get("edge")
 
@@ -72,11 +76,13 @@ class Connection(FlusherMember):
     """An accepted connection, open from `begin` until it calls `Host.forget`."""
 
     __slots__ = (
+        "_age_limit",
         "_deadline",
         "_flusher",
         "_handshake",
         "_http",
         "_http1",
+        "_is_past_max_age",
         "_left_at_deadline",
         "_server",
         "_socket_stream",
@@ -108,6 +114,11 @@ class Connection(FlusherMember):
         #: When the connection is cut unless it has got on by then; None while it may live for ever.
         self._deadline: float | None = now + server.options.handshake_timeout_seconds
         self._left_at_deadline = 0
+        #: When the connection reaches its maximum age, and after that, when its grace period ends.
+        self._age_limit = math.inf
+        self._is_past_max_age = False
+        if server.options.max_age_seconds:
+            self._age_limit = now + server.options.max_age_seconds * random.uniform(*_MAX_AGE_JITTER)  # noqa: S311
         self.peer: PeerIdentity = self._handshake.peer
         self.is_ending = False
 
@@ -396,7 +407,7 @@ class Connection(FlusherMember):
         if self._deadline is not None:
             if now >= self._deadline and not self._is_still_sending(now):
                 self.cut()
-        elif self._http is not None:
+        elif self._http is not None and self._enforce_lifetime(now):
             http1 = self._http1
             try:
                 events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_room)
@@ -407,6 +418,26 @@ class Connection(FlusherMember):
                 )
                 self.cut()
             self._flusher.mark(self)
+
+    def _enforce_lifetime(self, now: float) -> bool:
+        """Apply certificate revocation and the maximum age. Return whether the connection is still open."""
+        options, session = self._server.options, self._socket_stream.tls
+        if options.enforces_revocation and options.tls is not None and session is not None:
+            try:
+                options.tls.check_validity(session.peer_chain(), now)
+            except PeerError as error:
+                if options.tls.refusals.take(now, str(error)) is not None:
+                    _log.warning("closed connection", peer=self.peer.address, error=str(error))
+                self.cut()
+                return False
+        if now >= self._age_limit:
+            if self._is_past_max_age:
+                self.cut()
+                return False
+            self._is_past_max_age = True
+            self._age_limit = now + (options.max_age_grace_seconds or math.inf)
+            self.close()
+        return True
 
     def close(self) -> None:
         """Orderly: calls in flight may finish, new ones are refused, then the connection ends."""

@@ -29,6 +29,10 @@ class MemberOptions(TypedDict, total=False):
     http2_engine: Literal["native", "h2"]
     max_connections: int
     max_connections_per_address: int
+    max_connection_age: str | float
+    max_connection_age_grace: str | float
+    drain_delay: str | float
+    drain_timeout: str | float
     max_concurrent_streams: int
     grpc_keepalive_min_time: str | float
     grpc_keepalive_interval: str | float
@@ -91,6 +95,7 @@ class MemberOptions(TypedDict, total=False):
     client_cert_file: str | PathLike[str]
     client_key_file: str | PathLike[str]
     client_crl_file: str | PathLike[str]
+    enforce_revocation: bool
     client_cert_allowed_cn: str | Sequence[str]
     client_cert_allowed_hostname: str | Sequence[str]
     auto_tls: bool

@@ -51,7 +51,7 @@ class MemberRoutes:
         calls = ClientCalls(member.replica)
         shared = Shared(calls.before, serving.max_request_bytes + limits.GRPC_OVERHEAD_BYTES)
         self.deadlines = shared.deadlines
-        health = HealthService()
+        health = self.health = HealthService()
         if settings.stop_serving_on_defragmentation:
             member.maintenance.on_defragmentation = lambda is_running: health.set_serving(not is_running)
         methods = [*member.methods(), *health.methods()]

@@ -34,6 +34,7 @@ from dualmode.member.routes import MemberRoutes
 from dualmode.member.server import MemberServer
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.identity import member_id
+from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
 from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.local_address import local_address
@@ -187,6 +188,9 @@ async def _live(
         async def close_when(stopping: trio.Event, say_goodbye: Callable[[], Awaitable[None]]) -> None:
             await stopping.wait()
             _log.info("closing member")
+            routes.health.set_serving(False)
+            if not peering.removed.is_set():
+                await serving.drain()
             routes.lasting_streams.end()
             await serving.close()
             await say_goodbye()
@@ -196,6 +200,8 @@ async def _live(
         nursery.start_soon(close_when, peering.removed, peering.leave)
         nursery.start_soon(tracker.run)
         nursery.start_soon(serving.certificates.run)
+        if settings.serving.enforces_revocation:
+            nursery.start_soon(WatchRevoker(member.watch_hub, member.access).run)
         await nursery.start(peering.run)
         await nursery.start(serving.run_peers, peering.mux())
         if member.settings.initial_corrupt_check:

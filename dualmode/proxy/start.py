@@ -156,6 +156,7 @@ async def _live(
         _log.info("closing proxy")
         if parts.registration is not None:
             await parts.registration.withdraw()
+        await serving.drain()
         parts.lasting_streams.end()
         await serving.close()
         nursery.cancel_scope.cancel()

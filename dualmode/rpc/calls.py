@@ -37,6 +37,16 @@ class Metadata(Protocol):
     def get(self, name: str) -> str | None: ...
 
 
+class ClientCall(Protocol):
+    """The part of a unary call or a stream that identifies its client."""
+
+    @property
+    def metadata(self) -> Metadata: ...
+
+    @property
+    def peer(self) -> PeerIdentity: ...
+
+
 class Reply(Protocol):
     """Takes the outcome of a request, once."""
 

@@ -7,32 +7,21 @@ authentication is off, nobody is asked and services look at nothing but `is_on`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Protocol
+from typing import Any
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.http.routing import PeerIdentity
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.authorization import AttachedKeys, Gate
 from dualmode.member.state.auth.caller import NOBODY, ROOT, Caller
 from dualmode.member.state.auth.management import Tokens
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.rpc.calls import Metadata
+from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.fair_queue import Party
 
 #: Set by etcd's own JSON gateway, which stands in front of its members with a certificate of its own.
 _FOREIGN_GATEWAY = "grpcgateway-accept"
-
-
-class Call(Protocol):
-    """A unary call or a stream."""
-
-    @property
-    def metadata(self) -> Metadata: ...
-
-    @property
-    def peer(self) -> PeerIdentity: ...
 
 
 class Access:
@@ -52,9 +41,14 @@ class Access:
         """Whether anybody is asked at all."""
         return self._accounts.is_enabled
 
+    @property
+    def enabled_revision(self) -> int:
+        """The auth revision, or 0 while authentication is disabled. It changes whenever permissions may have."""
+        return self._accounts.revision if self._accounts.is_enabled else 0
+
     # --- Who -------------------------------------------------------------------------------------------------
 
-    def caller_of(self, call: Call) -> Caller:
+    def caller_of(self, call: ClientCall) -> Caller:
         """Who brings this call, NOBODY if they do not say. Raises INVALID_AUTH_TOKEN."""
         if not self._accounts.is_enabled:
             return NOBODY
@@ -71,7 +65,7 @@ class Access:
             return NOBODY
         return Caller(name, self._accounts.revision)
 
-    def named_caller_of(self, call: Call) -> Caller:
+    def named_caller_of(self, call: ClientCall) -> Caller:
         """The same for calls that go through the log; raises USER_EMPTY for who does not say, so that strangers cannot
         fill it."""
         caller = self.caller_of(call)
@@ -79,7 +73,7 @@ class Access:
             raise errors.USER_EMPTY
         return caller
 
-    def name_of(self, call: Call) -> str:
+    def name_of(self, call: ClientCall) -> str:
         """Who brings this call, for people who read it; empty where they do not say, or cannot prove it any more."""
         try:
             return self.caller_of(call).username
@@ -87,11 +81,11 @@ class Access:
             error.forget_raising()
             return ""
 
-    def is_root(self, call: Call) -> bool:
+    def is_root(self, call: ClientCall) -> bool:
         """Whether one with the role root brings it; nobody has it while authentication is off."""
         return self._accounts.is_enabled and self._permissions.is_root(self.caller_of(call))
 
-    def party_of(self, call: Call) -> Party:
+    def party_of(self, call: ClientCall) -> Party:
         """Whose turn it is when they ask for much: the user's, or that of the host they call from."""
         address = call.peer.address
         return Party(self.name_of(call) or address.rpartition(":")[0], address)
@@ -102,28 +96,39 @@ class Access:
 
     # --- Whether ---------------------------------------------------------------------------------------------
 
-    def check_user(self, call: Call) -> Caller:
+    def check_user(self, call: ClientCall) -> Caller:
         """Any user that exists; gives them."""
         caller = self.caller_of(call)
         if self._accounts.is_enabled:
             self._permissions.check_user(caller)
         return caller
 
-    def check_root(self, call: Call) -> Caller:
+    def check_root(self, call: ClientCall) -> Caller:
         """Users with the role root; gives them."""
         caller = self.caller_of(call)
         if self._accounts.is_enabled:
             self._permissions.check_root(caller)
         return caller
 
-    def check_read(self, call: Call, key: bytes, range_end: bytes) -> None:
+    def check_read(self, call: ClientCall, key: bytes, range_end: bytes) -> None:
         """Who may read all that (key, range_end) means, now: to be asked when the answer is made."""
         if self._accounts.is_enabled:
             caller = self.caller_of(call)
             self._permissions.check_read(caller, key, range_end)
             self._permissions.check_unchanged(caller)
 
-    def check_txn(self, call: Call, transaction: Transaction) -> None:
+    def may_read(self, username: str, key: bytes, range_end: bytes) -> bool:
+        """Return whether a user who was identified earlier still exists and may read the range."""
+        if not self._accounts.is_enabled:
+            return True
+        try:
+            self._permissions.check_read(Caller(username, self._accounts.revision), key, range_end)
+        except RpcError as error:
+            error.forget_raising()
+            return False
+        return True
+
+    def check_txn(self, call: ClientCall, transaction: Transaction) -> None:
         """The same for a transaction that only reads."""
         if self._accounts.is_enabled:
             caller = self.named_caller_of(call)
@@ -132,7 +137,7 @@ class Access:
 
     # --- lease.interface.Guard ----------------------------------------------------------------------------------
 
-    def check_readable(self, call: Call, keys: Iterable[bytes]) -> None:
+    def check_readable(self, call: ClientCall, keys: Iterable[bytes]) -> None:
         """Who may read all these keys."""
         if self._accounts.is_enabled:
             caller = self.caller_of(call)
@@ -145,26 +150,26 @@ class Access:
         """The revision of the auth store, which increases with every change to users and roles."""
         return self._accounts.revision
 
-    def check_renewal(self, call: Call, lease_id: int) -> None:
+    def check_renewal(self, call: ClientCall, lease_id: int) -> None:
         """Who may write all keys on a lease: keeping it alive keeps them."""
         if self._accounts.is_enabled:
             self._gate.check_lease(lease_id, self.check_user(call))
 
-    def sees_every_lease(self, call: Call) -> bool:
+    def sees_every_lease(self, call: ClientCall) -> bool:
         """Root does."""
         return not self._accounts.is_enabled or self._permissions.is_root(self.caller_of(call))
 
     # --- Questions about users and roles ---------------------------------------------------------------------
 
-    def check_user_get(self, call: Call, name: str) -> None:
+    def check_user_get(self, call: ClientCall, name: str) -> None:
         """Root, and users about themselves."""
         self._check_root_unless(call, lambda caller: caller.username == name)
 
-    def check_role_get(self, call: Call, role: str) -> None:
+    def check_role_get(self, call: ClientCall, role: str) -> None:
         """Root, and users about the roles they have."""
         self._check_root_unless(call, lambda caller: self._permissions.has_role(caller, role))
 
-    def _check_root_unless(self, call: Call, is_own: Any) -> None:
+    def _check_root_unless(self, call: ClientCall, is_own: Any) -> None:
         if not self._accounts.is_enabled:
             return
         caller = self.caller_of(call)

@@ -7,8 +7,8 @@ from dataclasses import replace
 from typing import Any, Final
 
 from dualmode.api.methods import METHODS, Caller
-from dualmode.member.auth.call_access import Access, Call
-from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
+from dualmode.member.auth.call_access import Access
+from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 
 #: `AlarmRequest.action`.
@@ -27,7 +27,7 @@ def guarded(method: Method, access: Access) -> Method:
     caller = caller_of(method)
     if caller in (Caller.ANYONE, Caller.HANDLER):
         return method
-    check: Callable[[Call], Any] = access.check_user if caller is Caller.USER else access.check_root
+    check: Callable[[ClientCall], Any] = access.check_user if caller is Caller.USER else access.check_root
     handler: Any = method.handler
 
     def unary(call: UnaryCall, message: bytes) -> None:

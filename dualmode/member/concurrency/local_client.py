@@ -73,4 +73,4 @@ class LocalClient:
 
     def watch(self, request: Any) -> LocalWatch:
         """A watch of what was read before by `range`, which has asked whether that is allowed."""
-        return LocalWatch(self._services.hub, request)
+        return LocalWatch(self._services.hub, request, self._caller)

@@ -12,7 +12,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.member.watch.hub import WatchHub
-from dualmode.rpc.calls import ServerStream
+from dualmode.rpc.calls import ClientCall, ServerStream
 from dualmode.rpc.grpc.framing import unframed
 from dualmode.runtime.waking import Signal
 
@@ -46,13 +46,14 @@ class _Queue:
 class LocalWatch:
     """One watch, which lives as long as its `with` block. The caller has been found to be allowed to read the keys."""
 
-    def __init__(self, hub: WatchHub, request: Any) -> None:
+    def __init__(self, hub: WatchHub, request: Any, call: ClientCall | None = None) -> None:
+        self._call = call
         self._hub = hub
         self._request = request
         self._queue = _Queue()
 
     def __enter__(self) -> LocalWatch:
-        self._stream = self._hub.open_stream(cast(ServerStream, self._queue))
+        self._stream = self._hub.open_stream(cast(ServerStream, self._queue), self._call)
         self._hub.create(self._stream, self._request, trio.current_time())
         return self
 
@@ -68,6 +69,8 @@ class LocalWatch:
             self._hub.drained(self._stream)
             if response.compact_revision:
                 raise errors.COMPACTED
+            if response.cancel_reason == str(errors.PERMISSION_DENIED):  # --enforce-revocation
+                raise errors.PERMISSION_DENIED
             if response.canceled:
                 raise RpcError(Code.UNKNOWN, response.cancel_reason)
             if response.events:

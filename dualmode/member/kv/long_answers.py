@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from dualmode.member.auth.call_access import Access, Call
+from dualmode.member.auth.call_access import Access
 from dualmode.member.kv import long_counts
 from dualmode.member.kv.long_range import LongRange, is_cut
 from dualmode.member.kv.long_txn import DeferredRanges, LongReadTxn, LongTxn, LongWriteTxn
@@ -17,7 +17,7 @@ from dualmode.member.kv.record_steps import DEFAULT_BOUNDS, JSON_BOUNDS, StepBou
 from dualmode.member.state.kv.counts import Counts, LongCountError
 from dualmode.member.state.kv.ranges import count_field
 from dualmode.member.state.kv.transaction import Transaction
-from dualmode.rpc.calls import ServerStream, UnaryCall
+from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
 from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.long_reply import patience
 from dualmode.rpc.long_work import LongWork
@@ -67,7 +67,7 @@ class LongAnswers:
             finally:
                 answer.close()
 
-    async def count(self, call: Call, request: Any) -> bytes:
+    async def count(self, call: ClientCall, request: Any) -> bytes:
         """The RangeResponse of who wants nothing but the number."""
         party = self._access.party_of(call)
         while True:
@@ -118,7 +118,7 @@ class LongAnswers:
             _bounds_for(call),
         )
 
-    async def _range_begun(self, call: Call, request: Any, party: Party) -> LongRange:
+    async def _range_begun(self, call: ClientCall, request: Any, party: Party) -> LongRange:
         """In the turn of the loop in which it returns everything is of one revision, rights included."""
         store = self._store
         while True:
@@ -142,7 +142,7 @@ class LongAnswers:
             )
 
 
-def _bounds_for(call: Call) -> StepBounds:
+def _bounds_for(call: ClientCall) -> StepBounds:
     return JSON_BOUNDS if call.metadata.is_gateway else DEFAULT_BOUNDS
 
 

@@ -181,6 +181,12 @@ def refused(header_field: bytes, reason: str) -> bytes:
     return header_field + watch_id_field(NO_WATCH) + CREATED + CANCELED + _CANCEL_REASON + varint(len(text)) + text
 
 
+def canceled(header_field: bytes, id_field: bytes, reason: str) -> bytes:
+    """Return the response that cancels a watch. `reason` may be empty."""
+    text = reason.encode()
+    return header_field + id_field + CANCELED + (_CANCEL_REASON + varint(len(text)) + text if text else b"")
+
+
 def compacted(header_field: bytes, id_field: bytes, compact_revision: int) -> bytes:
     """The end of a watcher whose next revision has been compacted."""
     return header_field + id_field + CANCELED + _COMPACT_REVISION + varint(compact_revision)

@@ -17,7 +17,7 @@ from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
-from dualmode.rpc.calls import ServerStream
+from dualmode.rpc.calls import ClientCall, ServerStream
 from dualmode.storage.mvcc.changes import LongCommit
 
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
@@ -67,6 +67,8 @@ class WatchHub:
         self._streams: dict[WatchStream, None] = {}
         #: Called when catching up has something to do.
         self.wake: Callable[[], None] = lambda: None
+        #: Returns the user of a call. Set by `WatchRevoker`.
+        self.user_of: Callable[[ClientCall], str] | None = None
         # For the metrics.
         self.watchers = 0
         self.slow_watchers = 0
@@ -123,9 +125,9 @@ class WatchHub:
 
     # --- Streams -----------------------------------------------------------------------------------------------
 
-    def open_stream(self, stream: ServerStream) -> WatchStream:
-        """A watch call has begun."""
-        watch_stream = WatchStream(stream, self._bounds)
+    def open_stream(self, stream: ServerStream, call: ClientCall | None = None) -> WatchStream:
+        """Register a watch stream. `call` is the client's call if the stream is internal to a lock or an election."""
+        watch_stream = WatchStream(stream, stream if call is None else call, self._bounds)
         self._streams[watch_stream] = None
         return watch_stream
 
@@ -165,6 +167,8 @@ class WatchHub:
         stream.send(encoding.refused(self._header_field(self.revision), reason))
 
     def _create(self, stream: WatchStream, request: Any, low: bytes, high: bytes | None, now: float) -> None:
+        if self.user_of is not None and not stream.user:
+            stream.user = self.user_of(stream.call)  # now, while its token is known to be valid
         wants = encoding.WITH_PREVIOUS if request.prev_kv else 0
         for one in request.filters:
             wants |= _FILTERS.get(one, 0)
@@ -188,12 +192,12 @@ class WatchHub:
         else:
             self._start_catching_up(watcher)
 
-    def cancel(self, stream: WatchStream, watch_id: int) -> None:
-        """Does a WatchCancelRequest; one for an unknown id is not answered."""
+    def cancel(self, stream: WatchStream, watch_id: int, reason: str = "") -> None:
+        """Cancel a watch and notify its client, with `reason` if the client did not ask. Unknown IDs are ignored."""
         watcher = stream.watchers.get(watch_id)
         if watcher is not None:
             self._forget(watcher)
-            stream.send(self._header_field(self.revision) + watcher.id_field + encoding.CANCELED)
+            stream.send(encoding.canceled(self._header_field(self.revision), watcher.id_field, reason))
             self._answer_progress_if_synced(stream)
 
     def request_progress(self, stream: WatchStream) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 from dualmode.member.watch.hub import WatchHub
 from dualmode.member.watch.watcher import Watcher
 from dualmode.peer.member_state import ClientWatches
-from dualmode.rpc.calls import ServerStream
+from dualmode.rpc.calls import ClientCall
 
 #: Watches that are looked at for one list: a few milliseconds, however many there are.
 _WATCHES: Final = 10_000
@@ -17,29 +17,22 @@ _WATCHES: Final = 10_000
 _LINES: Final = 1_000
 
 
-def client_watches(hub: WatchHub, user_of: Callable[[ServerStream], str]) -> list[ClientWatches]:
+def client_watches(hub: WatchHub, user_of: Callable[[ClientCall], str]) -> list[ClientWatches]:
     """The watches of each client, those of one interval in one line."""
     groups: dict[tuple[str, bytes, bytes | None], list[Watcher]] = {}
     watchers = (watcher for stream in hub.open_streams() for watcher in stream.watchers.values())
     for watcher in islice(watchers, _WATCHES):
-        group = (watcher.stream.stream.peer.address, watcher.low, watcher.high)
+        group = (watcher.stream.call.peer.address, watcher.low, watcher.high)
         if group in groups or len(groups) < _LINES:
             groups.setdefault(group, []).append(watcher)
     return [
         ClientWatches(
             client,
-            user_of(together[0].stream.stream),
+            user_of(together[0].stream.call),
             low,
-            _range_end(low, high),
+            together[0].range_end,
             len(together),
             any(watcher.index is not hub.synced for watcher in together),
         )
-        for (client, low, high), together in groups.items()
+        for (client, low, _), together in groups.items()
     ]
-
-
-def _range_end(low: bytes, high: bytes | None) -> bytes:
-    """As a request has it."""
-    if high is None:
-        return b"\0"
-    return b"" if high == low + b"\0" else high

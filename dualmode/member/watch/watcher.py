@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final
 
 from dualmode import limits
 from dualmode.member.watch.encoding import watch_id_field
-from dualmode.rpc.calls import ServerStream
+from dualmode.rpc.calls import ClientCall, ServerStream
 
 if TYPE_CHECKING:
     from dualmode.rpc.grpc.streaming import GrpcStream
@@ -101,6 +101,13 @@ class Watcher:
         self.is_ended = False
         self.index: WatcherCollection | None = None
 
+    @property
+    def range_end(self) -> bytes:
+        """The end of the interval in the form that requests use."""
+        if self.high is None:
+            return b"\0"
+        return b"" if self.high == self.low + b"\0" else self.high
+
 
 class WatchStream:
     """One watch call: its watchers, and how much more it takes before it is full.
@@ -114,6 +121,8 @@ class WatchStream:
         "_bounds",
         "_turn",
         "_turn_bytes",
+        "auth_revision",
+        "call",
         "is_closed",
         "is_draining",
         "is_progress_asked",
@@ -126,10 +135,16 @@ class WatchStream:
         "room",
         "send",
         "stream",
+        "user",
         "watchers",
     )
 
-    def __init__(self, stream: ServerStream, bounds: WatchBounds = DEFAULT_BOUNDS) -> None:
+    def __init__(self, stream: ServerStream, call: ClientCall, bounds: WatchBounds = DEFAULT_BOUNDS) -> None:
+        #: The client's call: the stream itself, or the lock or election call that watches on the client's behalf.
+        self.call = call
+        #: With --enforce-revocation: the user of `call`, and the auth revision at which the watchers were last checked.
+        self.user = ""
+        self.auth_revision = 0
         self._bounds = bounds
         #: Mostly over gRPC: compiled code then calls it without looking its methods up.
         self.stream: GrpcStream | ServerStream = stream

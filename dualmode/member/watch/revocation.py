@@ -1,0 +1,61 @@
+"""Cancellation of watches whose user was deleted or lost the permission to read them (`--enforce-revocation`).
+
+etcd checks permissions only when a watch is created. The checks here go by user name rather than by token, so a watch
+still outlives the token that created it.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Protocol
+
+import trio
+
+from dualmode import errors, limits
+from dualmode.member.watch.hub import WatchHub
+from dualmode.member.watch.watcher import WatchStream
+from dualmode.rpc.calls import ClientCall
+
+#: Watchers checked per event-loop iteration, which takes about a millisecond.
+_WATCHERS_PER_SLICE: Final = 256
+
+
+class ReadPermissions(Protocol):
+    """The part of `auth.call_access.Access` that revocation uses."""
+
+    @property
+    def enabled_revision(self) -> int: ...
+
+    def name_of(self, call: ClientCall) -> str: ...
+
+    def may_read(self, username: str, key: bytes, range_end: bytes) -> bool: ...
+
+
+class WatchRevoker:
+    """A task that checks the watches of a member again whenever users or roles change."""
+
+    def __init__(self, hub: WatchHub, permissions: ReadPermissions) -> None:
+        self._hub = hub
+        self._permissions = permissions
+        self._checked = 0
+        hub.user_of = permissions.name_of
+
+    async def run(self) -> None:
+        """Check at every tick, until cancelled."""
+        while True:
+            await trio.sleep(limits.TICK_SECONDS)
+            revision = self._permissions.enabled_revision
+            for stream in self._hub.open_streams():
+                if stream.auth_revision != revision:
+                    stream.auth_revision = revision
+                    await self._check(stream)
+
+    async def _check(self, stream: WatchStream) -> None:
+        # A watch created before authentication was enabled has no user yet, but its certificate may name one.
+        stream.user = stream.user or self._permissions.name_of(stream.call)
+        for watcher in list(stream.watchers.values()):
+            is_active = stream.watchers.get(watcher.watch_id) is watcher and not watcher.is_ended
+            if is_active and not self._permissions.may_read(stream.user, watcher.low, watcher.range_end):
+                self._hub.cancel(stream, watcher.watch_id, str(errors.PERMISSION_DENIED))
+            self._checked += 1
+            if self._checked % _WATCHERS_PER_SLICE == 0:
+                await trio.lowlevel.checkpoint()
