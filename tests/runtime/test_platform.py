@@ -1,0 +1,64 @@
+"""The platform layer behaves alike on every system. tests/portability also runs this file on the fallbacks."""
+
+import errno
+import fcntl
+import os
+import socket
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from dualmode.runtime import platform
+
+
+def test_a_lock_excludes_another_open_file_of_the_same_process(tmp_path):
+    with open(tmp_path / "wal", "wb") as first, open(tmp_path / "wal", "wb") as second:
+        platform.lock_file(first.fileno())
+        with pytest.raises(BlockingIOError):
+            platform.lock_file(second.fileno())
+
+
+def test_allocation_extends_a_file_and_keeps_its_content(tmp_path):
+    with open(tmp_path / "wal", "wb", buffering=0) as file:
+        file.write(b"abc")
+        platform.allocate(file.fileno(), 4096)
+    assert (tmp_path / "wal").read_bytes() == b"abc".ljust(4096, b"\0")
+
+
+@pytest.mark.parametrize("sync", [platform.sync_file, platform.sync_data])
+def test_a_failed_full_sync_is_not_retried_as_a_weaker_one(sync, tmp_path, monkeypatch):
+    def fail(descriptor, command):
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+
+    monkeypatch.setattr(fcntl, "F_FULLFSYNC", 51, raising=False)
+    monkeypatch.setattr(fcntl, "fcntl", fail)
+    with open(tmp_path / "wal", "wb") as file, pytest.raises(OSError, match="Input/output"):
+        sync(file.fileno())
+
+
+def test_a_private_copy_can_be_read_repeatedly():
+    copy = Path(platform.private_copy(b"key"))
+    assert [copy.read_bytes(), copy.read_bytes()] == [b"key", b"key"]
+
+
+def test_every_ready_socket_is_reported_eventually():
+    with closing(platform.new_poll_set()) as poll_set, ExitStack() as stack:
+        descriptors = set()
+        for _ in range(6):
+            near, far = map(stack.enter_context, socket.socketpair())
+            far.send(b"x")
+            poll_set.register(near.fileno(), platform.READABLE)
+            descriptors.add(near.fileno())
+        assert platform.wait_readable(poll_set.fileno(), 0)
+        assert {descriptor for _ in range(3) for descriptor, _ in poll_set.poll(0, 2)} == descriptors
+
+
+def test_the_number_of_a_closed_socket_can_be_registered_again():
+    with closing(platform.new_poll_set()) as poll_set:
+        for _ in range(2):
+            near, far = socket.socketpair()
+            with near, far:
+                poll_set.register(near.fileno(), platform.READABLE)
+                far.send(b"x")
+                assert [descriptor for descriptor, _ in poll_set.poll(0, 10)] == [near.fileno()]
