@@ -10,10 +10,10 @@ from dualmode.runtime.garbage_collection import collector_paused
 
 
 class LazyCommands(Mapping[str, Command]):
-    """The commands of a program by name."""
+    """Commands by name, each imported on first use so that a single command starts quickly."""
 
     def __init__(self, places: dict[str, str]) -> None:
-        """Name -> module in `ctl.commands` and what it is called there: `keys.GET`."""
+        """Map each command name to its module in `ctl.commands` and its attribute there, such as `keys.PUT`."""
         self._places = places
 
     def __getitem__(self, name: str) -> Command:

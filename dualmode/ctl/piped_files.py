@@ -1,4 +1,4 @@
-"""Does: keeps what a pipe holds, so that it can be read as often as a file: `--cacert <(kubectl get secret ...)`."""
+"""Support for TLS files that are pipes, as in `--cacert <(kubectl get secret ...)`."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dualmode.runtime import platform
 
 
 def rereadable(path: str) -> str:
-    """The path, or for a pipe that of a copy in memory, which lives as long as this process."""
+    """Return `path`, or for a pipe the path of a private copy that can be read repeatedly until the process exits."""
     try:
         if not stat.S_ISFIFO(os.stat(path).st_mode):
             return path
         with open(path, "rb") as pipe:
             data = pipe.read()
     except (OSError, ValueError):
-        return path  # who needs it says what is wrong with it
+        return path  # the code that opens it reports the error
     return platform.private_copy(data)

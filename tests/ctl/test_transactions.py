@@ -76,5 +76,5 @@ def test_what_is_no_operation(text):
 def test_a_list_ends_with_an_empty_line():
     lines = iter(["a\n", " b \n", "\n", "c\n"])
     assert list(read_section(lines)) == ["a", "b"]
-    with pytest.raises(CommandError, match="nothing was done"):
+    with pytest.raises(CommandError, match="nothing was sent"):
         list(read_section(lines))

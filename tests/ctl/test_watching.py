@@ -14,4 +14,4 @@ def test_the_time_of_a_call_does_not_end_a_watch(capfd: pytest.CaptureFixture[st
         etcd.put("a", "b")
         words = ["watch", "a", "--rev=1", f"--endpoints={member.url}", f"--command-timeout={timeout}", "--", "false"]
         assert main(words, lambda: None, "dualmode ctl") == 1
-    assert "the command false ended with exit status 1" in capfd.readouterr().err
+    assert "the command false exited with status 1" in capfd.readouterr().err

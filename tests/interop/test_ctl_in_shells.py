@@ -127,7 +127,7 @@ def test_an_interactive_watch_ends_with_a_command_that_fails(member: dualmode.Me
         revision = etcd.put("a", "1").revision
     watch = interactive_watch(shell, f"watch a --rev={revision} -- false\n")
     assert watch.wait(ENOUGH_SECONDS) == 1
-    assert watch.stdout.read().endswith("Error: the command false ended with exit status 1\n")
+    assert watch.stdout.read().endswith("Error: the command false exited with status 1\n")
 
 
 def test_a_watch_of_what_is_gone_says_what_there_is(member: dualmode.Member, shell: Shell) -> None:

@@ -1,1 +1,1 @@
-"""What `dualmode ctl` can do: etcdctl's commands, one file for each kind."""
+"""The commands of `dualmode ctl`, one module per command or group."""

@@ -1,4 +1,4 @@
-"""Does: `alarm list` and `disarm`."""
+"""The `alarm list` and `alarm disarm` commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dualmode.ctl.faults import check_count
 from dualmode.ctl.output import alarms as output
 from dualmode.ctl.session import Session, command
 
-#: `AlarmRequest.AlarmAction`
+#: Values of `AlarmRequest.AlarmAction`.
 _GET, _DISARM = 0, 2
 
 
@@ -21,14 +21,14 @@ async def _call(etcd: EtcdClient, **fields: int) -> Any:
 
 
 async def raised_alarms(etcd: EtcdClient) -> Sequence[Any]:
-    """AlarmMember of each, of all members."""
+    """Return the active alarms of all members."""
     found: Sequence[Any] = (await _call(etcd, action=_GET)).alarms
     return found
 
 
 @command
 async def list_all(session: Session, words: tuple[str, ...]) -> None:
-    """Lists the alarms of all members."""
+    """List the active alarms of all members."""
     check_count(words, 0, "alarm list command accepts no arguments")
     async with session.client() as etcd:
         session.show(output.alarms(await _call(etcd, action=_GET)))
@@ -36,7 +36,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def disarm(session: Session, words: tuple[str, ...]) -> None:
-    """Ends all alarms."""
+    """Disarm all alarms and print those that were active."""
     check_count(words, 0, "alarm disarm command accepts no arguments")
     ended = pb.AlarmResponse()
     async with session.client() as etcd:
@@ -47,9 +47,9 @@ async def disarm(session: Session, words: tuple[str, ...]) -> None:
 
 ALARM: Final = Command(
     "alarm",
-    help="Alarms: a member without space, or with damaged data.",
+    help="List or disarm NOSPACE and CORRUPT alarms.",
     commands=[
-        Command("list", list_all, help="Lists them."),
-        Command("disarm", disarm, help="Ends them all."),
+        Command("list", list_all, help="List the active alarms."),
+        Command("disarm", disarm, help="Disarm all alarms."),
     ],
 )

@@ -1,4 +1,4 @@
-"""Does: `auth`: whether one has to sign in; and how its service is called, which has users and roles too."""
+"""The `auth` commands, and the helper through which `user` and `role` also call the Auth service."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dualmode.ctl.session import Session, command
 
 
 async def call(etcd: EtcdClient, method: str, **fields: Any) -> Any:
-    """Of the Auth service; request and answer are named after the method."""
+    """Call `method` of the Auth service with a request built from `fields`, and return its response."""
     kind = method if method.startswith("Auth") else f"Auth{method}"
     request = getattr(pb, f"{kind}Request")(**fields)
     return await etcd.call(f"/etcdserverpb.Auth/{method}", request, getattr(pb, f"{kind}Response"))
@@ -23,7 +23,7 @@ async def call(etcd: EtcdClient, method: str, **fields: Any) -> Any:
 
 @command
 async def enable(session: Session, words: tuple[str, ...]) -> None:
-    """From now on one has to sign in. A root role that is missing is made, and given to root."""
+    """Enable authentication, first creating the root role and granting it to the root user if necessary."""
     check_count(words, 0, "auth enable command does not accept any arguments")
     async with session.client() as etcd:
         try:
@@ -43,7 +43,7 @@ async def enable(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def disable(session: Session, words: tuple[str, ...]) -> None:
-    """Nobody has to sign in any more."""
+    """Disable authentication."""
     check_count(words, 0, "auth disable command does not accept any arguments")
     async with session.client() as etcd:
         await call(etcd, "AuthDisable")
@@ -52,7 +52,7 @@ async def disable(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def status(session: Session, words: tuple[str, ...]) -> None:
-    """Whether one has to sign in."""
+    """Print whether authentication is enabled."""
     check_count(words, 0, "auth status command does not accept any arguments")
     async with session.client() as etcd:
         session.show(output.auth_status(await call(etcd, "AuthStatus")))
@@ -60,10 +60,10 @@ async def status(session: Session, words: tuple[str, ...]) -> None:
 
 AUTH: Final = Command(
     "auth",
-    help="Whether one has to sign in.",
+    help="Enable, disable or inspect authentication.",
     commands=[
-        Command("enable", enable, help="One has to, from now on."),
-        Command("disable", disable, help="Nobody has to any more."),
-        Command("status", status, help="Says which it is."),
+        Command("enable", enable, help="Enable authentication. The root user must exist."),
+        Command("disable", disable, help="Disable authentication, keeping users and roles."),
+        Command("status", status, help="Print whether authentication is enabled."),
     ],
 )

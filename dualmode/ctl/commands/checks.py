@@ -1,6 +1,6 @@
-"""Does: `check perf` and `check datascale`: whether a cluster keeps up with a load, and what memory keys take.
+"""The `check perf` and `check datascale` commands, which measure write performance and memory use.
 
-The loads, the bounds and the words are etcdctl's, so that its users can compare.
+The workloads, thresholds and messages are etcdctl's, so that results are comparable.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ from dualmode.edge.tls import ClientTls
 _KEY_BYTES: Final = 256
 _VALUE_BYTES: Final = 1024
 _PERF_SECONDS: Final = 60
-#: A cluster that is fit reaches so much of the rate, answers within so many seconds, and so evenly.
+#: Pass thresholds: the fraction of the target rate, the maximum latency and its standard deviation.
 _LEAST_SHARE: Final = 0.9
 _SLOWEST_SECONDS: Final = 0.5
 _STDDEV_SECONDS: Final = 0.1
 
 
 class Load(NamedTuple):
-    """Writes a second (`perf`) or in all (`datascale`), and from how many clients at once."""
+    """A workload: writes per second (`perf`) or in total (`datascale`), and the number of concurrent clients."""
 
     limit: int
     clients: int
@@ -51,7 +51,7 @@ _NAMES: Final = {"small": "s", "medium": "m", "large": "l", "xlarge": "xl"}
 
 
 def load_of(name: str, loads: dict[str, Load]) -> Load:
-    """By its letter or its name, in any letter case. Raises CommandError."""
+    """Return the workload with this letter or name, in any letter case. Raises CommandError if there is none."""
     known = _NAMES.get(name.lower(), name.lower())
     if known not in loads:
         raise CommandError(f"unknown load option {name}", Exit.BAD_FEATURE)
@@ -59,7 +59,7 @@ def load_of(name: str, loads: dict[str, Load]) -> Load:
 
 
 def verdicts(took_seconds: list[float], load: Load, run_seconds: float) -> Iterator[tuple[bool, str]]:
-    """Each with whether it is good."""
+    """Yield whether throughput, maximum latency and standard deviation pass, each with etcdctl's message."""
     rate = len(took_seconds) / run_seconds
     slowest, deviation = max(took_seconds), statistics.pstdev(took_seconds)
     fits = rate / load.limit > _LEAST_SHARE
@@ -72,7 +72,7 @@ def verdicts(took_seconds: list[float], load: Load, run_seconds: float) -> Itera
 
 @concurrent_command
 async def perf(session: ConcurrentSession, words: tuple[str, ...], load: str, prefix: str, **flags: bool) -> int:
-    """Writes for a minute at a set rate."""
+    """Write at a fixed rate for a minute and report whether the cluster kept up."""
     wanted = load_of(load, PERF)
     async with session.client() as etcd:
         start = await _empty_place(etcd, prefix)
@@ -88,7 +88,7 @@ async def perf(session: ConcurrentSession, words: tuple[str, ...], load: str, pr
 
 @concurrent_command
 async def datascale(session: ConcurrentSession, words: tuple[str, ...], load: str, prefix: str, **flags: bool) -> None:
-    """Writes many keys, and looks at the memory of the first endpoint before and after."""
+    """Write many keys and report how much the first endpoint's memory grew."""
     wanted = load_of(load, DATASCALE)
     async with session.client() as etcd:
         start = await _empty_place(etcd, prefix)
@@ -105,7 +105,7 @@ async def datascale(session: ConcurrentSession, words: tuple[str, ...], load: st
 
 
 async def _empty_place(etcd: EtcdClient, prefix: str) -> bytes:
-    """The prefix, with a slash at its end. Nothing of anybody else's is there."""
+    """Return `prefix` with a trailing slash. Raises CommandError if any key exists under it."""
     start = as_bytes(prefix if prefix.endswith("/") else f"{prefix}/")
     if (await etcd.range(start, prefix_end(start), limit=1)).kvs:
         name = start.decode("utf-8", "surrogateescape")
@@ -115,7 +115,7 @@ async def _empty_place(etcd: EtcdClient, prefix: str) -> bytes:
 
 
 async def _write(etcd: EtcdClient, start: bytes, clients: int, count: int, rate: int = 0) -> list[float]:
-    """How long each Put took. With a `rate`, no more than so many a second, for as long as that takes."""
+    """Put `count` keys and return the latency of each. With a `rate`, pace them and stop after `count / rate` s."""
     took: list[float] = []
     value = secrets.token_bytes(_VALUE_BYTES)
     turns = iter(range(count))
@@ -141,7 +141,7 @@ async def _write(etcd: EtcdClient, start: bytes, clients: int, count: int, rate:
 
 
 async def _tell_progress(took: list[float], count: int) -> None:
-    """At a terminal."""
+    """Print progress periodically if standard error is a terminal."""
     while sys.stderr.isatty():
         await trio.sleep(PROGRESS_SECONDS)
         tell(f"written: {len(took)} of {count}")
@@ -163,8 +163,8 @@ async def _clean_up(
 
 
 async def _resident_bytes(session: ConcurrentSession) -> int:
-    """`process_resident_memory_bytes` of the first endpoint."""
-    import httpx  # of this command alone
+    """Return `process_resident_memory_bytes` from the first endpoint's metrics."""
+    import httpx  # deferred: only this command needs it
 
     url = session.url_of(session.endpoints[0])
     verify: Any = ClientTls(session.tls).context(trio.current_time()) if url.startswith("https://") else False
@@ -176,32 +176,32 @@ async def _resident_bytes(session: ConcurrentSession) -> int:
     for line in text.splitlines():
         if line.startswith("process_resident_memory_bytes "):
             return int(float(line.split()[1]))
-    raise CommandError(f"{url}/metrics does not tell its memory")
+    raise CommandError(f"{url}/metrics has no process_resident_memory_bytes metric")
 
 
 def _flags(loads: dict[str, Load], prefix: str) -> list[Flag]:
     return [
-        text("load", f"One of {', '.join(loads)}.", "s", choices=tuple(loads)),
-        text("prefix", "Where its keys go, and are deleted afterwards.", prefix),
-        switch("auto-compact", "Compact what it has left in the history."),
-        switch("auto-defrag", "And defragment the members."),
+        text("load", "Size of the workload.", "s", choices=tuple(loads)),
+        text("prefix", "Prefix for the test keys, which are deleted afterwards.", prefix),
+        switch("auto-compact", "Compact the key history after the test."),
+        switch("auto-defrag", "Defragment the endpoints after the test."),
     ]
 
 
 CHECK: Final = Command(
     "check",
-    help="Whether a cluster is fit for a load.",
+    help="Test the cluster's performance or memory use.",
     commands=[
         Command(
             "perf",
             perf,
-            help="Writes for a minute, at 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) a second.",
+            help="Test whether the cluster sustains 150 (s), 1,000 (m), 8,000 (l) or 15,000 (xl) writes/s for 60 s.",
             flags=_flags(PERF, "/etcdctl-check-perf/"),
         ),
         Command(
             "datascale",
             datascale,
-            help="Says what memory 10,000 (s), 100,000 (m), 1,000,000 (l) or 3,000,000 (xl) keys of 1 KB take.",
+            help="Measure the memory used by 10,000 (s), 100,000 (m), 1,000,000 (l) or 3,000,000 (xl) 1 KB values.",
             flags=_flags(DATASCALE, "/etcdctl-check-datascale/"),
         ),
     ],

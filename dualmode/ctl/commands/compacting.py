@@ -14,7 +14,7 @@ from dualmode.ctl.session import Session, command
 
 @command
 async def compact(session: Session, words: tuple[str, ...], physical: bool) -> None:
-    """Forgets the history before a revision."""
+    """Compact the key history before a revision."""
     check_count(words, 1, "compaction command needs 1 argument")
     try:
         revision = parse_int(words[0])
@@ -29,6 +29,6 @@ COMPACTION: Final = Command(
     "compaction",
     compact,
     "REVISION",
-    help="Forgets what keys were before REVISION.",
-    flags=[switch("physical", "Wait until it is gone from the disk.")],
+    help="Discard the key history before REVISION.",
+    flags=[switch("physical", "Wait until the old revisions have been removed from the store.")],
 )

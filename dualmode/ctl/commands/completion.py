@@ -1,4 +1,4 @@
-"""Does: `completion`: what a shell is to read, so that it knows the commands and their flags."""
+"""The `completion` command, which prints a shell's completion script."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ function _NAME_complete
 end
 complete --no-files --command NAME --arguments '(_NAME_complete)'"""
 
-#: What each reads, and how.
+#: Each shell's script, and the command that loads it.
 _SHELLS: Final = {
     "bash": (_BASH, "source <({} completion bash)"),
     "zsh": (_ZSH, "source <({} completion zsh)"),
@@ -60,13 +60,13 @@ def _print(script: str, call: Call, words: tuple[str, ...], no_descriptions: boo
 
 COMPLETION: Final = Command(
     "completion",
-    help="Prints what makes a shell complete commands and flags.",
+    help="Print a shell completion script.",
     commands=[
         Command(
             shell,
             partial(_print, script),
-            help=f"For {shell}:  {how.format('dualmode ctl')}",
-            flags=[switch("no-descriptions", "Taken for etcdctl's sake.")],
+            help=f"Print the completion script for {shell}. Load it with: {how.format('dualmode ctl')}",
+            flags=[switch("no-descriptions", "Ignored; accepted for compatibility with etcdctl.")],
         )
         for shell, (script, how) in _SHELLS.items()
     ],

@@ -38,7 +38,7 @@ async def _defragment_running(session: Session, cluster: bool) -> int:
 
 
 async def defragment(session: Session, endpoint: str) -> None:
-    """The member at `endpoint`, for as long as it takes."""
+    """Defragment the member at `endpoint`, without a timeout."""
     async with session.patient_client(endpoint) as etcd:
         await etcd.call("/etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
 
@@ -46,6 +46,6 @@ async def defragment(session: Session, endpoint: str) -> None:
 DEFRAG: Final = Command(
     "defrag",
     _run,
-    help="Gives the disk back what members no longer use.",
-    flags=[whole_cluster(), path("data-dir", "That of a stopped member, in place of running ones.")],
+    help="Reclaim unused disk space on the endpoints.",
+    flags=[whole_cluster(), path("data-dir", "Defragment this stopped member's data directory instead.")],
 )

@@ -10,7 +10,7 @@ from dualmode.ctl.faults import bad_arguments, check_count
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.session import Session, command
 
-#: `DowngradeRequest.DowngradeAction`
+#: Values of `DowngradeRequest.DowngradeAction`.
 _VALIDATE, _ENABLE, _CANCEL = range(3)
 
 
@@ -30,28 +30,28 @@ def _version(words: tuple[str, ...]) -> str:
 
 @command
 async def validate(session: Session, words: tuple[str, ...]) -> None:
-    """Changes nothing."""
+    """Check whether the cluster can be downgraded to a version."""
     await _downgrade(session, _VALIDATE, "validate", _version(words))
 
 
 @command
 async def enable(session: Session, words: tuple[str, ...]) -> None:
-    """Members of the older version may join from now on."""
+    """Start downgrading the cluster to a version."""
     await _downgrade(session, _ENABLE, "enable", _version(words))
 
 
 @command
 async def cancel(session: Session, words: tuple[str, ...]) -> None:
-    """The cluster stays at its version."""
+    """Cancel the downgrade in progress."""
     await _downgrade(session, _CANCEL, "cancel")
 
 
 DOWNGRADE: Final = Command(
     "downgrade",
-    help="Going back to the minor version before this one.",
+    help="Downgrade the cluster to the previous minor version.",
     commands=[
-        Command("validate", validate, "VERSION", help="Says whether the cluster can."),
-        Command("enable", enable, "VERSION", help="Lets members of VERSION (3.5) in."),
-        Command("cancel", cancel, help="Stays at the version that there is."),
+        Command("validate", validate, "VERSION", help="Check whether the cluster can be downgraded to VERSION."),
+        Command("enable", enable, "VERSION", help="Start downgrading the cluster to VERSION, such as 3.5."),
+        Command("cancel", cancel, help="Cancel the downgrade in progress."),
     ],
 )

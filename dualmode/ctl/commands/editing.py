@@ -1,4 +1,4 @@
-"""Does: `edit`: opens a value in an editor, and writes it if nobody else has meanwhile."""
+"""The `edit` command, which opens a value in an editor and saves it unless the key changed meanwhile."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from dualmode.ctl.commands.intervals import as_bytes
 from dualmode.ctl.faults import CommandError, check_count
 from dualmode.ctl.session import Session, command
 
-_MOD_REVISION: Final = 2  #: `Compare.CompareTarget`
+_MOD_REVISION: Final = 2  # a value of `Compare.CompareTarget`
 
 
 @command
 async def edit(session: Session, words: tuple[str, ...]) -> None:
-    """What was typed is never lost: where it cannot be written, it stays in a file."""
-    check_count(words, 1, "edit needs one key")
+    """Edit a key's value. If the result cannot be saved, it is kept in a temporary file."""
+    check_count(words, 1, "edit takes exactly one key argument")
     key = as_bytes(words[0])
     async with session.client() as etcd:
         found = (await etcd.range(key)).kvs
@@ -41,20 +41,22 @@ async def edit(session: Session, words: tuple[str, ...]) -> None:
             session.warn(f"Your text is in {file}.")
             raise
     if not is_written:
-        raise CommandError(f"{words[0]} was changed by somebody else meanwhile. Your text is in {file}")
+        raise CommandError(
+            f"{words[0]} was modified while you were editing it and was not saved. Your text is in {file}"
+        )
     file.unlink()
     session.write(b"OK\n")
 
 
 def _as_meant(before: bytes, after: bytes) -> bytes:
-    """Editors end the last line, also where nobody has: a program that reads a port from "8080\\n" fails."""
+    """Remove the trailing newline that editors add, unless the original value had one."""
     if before.endswith(b"\n"):
         return after
     return after.removesuffix(b"\n").removesuffix(b"\r") if after.endswith(b"\r\n") else after.removesuffix(b"\n")
 
 
 def _file_with(value: bytes, suffix: str) -> Path:
-    """The key's ending tells the editor what it is (`config.yml`)."""
+    """Write `value` to a temporary file whose suffix lets the editor recognise the format."""
     number, name = tempfile.mkstemp(prefix="dualmode-", suffix=suffix)
     with open(number, "wb") as file:
         file.write(value)
@@ -64,12 +66,12 @@ def _file_with(value: bytes, suffix: str) -> Path:
 def _run_editor(file: Path) -> None:
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
     try:
-        code = subprocess.run([*shlex.split(editor), str(file)], check=False).returncode  # noqa: S603 - the user's own
+        code = subprocess.run([*shlex.split(editor), str(file)], check=False).returncode  # noqa: S603
     except OSError as error:
         file.unlink()
-        raise CommandError(f"cannot run {editor}: {error.strerror} (EDITOR names the editor)") from None
+        raise CommandError(f"cannot run {editor}: {error.strerror} (set EDITOR to choose an editor)") from None
     if code:
-        raise CommandError(f"{editor} ended with {code}; nothing was written. Your text is in {file}")
+        raise CommandError(f"{editor} exited with status {code}; nothing was written. Your text is in {file}")
 
 
 EDIT: Final = Command(
@@ -77,6 +79,5 @@ EDIT: Final = Command(
     edit,
     "KEY",
     flags=[],
-    help="Opens the value of KEY in your editor ($VISUAL, $EDITOR), and writes it only if the key has not changed "
-    "meanwhile.",
+    help="Edit the value of KEY in $VISUAL or $EDITOR, and save it only if the key has not changed meanwhile.",
 )

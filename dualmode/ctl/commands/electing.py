@@ -1,4 +1,4 @@
-"""Does: `elect`: stands for an election, or says who is elected."""
+"""The `elect` command, which campaigns in an election or observes its leader."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ async def elect(session: ConcurrentSession, words: tuple[str, ...], listen: bool
 
 
 async def _leaders(cluster: Cluster, name: bytes) -> AsyncIterator[Any]:
-    """RangeResponse of whoever is elected, and again when that changes, or what they say does."""
+    """Yield the leader's key and value, and again whenever the leader or its value changes."""
     prefix = name + b"/"
     while True:
         found = await range_of(
@@ -58,7 +58,7 @@ async def _leaders(cluster: Cluster, name: bytes) -> AsyncIterator[Any]:
 
 
 async def _next(cluster: Cluster, revision: int, key: bytes, range_end: bytes = b"") -> Any:
-    """RangeResponse of the first change from that revision on; None when that is a deletion."""
+    """Wait for the first change from `revision` on and return it as a RangeResponse, or None if it is a deletion."""
     responses = Responses(cluster, key, range_end, revision)
     try:
         while not (response := await responses.next()).events:
@@ -73,6 +73,6 @@ ELECT: Final = Command(
     "elect",
     elect,
     "NAME [PROPOSAL]",
-    help="Stands for the election NAME with PROPOSAL, and stays elected until it is interrupted.",
-    flags=[switch("listen", "Print who is elected, and do not stand.", "l")],
+    help="Campaign in the election NAME with the value PROPOSAL, and remain leader until interrupted.",
+    flags=[switch("listen", "Observe the election's leader instead of campaigning.", "l")],
 )

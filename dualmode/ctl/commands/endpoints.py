@@ -1,4 +1,4 @@
-"""Does: `endpoint health`, `status` and `hashkv`: each member by itself."""
+"""The `endpoint` commands, which query each endpoint separately."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ from dualmode.errors import Code
 
 
 def whole_cluster() -> Flag:
-    """The flag of commands that ask each member."""
-    return switch("cluster", "All members of the cluster, and not only the endpoints that are named.")
+    """Define the `--cluster` flag of commands that address each member."""
+    return switch("cluster", "Use the endpoints of all cluster members instead of --endpoints.")
 
 
 async def endpoints_of(session: Session, cluster: bool) -> list[str]:
-    """Those that are named, or all members'."""
+    """Return the configured endpoints, or all members' client URLs if `cluster` is true."""
     if not cluster:
         return session.endpoints
     async with session.client() as etcd:
@@ -37,7 +37,7 @@ async def endpoints_of(session: Session, cluster: bool) -> list[str]:
 async def _ask_each(
     session: Session, cluster: bool, ask: Callable[[EtcdClient], Awaitable[Any]], what: str
 ) -> tuple[list[tuple[str, Any]], int]:
-    """Answers by endpoint, and the exit code: whether all have answered."""
+    """Call `ask` on each endpoint. Return the responses, and an exit code that is nonzero if any call failed."""
     answers, code = [], int(Exit.OK)
     for endpoint in await endpoints_of(session, cluster):
         try:
@@ -51,7 +51,7 @@ async def _ask_each(
 
 @command
 async def status(session: Session, words: tuple[str, ...], cluster: bool) -> int:
-    """What each endpoint says of itself."""
+    """Print the status of each endpoint."""
     answers, code = await _ask_each(session, cluster, lambda etcd: etcd.status(), "status")
     session.show(output.statuses(answers, session.options.prints_as_3_7))
     return code
@@ -59,7 +59,7 @@ async def status(session: Session, words: tuple[str, ...], cluster: bool) -> int
 
 @command
 async def hash_kv(session: Session, words: tuple[str, ...], cluster: bool, rev: int) -> int:
-    """The hash of each endpoint's history."""
+    """Print the hash of each endpoint's key history."""
     answers, code = await _ask_each(session, cluster, lambda etcd: etcd.hash_kv(rev), "hash")
     session.show(output.hashes(answers, session.options.prints_as_3_7))
     return code
@@ -67,7 +67,7 @@ async def hash_kv(session: Session, words: tuple[str, ...], cluster: bool, rev: 
 
 @command
 async def usage(session: Session, words: tuple[str, ...], cluster: bool) -> int:
-    """Keys and bytes under the prefixes that have a limit, as each endpoint counts them."""
+    """Print each endpoint's usage of the prefixes that have a quota."""
     answers, code = await _ask_each(session, cluster, _usage, "usage")
     session.show(output.usage(answers))
     return code
@@ -80,11 +80,11 @@ async def _usage(etcd: EtcdClient) -> Any:
 
 @command
 async def health(session: Session, words: tuple[str, ...], cluster: bool) -> None:
-    """Whether each endpoint can have something agreed. All are asked at once: each may take its whole time."""
+    """Check that each endpoint can serve a linearizable read and has no alarm. Endpoints are checked concurrently."""
     from concurrent.futures import ThreadPoolExecutor
 
     endpoints = await endpoints_of(session, cluster)
-    session.as_whom()  # a password is asked for once
+    session.as_whom()  # prompt for the password once, before the threads start
     with ThreadPoolExecutor(max(1, len(endpoints))) as threads:
         answers = list(threads.map(lambda endpoint: finish(_health(session, endpoint)), endpoints))
     session.show(output.health(answers))
@@ -103,7 +103,7 @@ async def _health(session: Session, endpoint: str) -> Health:
         async with session.client(endpoint) as etcd:
             try:
                 await etcd.range(b"health")
-            except CallError as fault:  # who may not read it has been answered
+            except CallError as fault:  # "permission denied" still shows that the member responds
                 if fault.code != Code.PERMISSION_DENIED:
                     raise
             if alarms := await raised_alarms(etcd):
@@ -115,17 +115,17 @@ async def _health(session: Session, endpoint: str) -> Health:
 
 ENDPOINT: Final = Command(
     "endpoint",
-    help="How the members are, one by one.",
+    help="Query the health, status, hash or usage of each endpoint.",
     shared_flags=[whole_cluster()],
     commands=[
-        Command("health", health, help="Whether each can write. Those that cannot are told on the standard error."),
-        Command("status", status, help="Version, size, leader, term, index."),
-        Command("usage", usage, help="Keys and bytes under prefixes that have a limit (--max-prefix-keys, -bytes)."),
+        Command("health", health, help="Check each endpoint's health. Failures are printed to standard error."),
+        Command("status", status, help="Print each endpoint's version, size, leadership, Raft term and index."),
+        Command("usage", usage, help="Print the keys and bytes used under each prefix that has a quota."),
         Command(
             "hashkv",
             hash_kv,
-            help="The hash of each one's history: equal where the data is.",
-            flags=[number("rev", "As of this revision.")],
+            help="Print the hash of each endpoint's key history, to compare members.",
+            flags=[number("rev", "Last revision to hash (default 0, the current one).")],
         ),
     ],
 )

@@ -1,6 +1,6 @@
-"""Does: `get`, which scripts call by the thousand.
+"""The `get` command.
 
-What it prints of most answers, keys and values, needs no protobuf: to import that takes longer than all else here.
+Scripts call it in loops, so the default output format avoids importing protobuf, which would dominate its run time.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ _TARGETS: Final = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VAL
 
 
 def range_fields(words: Sequence[str], **flags: Any) -> dict[str, Any]:
-    """The fields of a RangeRequest, by the words and flags of `get`."""
-    if not words:  # more than two are no fault: scripts of etcdctl's users may have them
+    """Return the RangeRequest fields for the arguments and flags of `get`. Raises CommandError if they conflict."""
+    if not words:  # like etcdctl, ignore arguments after the second
         raise bad_arguments("get command needs one argument as key and an optional argument as range_end")
     if flags["keys_only"] and flags["count_only"]:
         raise bad_arguments("`--keys-only` and `--count-only` cannot be set at the same time, choose one")
@@ -53,7 +53,7 @@ def range_fields(words: Sequence[str], **flags: Any) -> dict[str, Any]:
 
 @command
 async def get(session: Session, words: tuple[str, ...], print_value_only: bool, **flags: Any) -> None:
-    """Prints a key, a range of keys, or all keys with a prefix."""
+    """Print a key, a range of keys or all keys with a prefix."""
     fields = range_fields(words, **flags)
     form, in_hex = session.options.form, session.options.hex
     if flags["count_only"] and form != "fields":
@@ -76,22 +76,22 @@ GET: Final = Command(
     "get",
     get,
     "KEY [RANGE_END]",
-    help="Prints the key, the keys from KEY up to RANGE_END, or all with a prefix.",
+    help="Print a key, the keys from KEY up to but excluding RANGE_END, or all keys with a prefix.",
     flags=[
-        switch("prefix", "All keys that begin with KEY."),
-        switch("from-key", "All keys from KEY on."),
-        number("limit", "So many at most."),
-        number("rev", "As of this revision."),
-        text("order", "ASCEND or DESCEND."),
-        text("sort-by", "CREATE, KEY, MODIFY, VALUE or VERSION."),
-        text("consistency", "l(inearizable), or s(erializable): what this member has.", "l"),
-        number("min-mod-rev", "Those that were changed at this revision or later."),
-        number("max-mod-rev", "... or before."),
-        number("min-create-rev", "Those that were made at this revision or later."),
-        number("max-create-rev", "... or before."),
-        switch("keys-only", "Without the values."),
-        switch("count-only", "How many there are (with -w fields)."),
-        switch("print-value-only", "Without the keys."),
-        switch("stream", "Taken for etcdctl's sake: the usual call gives long answers too.").hidden(),
+        switch("prefix", "Select all keys that start with KEY."),
+        switch("from-key", "Select all keys that are greater than or equal to KEY."),
+        number("limit", "Maximum number of keys to return (default 0, no limit)."),
+        number("rev", "Revision to read at (default 0, the current one)."),
+        text("order", "Sort order: ASCEND or DESCEND."),
+        text("sort-by", "Field to sort by: CREATE, KEY, MODIFY, VALUE or VERSION."),
+        text("consistency", "Read consistency: l (linearizable) or s (serializable, possibly stale).", "l"),
+        number("min-mod-rev", "Return only keys last modified at or after this revision."),
+        number("max-mod-rev", "Return only keys last modified at or before this revision."),
+        number("min-create-rev", "Return only keys created at or after this revision."),
+        number("max-create-rev", "Return only keys created at or before this revision."),
+        switch("keys-only", "Return the keys without their values."),
+        switch("count-only", "Return only the number of keys. Requires -w fields."),
+        switch("print-value-only", "Print the values without their keys. Requires -w simple."),
+        switch("stream", "Ignored: ordinary reads support large responses.").hidden(),
     ],
 )

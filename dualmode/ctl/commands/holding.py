@@ -1,4 +1,4 @@
-"""Does: what `lock` and `elect` have in common: a turn at a name, which is ours until a signal comes or it is lost."""
+"""Acquiring, holding and releasing a claim on a name, shared by the `lock` and `elect` commands."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
 from dualmode.ctl.faults import CommandError
 
-#: All that would end us and that a program may take: what is held is given back first.
+#: Terminating signals that can be caught, so that the claim is released first.
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
-#: Who stands in line waits through elections and restarts, as long as they take.
+#: An effectively unlimited timeout, for calls that must outlast elections and restarts.
 PATIENCE_SECONDS: Final = 10_000_000
 
 Signals = AsyncIterator[int]
@@ -27,7 +27,10 @@ Signals = AsyncIterator[int]
 async def held(
     session: ConcurrentSession, name: bytes, value: bytes, ttl_seconds: int
 ) -> AsyncIterator[tuple[Cluster, AsyncClaim, Signals]]:
-    """The block begins when it is our turn. Signals that come are its to take."""
+    """Acquire the claim on `name`, hold it during the block, and release it afterwards.
+
+    Yields the cluster, the claim and the stream of incoming signals, which the block must handle.
+    """
     with trio.open_signal_receiver(*_SIGNALS) as signals:
         async with session.connected() as cluster:
             cluster.timeout = PATIENCE_SECONDS
@@ -55,22 +58,22 @@ async def _give_up_at(signals: Signals) -> None:
 async def _tell_of_silence(session: ConcurrentSession, turn: AsyncClaim) -> None:
     await trio.sleep(session.options.command_timeout)
     if not turn.key:
-        session.warn(f"waiting for a member: none answers at {', '.join(session.endpoints)}")
+        session.warn(f"waiting for a member: no response from {', '.join(session.endpoints)}")
 
 
 async def _leave(session: ConcurrentSession, turn: AsyncClaim) -> None:
-    """The next one has its turn at once, or, where no member takes that, when the lease ends."""
+    """Release the claim. If that fails, warn that it will be released when its lease expires."""
     with trio.move_on_after(session.options.command_timeout, shield=True) as limit:
         try:
             await turn.release()
         except CallError as error:
-            session.warn(f"the next one has its turn within {turn.lease.ttl_seconds} s: {error.message}")
+            session.warn(f"release failed ({error.message}); the lease expires within {turn.lease.ttl_seconds} s")
     if limit.cancelled_caught:
-        session.warn(f"the next one has its turn within {turn.lease.ttl_seconds} s: no member answers")
+        session.warn(f"no member responded to the release; the lease expires within {turn.lease.ttl_seconds} s")
 
 
 async def until_signal(turn: AsyncClaim, signals: Signals) -> None:
-    """Raises CommandError when the turn is lost before."""
+    """Wait for a signal. Raises CommandError if the claim is lost first."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(_fail_when_lost, turn)
         await anext(signals)

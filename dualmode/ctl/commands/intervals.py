@@ -1,4 +1,4 @@
-"""Decides: which keys are meant by the words and flags of `get`, `del`, `watch` and `role`."""
+"""Conversion of the arguments and flags of `get`, `del`, `watch` and `role` into key ranges."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ _EVERYTHING: Final = b"\0"
 
 
 def as_bytes(word: str) -> bytes:
-    """A word of the command line as it was typed, whatever its encoding."""
+    """Return the original bytes of a command-line argument, even if they are not valid UTF-8."""
     return word.encode("utf-8", "surrogateescape")
 
 
 def interval(words: Sequence[str], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
-    """Key and range end."""
+    """Return the key and range end that the arguments select. Raises CommandError if they conflict with the flags."""
     if prefix and from_key:
         raise bad_arguments("`--prefix` and `--from-key` cannot be set at the same time, choose one")
     key = as_bytes(words[0])

@@ -1,6 +1,6 @@
-"""Does: `put` and `del`.
+"""The `put` and `del` commands.
 
-What their flags mean is decided in functions of its own: `txn` takes the same words from its input.
+Their requests are built by separate functions, because `txn` accepts the same syntax on standard input.
 """
 
 from __future__ import annotations
@@ -21,14 +21,17 @@ from dualmode.ctl.session import Session, command
 
 
 async def range_of(cluster: Cluster, key: bytes, **fields: Any) -> Any:
-    """RangeResponse, from whichever member answers."""
+    """Read a key or range, retrying on another endpoint if necessary."""
     request = pb.RangeRequest(key=key, **fields)
     return await cluster.call("/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True)
 
 
 def put_request(words: Sequence[str], lease: str, read_value: Callable[[], bytes] = lambda: b"", **flags: Any) -> Any:
-    """PutRequest of the words and flags of `put`. `read_value` gives a value that is not among the words. An empty one
-    is none: whatever was to write it has failed."""
+    """Build the request for the arguments and flags of `put`.
+
+    `read_value` supplies the value if it is not an argument. An empty result is an error, because it usually means that
+    an earlier command in a pipeline failed.
+    """
     if flags["ignore_value"] and len(words) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     value = b""
@@ -40,7 +43,7 @@ def put_request(words: Sequence[str], lease: str, read_value: Callable[[], bytes
 
 
 def lease_id(word: str, name: str = "lease ID") -> int:
-    """Leases are named in hexadecimal."""
+    """Parse a hexadecimal lease ID. Raises CommandError if it is invalid."""
     try:
         return parse_int(word, 16)
     except ValueError as error:
@@ -49,7 +52,7 @@ def lease_id(word: str, name: str = "lease ID") -> int:
 
 @command
 async def put(session: Session, words: tuple[str, ...], **flags: Any) -> None:
-    """Writes a key."""
+    """Write a key."""
     request = put_request(words, read_value=standard_input.read_all, **flags)
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.KV/Put", request, pb.PutResponse)
@@ -60,19 +63,19 @@ PUT: Final = Command(
     "put",
     put,
     "KEY [VALUE]",
-    help="Writes VALUE under KEY. Without VALUE it is read from the standard input; one that begins with - stands "
-    "behind --.",
+    help="Set KEY to VALUE, which is read from standard input if omitted. If the value starts with a dash, "
+    "put -- before it.",
     flags=[
-        text("lease", "Lease (in hexadecimal) with which the key goes.", "0"),
-        switch("prev-kv", "Print what stood there."),
-        switch("ignore-value", "Keep the value that is there."),
-        switch("ignore-lease", "Keep the lease that is there."),
+        text("lease", "Hexadecimal ID of the lease to attach the key to; 0 means none.", "0"),
+        switch("prev-kv", "Print the previous keys and values."),
+        switch("ignore-value", "Keep the key's current value."),
+        switch("ignore-lease", "Keep the key's current lease."),
     ],
 )
 
 
 def delete_request(words: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, **_: Any) -> Any:
-    """DeleteRangeRequest of the words and flags of `del`."""
+    """Build the request for the arguments and flags of `del`."""
     if not 1 <= len(words) <= 2:
         raise bad_arguments("del command needs one argument as key and an optional argument as range_end")
     key, range_end = interval(words, prefix, from_key)
@@ -81,7 +84,7 @@ def delete_request(words: Sequence[str], prefix: bool, from_key: bool, prev_kv: 
 
 @command
 async def delete(session: Session, words: tuple[str, ...], **flags: Any) -> None:
-    """Removes keys."""
+    """Delete a key or a range of keys."""
     request = delete_request(words, **flags)
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.KV/DeleteRange", request, pb.DeleteRangeResponse)
@@ -92,11 +95,11 @@ DELETE: Final = Command(
     "del",
     delete,
     "KEY [RANGE_END]",
-    help="Removes the key, the keys from KEY up to RANGE_END, or all with a prefix, and says how many there were.",
+    help="Delete a key, the keys from KEY up to but excluding RANGE_END, or a prefix, and print their number.",
     flags=[
-        switch("prefix", "All keys that begin with KEY."),
-        switch("from-key", "All keys from KEY on."),
-        switch("prev-kv", "Print what stood there."),
-        switch("range", "Taken for etcdctl's sake: a range is meant."),
+        switch("prefix", "Select all keys that start with KEY."),
+        switch("from-key", "Select all keys that are greater than or equal to KEY."),
+        switch("prev-kv", "Print the previous keys and values."),
+        switch("range", "Ignored: RANGE_END needs no confirmation. Accepted for compatibility with etcdctl."),
     ],
 )

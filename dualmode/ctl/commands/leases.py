@@ -1,4 +1,4 @@
-"""Does: `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive`."""
+"""The `lease` commands: `grant`, `revoke`, `timetolive`, `list` and `keep-alive`."""
 
 from __future__ import annotations
 
@@ -20,14 +20,14 @@ from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.errors import Code
 
-#: Renewals in the life of a lease, and how soon one that has failed is tried again.
+#: The number of renewals per TTL, and the delay before retrying a failed one.
 _RENEWALS: Final = 3
 _RETRY_SECONDS: Final = 0.2
 
 
 @command
 async def grant(session: Session, words: tuple[str, ...]) -> None:
-    """Makes a lease."""
+    """Grant a lease."""
     check_count(words, 1, "lease grant command needs TTL argument")
     try:
         ttl_seconds = parse_int(words[0])
@@ -43,7 +43,7 @@ async def grant(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def revoke(session: Session, words: tuple[str, ...]) -> None:
-    """Ends a lease."""
+    """Revoke a lease."""
     check_count(words, 1, "lease revoke command needs 1 argument")
     wanted = lease_id(words[0], "lease ID arg")
     async with session.client() as etcd:
@@ -56,7 +56,7 @@ async def revoke(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def time_to_live(session: Session, words: tuple[str, ...], keys: bool) -> None:
-    """Says how long a lease has left."""
+    """Print a lease's remaining TTL."""
     check_count(words, 1, "lease timetolive command needs lease ID as argument")
     async with session.client() as etcd:
         session.show(output.time_to_live(await etcd.time_to_live(lease_id(words[0], "lease ID arg"), keys), keys))
@@ -64,7 +64,7 @@ async def time_to_live(session: Session, words: tuple[str, ...], keys: bool) -> 
 
 @command
 async def list_all(session: Session, words: tuple[str, ...]) -> None:
-    """Lists the leases that there are."""
+    """List all leases."""
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
     session.show(output.listed(response))
@@ -72,7 +72,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> None:
-    """Renews a lease, once or until it is gone."""
+    """Renew a lease, once or until it no longer exists."""
     check_count(words, 1, "lease keep-alive command needs lease ID as argument")
     wanted = lease_id(words[0], "lease ID arg")
     cluster = session.cluster(BLOCKING_LINK)
@@ -85,13 +85,15 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
         await cluster.link.pause(response.TTL / _RENEWALS)
     if once:
         raise CommandError(errors.LEASE_NOT_FOUND.message, Exit.BAD_CONNECTION)
-    if session.options.form == "simple":  # no program that reads the others expects a sentence
+    if session.options.form == "simple":  # the other formats must stay machine-readable
         session.write(line(f"lease {wanted:016x} expired or revoked.")())
 
 
 async def _renewal(cluster: Cluster, wanted: int, deadline: float) -> Any:
-    """LeaseKeepAliveResponse of whichever member answers; None when the lease is gone, or nobody has answered in time.
-    Raises CallError for what the server refuses."""
+    """Renew a lease, retrying until `deadline`. Return None if it does not exist or no member responded in time.
+
+    Raises CallError if the server refuses the renewal.
+    """
     while time.monotonic() < deadline:
         try:
             return await renewal(cluster, wanted)
@@ -106,24 +108,24 @@ async def _renewal(cluster: Cluster, wanted: int, deadline: float) -> Any:
 
 LEASE: Final = Command(
     "lease",
-    help="Leases: keys that go when nobody renews them.",
+    help="Manage leases, which delete their keys when they expire.",
     commands=[
-        Command("grant", grant, "TTL", help="Makes a lease of TTL seconds."),
-        Command("revoke", revoke, "ID", help="Ends the lease ID, and removes its keys."),
+        Command("grant", grant, "TTL", help="Create a lease that expires after TTL seconds."),
+        Command("revoke", revoke, "ID", help="Revoke a lease and delete its keys."),
         Command(
             "timetolive",
             time_to_live,
             "ID",
-            help="Says how long the lease ID has left.",
-            flags=[switch("keys", "Print its keys too.")],
+            help="Print a lease's remaining TTL.",
+            flags=[switch("keys", "Also print the keys attached to the lease.")],
         ),
-        Command("list", list_all, help="Lists the leases that there are."),
+        Command("list", list_all, help="List all leases."),
         Command(
             "keep-alive",
             keep_alive,
             "ID",
-            help="Renews the lease ID until it is interrupted.",
-            flags=[switch("once", "Renew it once, and end.")],
+            help="Keep renewing a lease until interrupted.",
+            flags=[switch("once", "Renew the lease once and exit.")],
         ),
     ],
 )

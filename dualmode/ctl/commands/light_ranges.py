@@ -1,6 +1,7 @@
-"""Decides: the bytes of a RangeRequest, and the keys and values in those of a RangeResponse, without protobuf.
+"""Encoding of a RangeRequest and decoding of a RangeResponse's keys and values, without importing protobuf.
 
-RangeResponse { header = 1, kvs = 2, more = 3, count = 4 }    KeyValue { key = 1, ..., value = 5, lease = 6 }
+RangeResponse { header = 1, kvs = 2, more = 3, count = 4 }
+KeyValue { key = 1, ..., value = 5, lease = 6 }
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from typing import Final
 
 from dualmode.runtime.varints import read_varint, varint
 
-#: Names of the fields by number, from 1 on.
+#: The request's field names in order of field number, starting at 1.
 _REQUEST: Final = (
     "key",
     "range_end",
@@ -27,12 +28,12 @@ _REQUEST: Final = (
     "max_create_revision",
 )
 _KVS, _KEY, _VALUE = 2, 1, 5
-#: Of a field: a number, or so many bytes.
+#: Protobuf wire types.
 _VARINT, _BYTES = 0, 2
 
 
 def request(fields: Mapping[str, bytes | int]) -> bytes:
-    """RangeRequest."""
+    """Serialize a RangeRequest with the given fields."""
     parts = []
     for number, name in enumerate(_REQUEST, 1):
         value = fields[name]
@@ -44,7 +45,7 @@ def request(fields: Mapping[str, bytes | int]) -> bytes:
 
 
 def printed(response: bytes, value_only: bool) -> bytes:
-    """Each key of a RangeResponse with its value, a line each."""
+    """Format the keys and values of a serialized RangeResponse, one per line."""
     lines = []
     for number, kv in _fields(response):
         if number == _KVS:
@@ -54,11 +55,11 @@ def printed(response: bytes, value_only: bool) -> bytes:
 
 
 def _fields(message: bytes) -> Iterator[tuple[int, bytes]]:
-    """Number and bytes of each field that has bytes."""
+    """Yield the number and contents of each length-delimited field in `message`."""
     position = 0
     while position < len(message):
         tag, position = read_varint(message, position)
-        size, position = read_varint(message, position)  # of a field that is a number it is the number
+        size, position = read_varint(message, position)  # for a varint field, this is its value
         if tag & 7 == _BYTES:
             yield tag >> 3, message[position : position + size]
             position += size

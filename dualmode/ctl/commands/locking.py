@@ -1,4 +1,4 @@
-"""Does: `lock`: holds a lock until a signal comes, or as long as a command runs."""
+"""The `lock` command, which holds a lock until a signal arrives or a subcommand exits."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dualmode.ctl.output import keys as output
 from dualmode.runtime import platform
 
 _DEFAULT_TTL_SECONDS: Final = 10
-#: What Go gives for a command that a signal has ended.
+#: etcdctl's exit code if the command was killed by a signal.
 _ENDED_BY_SIGNAL: Final = 255
 
 
@@ -51,8 +51,11 @@ async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> 
 async def _run(
     session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], turn: AsyncClaim, signals: Signals
 ) -> int:
-    """The command's exit code. Signals to us do not end it, and so the lock stays where it is; when the lock is lost,
-    or we are killed, the command gets SIGTERM."""
+    """Run the command and return its exit code.
+
+    Signals to this process are ignored, so that the lock is held until the command exits. The command gets SIGTERM if
+    the lock is lost or this process dies.
+    """
     process = _start(words, environment)
 
     async def pass_over() -> None:
@@ -61,7 +64,7 @@ async def _run(
 
     async def tell_when_lost() -> None:
         await turn.wait_lost()
-        session.warn("the lock is lost: the command gets SIGTERM")
+        session.warn("the lock was lost; sending SIGTERM to the command")
         process.terminate()
 
     async with trio.open_nursery() as nursery:
@@ -73,7 +76,7 @@ async def _run(
 
 
 def _start(words: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
-    """From the main thread: the kernel takes the end of the thread that has started it for the parent's."""
+    """Start the command. Call this on the main thread: Linux sends the parent-death signal when that thread exits."""
     signal_on_parent_death, ourselves = platform.parent_death_signal(), os.getpid()
 
     def die_with_us() -> None:
@@ -92,9 +95,9 @@ LOCK: Final = Command(
     "lock",
     lock,
     "NAME [-- COMMAND...]",
-    help="""Holds the lock NAME until it is interrupted, or as long as COMMAND runs.
+    help="""Acquire the lock NAME and hold it until interrupted, or until COMMAND exits.
 
-COMMAND has ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment; its exit code is ours. Signals to us do not end it. When
-the lock is lost it gets SIGTERM.""",
-    flags=[number("ttl", "Seconds after which a lost holder is forgotten.", _DEFAULT_TTL_SECONDS)],
+COMMAND gets ETCD_LOCK_KEY and ETCD_LOCK_REV in its environment, and its exit code is passed on.
+Signals sent to this process do not stop COMMAND. If the lock is lost, COMMAND gets SIGTERM.""",
+    flags=[number("ttl", "Seconds after which the lock is released if its holder fails.", _DEFAULT_TTL_SECONDS)],
 )

@@ -1,4 +1,4 @@
-"""Does: `member add`, `remove`, `update`, `promote` and `list`, and `move-leader`."""
+"""The `member` commands (`add`, `remove`, `update`, `promote`, `list`) and `move-leader`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _CLUSTER: Final = "/etcdserverpb.Cluster/"
 
 
 def _urls() -> Flag:
-    return text("peer-urls", "Where other members reach it, with commas between them.")
+    return text("peer-urls", "Comma-separated URLs at which other members reach this member.")
 
 
 def _member_id(words: tuple[str, ...]) -> int:
@@ -30,7 +30,7 @@ def _member_id(words: tuple[str, ...]) -> int:
 
 
 def _checked(peer_urls: str) -> list[str]:
-    """Raises CommandError: a server would say that something is wrong with them, but not what."""
+    """Split and validate peer URLs here, because the server's error would not say what is wrong with them."""
     if not peer_urls:
         raise bad_arguments("member peer urls not provided")
     urls = peer_urls.split(",")
@@ -44,7 +44,7 @@ def _checked(peer_urls: str) -> list[str]:
 
 @command
 async def add(session: Session, words: tuple[str, ...], peer_urls: str, learner: bool) -> None:
-    """Lets a new member in."""
+    """Add a member and print the settings to start it with."""
     if not words:
         raise bad_arguments("member name not provided")
     if len(words) > 1:
@@ -58,20 +58,20 @@ async def add(session: Session, words: tuple[str, ...], peer_urls: str, learner:
 
 @command
 async def remove(session: Session, words: tuple[str, ...]) -> None:
-    """Sends a member away."""
+    """Remove a member."""
     await _change(session, "Remove", pb.MemberRemoveRequest(ID=_member_id(words)), "removed")
 
 
 @command
 async def update(session: Session, words: tuple[str, ...], peer_urls: str) -> None:
-    """Gives a member other addresses."""
+    """Change a member's peer URLs."""
     request = pb.MemberUpdateRequest(ID=_member_id(words), peerURLs=_checked(peer_urls))
     await _change(session, "Update", request, "updated")
 
 
 @command
 async def promote(session: Session, words: tuple[str, ...]) -> None:
-    """Lets a learner vote."""
+    """Promote a learner to a voter."""
     await _change(session, "Promote", pb.MemberPromoteRequest(ID=_member_id(words)), "promoted")
 
 
@@ -83,14 +83,14 @@ async def _change(session: Session, what: str, request: Any, done: str) -> None:
 
 @command
 async def list_all(session: Session, words: tuple[str, ...], consistency: str) -> None:
-    """Lists the members."""
+    """List the members."""
     async with session.client() as etcd:
         session.show(output.members(await etcd.members(linearizable=consistency != "s")))
 
 
 @command
 async def move_leader(session: Session, words: tuple[str, ...]) -> None:
-    """Asks the leader to hand over to another member."""
+    """Transfer leadership to a member. The current leader must be among the endpoints."""
     check_count(words, 1, "move-leader command needs 1 argument")
     try:
         target = parse_uint(words[0], 16)
@@ -110,27 +110,27 @@ async def move_leader(session: Session, words: tuple[str, ...]) -> None:
 
 MEMBER: Final = Command(
     "member",
-    help="Who belongs to the cluster.",
+    help="Manage the cluster's members.",
     commands=[
         Command(
             "add",
             add,
             "NAME",
-            flags=[_urls(), switch("learner", "It gets everything, and does not vote yet.")],
-            help="Lets a new member NAME in, and prints what it is to be started with.",
+            flags=[_urls(), switch("learner", "Add the member as a non-voting learner.")],
+            help="Add a member and print the settings to start it with.",
         ),
-        Command("remove", remove, "ID", help="Sends the member ID away."),
-        Command("update", update, "ID", flags=[_urls()], help="Gives it other addresses."),
-        Command("promote", promote, "ID", help="Lets the learner ID vote."),
+        Command("remove", remove, "ID", help="Remove a member from the cluster."),
+        Command("update", update, "ID", flags=[_urls()], help="Change a member's peer URLs."),
+        Command("promote", promote, "ID", help="Promote a learner to a voting member."),
         Command(
             "list",
             list_all,
             flags=[
-                text("consistency", "l(inearizable), or s(erializable).", "l"),
+                text("consistency", "Read consistency: l (linearizable) or s (serializable, possibly stale).", "l"),
             ],
-            help="Lists the members.",
+            help="List the members.",
         ),
     ],
 )
 
-MOVE_LEADER: Final = Command("move-leader", move_leader, "ID", help="Hands leadership over to the member ID.")
+MOVE_LEADER: Final = Command("move-leader", move_leader, "ID", help="Transfer leadership to a member.")

@@ -1,4 +1,4 @@
-"""Does: `make-mirror`: copies keys to another cluster, and goes on with what changes, at whichever members answer."""
+"""The `make-mirror` command, which copies keys to another cluster and then replicates their changes."""
 
 from __future__ import annotations
 
@@ -20,19 +20,19 @@ from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import bad_arguments, check_count
 
-#: Keys of one page.
+#: Keys per page of the initial copy.
 _PAGE_KEYS: Final = 1000
-#: What a member takes in one transaction by default. Of the bytes some are for what it adds itself.
+#: A member's default limits on a transaction, less a margin for the header that it adds.
 _MAX_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS
 _MAX_BYTES: Final = limits.MAX_REQUEST_BYTES - 1024
-#: How much longer an operation is within a transaction: its tag and its length.
+#: The encoding overhead of an operation in a transaction: its tag and length.
 _FRAME_BYTES: Final = 5
 _TELL_SECONDS: Final = 30
 
 
 @concurrent_command
 async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: Any) -> None:
-    """Copies until it is interrupted."""
+    """Mirror keys to the destination until interrupted."""
     check_count(words, 1, "make-mirror takes one destination argument")
     if flags["no_dest_prefix"] and flags["dest_prefix"]:
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
@@ -50,15 +50,17 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
         nursery.start_soon(_tell, session, copied)
         async for operations in _changes(source, source_prefix, target_prefix, flags["rev"]):
             for part in in_parts(operations, flags["max_txn_ops"], _MAX_BYTES):
-                # Nobody else writes there, so that to do it twice is as good as once.
+                # Only the mirror writes to these keys, so repeating the transaction is safe.
                 request = pb.TxnRequest(success=part)
                 await target.call("/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True)
                 copied.keys += len(part)
 
 
 def in_parts(operations: list[Any], most: int, most_bytes: int) -> Iterator[list[Any]]:
-    """The operations in their order, as few transactions: so many in each, of so many bytes. One that is larger by
-    itself goes alone: the target may take it."""
+    """Split `operations`, in order, into batches of at most `most` operations and `most_bytes` bytes.
+
+    An oversized operation gets a batch of its own, since the destination may have a higher limit.
+    """
     part: list[Any] = []
     part_bytes = 0
     for operation in operations:
@@ -73,7 +75,7 @@ def in_parts(operations: list[Any], most: int, most_bytes: int) -> Iterator[list
 
 
 class Copied:
-    """How many changes have arrived."""
+    """The number of changes written to the destination."""
 
     def __init__(self) -> None:
         self.keys = 0
@@ -88,8 +90,10 @@ async def _tell(session: ConcurrentSession, copied: Copied) -> None:
 async def _changes(
     source: Cluster, prefix: bytes, target_prefix: bytes, start_revision: int
 ) -> AsyncIterator[list[Any]]:
-    """Operations for the target: first for what is there, page by page as of one revision, then for what happens. From
-    revision 1 on is all of it, as etcdctl has it: the history may not go back so far."""
+    """Yield batches of operations: first a paginated copy at one revision, then each later revision's changes.
+
+    As in etcdctl, a `start_revision` of 1 or less makes the full copy, because that history may have been compacted.
+    """
     key, end = (prefix, prefix_end(prefix)) if prefix else (b"\0", b"\0")
     first, revision = key, max(start_revision - 1, 0)
     copies_all = not revision
@@ -107,7 +111,7 @@ async def _changes(
 
 
 def _by_revision(events: Any, prefix: bytes, target_prefix: bytes) -> list[list[Any]]:
-    """What was one transaction there is one here: no key is changed twice in it."""
+    """Group events into one batch per source revision, so that no batch changes a key twice."""
     groups: dict[int, list[Any]] = {}
     for event in events:
         if event.type:
@@ -135,18 +139,22 @@ MAKE_MIRROR: Final = Command(
     "make-mirror",
     mirror,
     "DESTINATION",
-    help="Copies keys to the cluster at DESTINATION, and goes on with what changes; says every 30 seconds how many.",
+    help="Copy keys to the cluster at DESTINATION and replicate their changes, printing the count every 30 s.",
     flags=[
-        text("prefix", "Keys that begin so."),
-        text("dest-prefix", "What they begin with there."),
-        switch("no-dest-prefix", "They begin with nothing there: the prefix is taken away."),
-        number("rev", "Changes from this revision on, and not what is there."),
-        number("max-txn-ops", "Changes at once.", _MAX_OPERATIONS, lowest=1),
-        text("dest-cert", "Certificate to show there."),
-        text("dest-key", "Its key."),
-        text("dest-cacert", "Authorities to verify it by."),
-        switch("dest-insecure-transport", "Speak without TLS there.", default=True),
-        text("dest-user", "NAME:PASSWORD there."),
+        text("prefix", "Mirror only keys with this prefix."),
+        text("dest-prefix", "Prefix that replaces --prefix at the destination."),
+        switch("no-dest-prefix", "Remove --prefix from the keys at the destination."),
+        number("rev", "Skip the initial copy and mirror changes from this revision on."),
+        number(
+            "max-txn-ops", "Maximum number of operations per transaction at the destination.", _MAX_OPERATIONS, lowest=1
+        ),
+        text("dest-cert", "Path to the client certificate for the destination."),
+        text("dest-key", "Path to the private key for --dest-cert."),
+        text("dest-cacert", "Path to the CA bundle that verifies the destination."),
+        switch(
+            "dest-insecure-transport", "Use plain HTTP for a destination without a scheme or TLS files.", default=True
+        ),
+        text("dest-user", "User for the destination, as NAME or NAME:PASSWORD."),
         text("dest-password", "The password of --dest-user."),
     ],
 )

@@ -1,4 +1,4 @@
-"""Does: `role`: which keys the users of a role may read and write."""
+"""The `role` commands, which manage roles and their key permissions."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _KINDS: Final = {"read": 0, "write": 1, "readwrite": 2}
 
 @command
 async def add_role(session: Session, words: tuple[str, ...]) -> None:
-    """Makes a role."""
+    """Create a role."""
     check_count(words, 1, "role add command requires role name as its argument")
     async with session.client() as etcd:
         session.show(header_only(await call(etcd, "RoleAdd", name=words[0]), f"Role {words[0]} created"))
@@ -27,7 +27,7 @@ async def add_role(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def get_role(session: Session, words: tuple[str, ...]) -> None:
-    """Prints what a role allows."""
+    """Print a role's permissions."""
     check_count(words, 1, "role get command requires role name as its argument")
     async with session.client() as etcd:
         session.show(output.role(await call(etcd, "RoleGet", role=words[0]), words[0]))
@@ -35,7 +35,7 @@ async def get_role(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def list_roles(session: Session, words: tuple[str, ...]) -> None:
-    """Lists the roles."""
+    """List the roles."""
     check_count(words, 0, "role list command requires no arguments")
     async with session.client() as etcd:
         response = await call(etcd, "RoleList")
@@ -44,7 +44,7 @@ async def list_roles(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def delete_role(session: Session, words: tuple[str, ...]) -> None:
-    """Removes a role."""
+    """Delete a role."""
     check_count(words, 1, "role delete command requires role name as its argument")
     async with session.client() as etcd:
         session.show(header_only(await call(etcd, "RoleDelete", role=words[0]), f"Role {words[0]} deleted"))
@@ -52,7 +52,7 @@ async def delete_role(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def grant_permission(session: Session, words: tuple[str, ...], prefix: bool, from_key: bool) -> None:
-    """Lets a role read or write keys."""
+    """Grant a role access to a key or range."""
     if len(words) < 3:
         raise bad_arguments("role grant command requires role name, permission type, and key [endkey] as its argument")
     kind = _KINDS.get(words[1].lower())
@@ -67,7 +67,7 @@ async def grant_permission(session: Session, words: tuple[str, ...], prefix: boo
 
 @command
 async def revoke_permission(session: Session, words: tuple[str, ...], prefix: bool, from_key: bool) -> None:
-    """Takes that back."""
+    """Revoke a role's access to a key or range."""
     if len(words) < 2:
         raise bad_arguments("role revoke-permission command requires role name and key [endkey] as its argument")
     key, range_end = interval(words[1:], prefix, from_key)
@@ -87,32 +87,32 @@ def _revoked(role: str, key: bytes, range_end: bytes) -> str:
 
 def _range_flags() -> list[Flag]:
     return [
-        switch("prefix", "All keys that begin with KEY."),
-        switch("from-key", "All keys from KEY on."),
+        switch("prefix", "Select all keys that start with KEY."),
+        switch("from-key", "Select all keys that are greater than or equal to KEY."),
     ]
 
 
 ROLE: Final = Command(
     "role",
-    help="Roles: which keys their users may read and write.",
+    help="Manage roles and their permissions.",
     commands=[
-        Command("add", add_role, "NAME", help="Makes the role NAME."),
-        Command("delete", delete_role, "NAME", help="Removes the role NAME."),
-        Command("get", get_role, "NAME", help="Prints what the role NAME allows."),
-        Command("list", list_roles, help="Lists them."),
+        Command("add", add_role, "NAME", help="Create a role."),
+        Command("delete", delete_role, "NAME", help="Delete a role."),
+        Command("get", get_role, "NAME", help="Print a role's permissions."),
+        Command("list", list_roles, help="List all roles."),
         Command(
             "grant-permission",
             grant_permission,
             "ROLE read|write|readwrite KEY [RANGE_END]",
             flags=[*_range_flags()],
-            help="Lets ROLE read, write or readwrite KEY, or KEY up to RANGE_END.",
+            help="Grant a role access to a key or a range of keys.",
         ),
         Command(
             "revoke-permission",
             revoke_permission,
             "ROLE KEY [RANGE_END]",
             flags=[*_range_flags()],
-            help="Takes back what ROLE may do with KEY, or KEY up to RANGE_END.",
+            help="Revoke a role's access to a key or a range of keys.",
         ),
     ],
 )

@@ -1,4 +1,4 @@
-"""Does: `top`: the members and what they do, anew each second."""
+"""The `top` command: a live table of the members' status."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ from dualmode.ctl.screen import Screen
 
 _COLUMNS: Final = ("ENDPOINT", "NAME", "ROLE", "VERSION", "DB SIZE", "IN USE", "REVISION", "CHANGES/S", "BEHIND")
 _NUMBERS: Final = _COLUMNS[4:]
-#: What is left out where a terminal is narrow: first of these comes first.
+#: Columns to drop on a narrow terminal, in this order.
 _LEAST: Final = ("IN USE", "VERSION", "DB SIZE", "NAME", "CHANGES/S", "REVISION")
-#: Where the output is no terminal.
+#: The width used if the output is not a terminal.
 _WIDEST: Final = 1000
-#: Each look asks every member.
+#: A lower limit, because each refresh queries every member.
 _SHORTEST_INTERVAL_SECONDS: Final = 0.1
-#: A member that takes longer for its status is of no use to anybody.
+#: A member that takes longer to report its status is shown as failed.
 _ANSWER_SECONDS: Final = 1.0
 
 
 @dataclass(slots=True)
 class Seen:
-    """What was last heard of the members: two looks make a rate."""
+    """The members' names, and each endpoint's last revision with its time, from which the write rate is computed."""
 
     names: dict[int, str] = field(default_factory=dict)
     revisions: dict[str, tuple[float, int]] = field(default_factory=dict)
 
 
 def rows(answers: dict[str, Any], seen: Seen, now: float) -> list[tuple[str, ...]]:
-    """A row for each endpoint: its status, and its errors at the end, or the reason why there is none."""
+    """Return a table row for each endpoint's status or error message. The last cell holds any errors."""
     newest = max((it.raftIndex for it in answers.values() if not isinstance(it, str)), default=0)
     made = []
     for endpoint, status in answers.items():
@@ -58,7 +58,7 @@ def rows(answers: dict[str, Any], seen: Seen, now: float) -> list[tuple[str, ...
 
 
 def drawn(found: Sequence[tuple[str, ...]], width: int) -> list[str]:
-    """Lines of a table that is no wider, as far as endpoints allow; below it what is wrong, and where."""
+    """Format the rows as a table, dropping columns to fit `width`, followed by a line for each endpoint's errors."""
     widths = {name: max(map(len, cells)) for name, *cells in zip(_COLUMNS, _COLUMNS, *found, strict=False)}
     for name in _LEAST:
         if sum(widths.values()) + 2 * len(widths) - 2 > width:
@@ -73,7 +73,7 @@ def drawn(found: Sequence[tuple[str, ...]], width: int) -> list[str]:
 
 @concurrent_command
 async def top(session: ConcurrentSession, words: tuple[str, ...], interval: float) -> int:
-    """Until it is left with q; once where nobody looks."""
+    """Refresh the table until the user presses q, or print it once if the output is not a terminal."""
     impatient = ConcurrentSession(session.options.but(command_timeout=_ANSWER_SECONDS))
     members = await _members(impatient)
     seen = Seen({member.ID: member.name for member in members})
@@ -95,7 +95,7 @@ async def top(session: ConcurrentSession, words: tuple[str, ...], interval: floa
 
 
 async def _members(session: ConcurrentSession) -> Sequence[Any]:
-    """None where the cluster has no leader: then the endpoints that were named are all there is to look at."""
+    """Return the members, or an empty sequence if they cannot be listed, for example without a leader."""
     members: Sequence[Any] = ()
     try:
         async with session.client() as etcd:
@@ -106,7 +106,7 @@ async def _members(session: ConcurrentSession) -> Sequence[Any]:
 
 
 async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, Any]:
-    """Status or error of each."""
+    """Return the status or the error message of each endpoint, queried concurrently."""
     answers: dict[str, Any] = dict.fromkeys(endpoints, "")
 
     async def ask(endpoint: str) -> None:
@@ -123,7 +123,7 @@ async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, An
 
 
 def each_member_once(answers: dict[str, Any]) -> dict[str, Any]:
-    """Without endpoints that lead to a member which has answered at another: a name of it, or a load balancer."""
+    """Drop endpoints that lead to a member already listed, such as its other names or a load balancer."""
     members: set[int] = set()
     kept = {}
     for endpoint, status in answers.items():
@@ -138,13 +138,13 @@ def each_member_once(answers: dict[str, Any]) -> dict[str, Any]:
 def _interval(text: str) -> float:
     seconds = float(text)
     if not seconds >= _SHORTEST_INTERVAL_SECONDS:
-        raise ValueError(f"it must be {_SHORTEST_INTERVAL_SECONDS} at least")
+        raise ValueError(f"must be at least {_SHORTEST_INTERVAL_SECONDS}")
     return seconds
 
 
 TOP: Final = Command(
     "top",
     top,
-    flags=[Flag("interval", _interval, 1.0, "Seconds between two looks.")],
-    help="Shows the members live: who leads, sizes, changes a second, and how far each is behind; q ends it.",
+    flags=[Flag("interval", _interval, 1, "Seconds between refreshes, such as 0.5.")],
+    help="Show each member's role, size, write rate and lag, live. Press q to quit.",
 )

@@ -1,4 +1,4 @@
-"""Does: `txn`: comparisons, and what to do when they hold and when not, from the standard input."""
+"""The `txn` command, which reads comparisons and the success and failure operations from standard input."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from dualmode.ctl.faults import CommandError, Exit, check_count
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
 
-#: `mod("key") > "5"`: what is compared, the key, how, and with what. What begins with a quote is no bare word, also
-#: behind blanks: it would be compared with the quote in it.
+#: A comparison such as `mod("key") > "5"`: target, key, operator and operand. A bare word may not start with a quote,
+#: or a malformed string would be compared with the quote included.
 _COMPARISON: Final = re.compile(
     r"""(\w+)\(\s*(?:"((?:[^"\\]|\\.)*)"|((?!["'`\s])[^)]*?))\s*\)\s*([=<>!]+)\s*(?:"((?:[^"\\]|\\.)*)"|((?!["'`])\S+))$"""
 )
 _RESULTS: Final = {"=": 0, ">": 1, "<": 2, "!=": 3}
-#: Its name in a comparison -> the field of Compare that is compared, and its number.
+#: Each target name, with the Compare field that holds its operand and its CompareTarget value.
 _TARGETS: Final = {
     "ver": ("version", 0),
     "version": ("version", 0),
@@ -37,11 +37,13 @@ _TARGETS: Final = {
     "lease": ("lease", 4),
 }
 _SECTIONS: Final = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
-_OPERATIONS: Final = Command("txn", help="What a line may begin with.", commands=[getting.GET, keys.PUT, keys.DELETE])
+_OPERATIONS: Final = Command(
+    "txn", help="The operations allowed in a transaction.", commands=[getting.GET, keys.PUT, keys.DELETE]
+)
 
 
 def comparison(text: str) -> Any:
-    """Compare of one line. Raises CommandError."""
+    """Parse one comparison line. Raises CommandError if it is malformed."""
     match = _COMPARISON.match(text)
     if match is None:
         raise _refused("malformed comparison", text)
@@ -49,7 +51,7 @@ def comparison(text: str) -> Any:
     if target not in _TARGETS:
         raise _refused("malformed comparison", text, f"unknown target {target}")
     if sign not in _RESULTS:
-        raise _refused("malformed comparison", text, f"{sign} is no comparator")
+        raise _refused("malformed comparison", text, f"unknown operator {sign}")
     field, number = _TARGETS[target]
     try:
         key = bare_key if quoted_key is None else go_string(quoted_key)
@@ -61,7 +63,7 @@ def comparison(text: str) -> Any:
 
 
 def operation(text: str) -> Any:
-    """RequestOp of one line: `get`, `put` or `del` with the words and flags of the command."""
+    """Parse one `get`, `put` or `del` line, which has that command's syntax. Raises CommandError if it is invalid."""
     try:
         asked = Asked("txn", _OPERATIONS, split(text))
         try:
@@ -73,7 +75,7 @@ def operation(text: str) -> Any:
     except (ValueError, UsageError) as error:
         raise _refused("invalid txn request", text, error) from None
     if parsed.given.get("help"):
-        raise _refused("invalid txn request", text, "`txn --help` has help")
+        raise _refused("invalid txn request", text, "see `txn --help`")
     if asked.command is getting.GET:
         return pb.RequestOp(request_range=pb.RangeRequest(**getting.range_fields(parsed.words, **flags)))
     if asked.command is keys.PUT:
@@ -88,19 +90,21 @@ def _refused(what: str, text: str, reason: object = "") -> CommandError:
 
 
 def read_section(lines: Iterator[str]) -> Iterator[str]:
-    """Lines up to an empty one. Without it the input was cut off, and nobody knows what else was to be done."""
+    """Yield the lines up to the next empty line. Raises CommandError if there is none, as the input was truncated."""
     for line in lines:
         if not line.endswith("\n"):
             break
         if not line.strip():
             return
         yield line.strip()
-    raise CommandError("the input ends before the empty line that ends a list: nothing was done", Exit.INVALID_INPUT)
+    raise CommandError(
+        "incomplete input: each section must end with an empty line; nothing was sent", Exit.INVALID_INPUT
+    )
 
 
 @command
 async def transact(session: Session, words: tuple[str, ...], interactive: bool) -> None:
-    """Runs one transaction."""
+    """Read one transaction from standard input and run it."""
     check_count(words, 0, "txn command does not accept argument")
     lines = standard_input.lines()
     sections: list[list[Any]] = []
@@ -116,12 +120,12 @@ async def transact(session: Session, words: tuple[str, ...], interactive: bool) 
 TXN: Final = Command(
     "txn",
     transact,
-    help="""Does several things at once, if all comparisons hold.
+    help="""Run a transaction read from standard input.
 
-It reads three lists, with an empty line behind each:
+The input has three sections, each ending with an empty line:
   mod("key") > "0"       comparisons of mod, create, ver, value or lease
-  put key value          what to do when all hold (get, put, del)
-  get key                what to do otherwise
-Values may stand in double quotes, where \\n is a new line; without them they are taken as they are.""",
-    flags=[switch("interactive", "Say which list is next.", "i")],
+  put key value          operations to run if all comparisons succeed (get, put, del)
+  get key                operations to run otherwise
+Double-quoted values may contain escapes such as \\n. Unquoted values are taken literally.""",
+    flags=[switch("interactive", "Prompt for each section.", "i")],
 )

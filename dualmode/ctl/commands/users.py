@@ -1,4 +1,4 @@
-"""Does: `user`: who may sign in, and with which roles."""
+"""The `user` commands, which manage users, their passwords and their roles."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dualmode.ctl.session import Session, command
 async def add_user(
     session: Session, words: tuple[str, ...], interactive: bool, new_user_password: str, no_password: bool
 ) -> None:
-    """Makes a user."""
+    """Create a user."""
     check_count(words, 1, "user add command requires user name as its argument")
     name, colon, password = words[0].partition(":")
     if no_password or new_user_password:
@@ -36,7 +36,7 @@ async def add_user(
 
 @command
 async def get_user(session: Session, words: tuple[str, ...], detail: bool) -> None:
-    """Prints a user's roles, and what these allow."""
+    """Print a user's roles and, with `detail`, their permissions."""
     check_count(words, 1, "user get command requires user name as its argument")
     async with session.client() as etcd:
         response = await call(etcd, "UserGet", name=words[0])
@@ -51,7 +51,7 @@ async def get_user(session: Session, words: tuple[str, ...], detail: bool) -> No
 
 @command
 async def list_users(session: Session, words: tuple[str, ...]) -> None:
-    """Lists the users."""
+    """List the users."""
     check_count(words, 0, "user list command requires no arguments")
     async with session.client() as etcd:
         response = await call(etcd, "UserList")
@@ -60,7 +60,7 @@ async def list_users(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def delete_user(session: Session, words: tuple[str, ...]) -> None:
-    """Removes a user."""
+    """Delete a user."""
     check_count(words, 1, "user delete command requires user name as its argument")
     async with session.client() as etcd:
         session.show(header_only(await call(etcd, "UserDelete", name=words[0]), f"User {words[0]} deleted"))
@@ -68,7 +68,7 @@ async def delete_user(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def change_password(session: Session, words: tuple[str, ...], interactive: bool) -> None:
-    """Gives a user another password."""
+    """Change a user's password."""
     check_count(words, 1, "user passwd command requires user name as its argument")
     password = passwords.ask_twice(words[0]) if interactive else passwords.read()
     async with session.client() as etcd:
@@ -78,7 +78,7 @@ async def change_password(session: Session, words: tuple[str, ...], interactive:
 
 @command
 async def grant_role(session: Session, words: tuple[str, ...]) -> None:
-    """Gives a user a role."""
+    """Grant a role to a user."""
     check_count(words, 2, "user grant command requires user name and role name as its argument")
     async with session.client() as etcd:
         response = await call(etcd, "UserGrantRole", user=words[0], role=words[1])
@@ -87,7 +87,7 @@ async def grant_role(session: Session, words: tuple[str, ...]) -> None:
 
 @command
 async def revoke_role(session: Session, words: tuple[str, ...]) -> None:
-    """Takes a role from a user."""
+    """Revoke a role from a user."""
     check_count(words, 2, "user revoke-role requires user name and role name as its argument")
     async with session.client() as etcd:
         response = await call(etcd, "UserRevokeRole", name=words[0], role=words[1])
@@ -95,12 +95,12 @@ async def revoke_role(session: Session, words: tuple[str, ...]) -> None:
 
 
 def _interactive() -> Flag:
-    return switch("interactive", "Ask for the password; false: a line of the standard input.", default=True)
+    return switch("interactive", "Prompt for the password. If false, read it from standard input.", default=True)
 
 
 USER: Final = Command(
     "user",
-    help="Users.",
+    help="Manage users and their roles.",
     commands=[
         Command(
             "add",
@@ -108,28 +108,28 @@ USER: Final = Command(
             "NAME[:PASSWORD]",
             flags=[
                 _interactive(),
-                text("new-user-password", "The password."),
-                switch("no-password", "It signs in with a certificate only."),
+                text("new-user-password", "Password of the new user."),
+                switch("no-password", "Create a user that can authenticate only by certificate."),
             ],
-            help="Makes the user NAME, or NAME:PASSWORD.",
+            help="Create a user.",
         ),
-        Command("delete", delete_user, "NAME", help="Removes the user NAME."),
+        Command("delete", delete_user, "NAME", help="Delete a user."),
         Command(
             "get",
             get_user,
             "NAME",
-            flags=[switch("detail", "And what its roles allow.")],
-            help="Prints the roles of the user NAME.",
+            flags=[switch("detail", "Also print the permissions of the user's roles.")],
+            help="Print a user's roles.",
         ),
-        Command("list", list_users, help="Lists them."),
+        Command("list", list_users, help="List all users."),
         Command(
             "passwd",
             change_password,
             "NAME",
             flags=[_interactive()],
-            help="Gives it another password.",
+            help="Change a user's password.",
         ),
-        Command("grant-role", grant_role, "NAME ROLE", help="Gives the user a role."),
-        Command("revoke-role", revoke_role, "NAME ROLE", help="Takes a role from the user."),
+        Command("grant-role", grant_role, "NAME ROLE", help="Grant a role to a user."),
+        Command("revoke-role", revoke_role, "NAME ROLE", help="Revoke a role from a user."),
     ],
 )

@@ -1,4 +1,4 @@
-"""Decides: what `version` says."""
+"""The `version` command of etcdctl and etcdutl."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def _version_command(program: str) -> Command:
         print(f"{program} version: {ETCD_VERSION}")
         print(f"API version: {ETCD_VERSION.rpartition('.')[0]}")
 
-    return Command("version", tell, help="Prints the version.")
+    return Command("version", tell, help="Print the etcd version that this program emulates.")
 
 
 ETCDCTL_VERSION: Final = _version_command("etcdctl")

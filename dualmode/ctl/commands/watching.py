@@ -1,4 +1,4 @@
-"""Does: `watch`: events as they come, or a command for each of them. At another member where one is lost."""
+"""The `watch` command, which prints events or runs a command for each, failing over between endpoints."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from dualmode.errors import Code
 
 
 class Watch:
-    """What one line asks for: what is watched, and what is run for each event."""
+    """One watch: its key range and options, and the command to run for each event."""
 
     def __init__(self, words: Sequence[str], before_dash: int | None, **flags: Any) -> None:
-        """Raises CommandError. The key may come from the environment."""
+        """Parse the arguments, or ETCDCTL_WATCH_KEY if it is set. Raises CommandError if they are invalid."""
         self.run: Sequence[str] = () if before_dash is None else words[before_dash:]
         if before_dash is not None and not self.run:
             raise bad_arguments("bad number of arguments (found separator --, but no commands)")
@@ -47,19 +47,19 @@ class Watch:
         self.from_revision: int = flags["rev"]
         self.wants_previous: bool = flags["prev_kv"]
         self._wants_reports: bool = flags["progress_notify"]
-        #: How many reports of how far the server is were asked for, and have not come.
+        #: The number of progress notifications requested but not yet received.
         self.awaited_reports = 0
-        #: Once it has begun.
+        #: Set once the watch has started.
         self.responses: Responses | None = None
 
     async def ask_report(self) -> None:
-        """Of how far the server is."""
+        """Request a progress notification, if the watch has started."""
         if self.responses is not None:
             self.awaited_reports += 1
             await self.responses.ask_progress()
 
     def wants_report(self) -> bool:
-        """Of one that has come: others are sent for the watch's own sake."""
+        """Account for a progress notification and return whether to print it. The client also requests some itself."""
         is_awaited = self.awaited_reports > 0
         self.awaited_reports -= is_awaited
         return is_awaited or self._wants_reports
@@ -67,10 +67,10 @@ class Watch:
 
 @concurrent_command
 async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive: bool, **flags: Any) -> None:
-    """Prints events until it is interrupted."""
+    """Print events until interrupted."""
     wanted = None if interactive else Watch(words, session.before_dash, **flags)
     async with session.connected() as cluster:
-        # --command-timeout is for calls, and a watch is none to etcdctl: it waits until there is a member.
+        # As in etcdctl, --command-timeout does not apply to a watch, which waits for a member.
         cluster.timeout = max(cluster.timeout, limits.CONNECT_TIMEOUT_SECONDS)
         if wanted is None:
             await _take_orders(session, cluster)
@@ -80,7 +80,7 @@ async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive:
 
 
 async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> None:
-    """Until the server ends it, which is told."""
+    """Print the watch's events until the server cancels it, then report why."""
     try:
         responses = await _begun(session, wanted, cluster)
         while (response := await responses.next()) is not None:
@@ -99,7 +99,7 @@ async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -
 
 
 async def _begun(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> Responses:
-    """Waits for a member, as long as it takes."""
+    """Start the watch, retrying until a member is available."""
     is_told = False
     while True:
         wanted.responses = Responses(cluster, *wanted.interval, wanted.from_revision, prev_kv=wanted.wants_previous)
@@ -115,7 +115,7 @@ async def _begun(session: ConcurrentSession, wanted: Watch, cluster: Cluster) ->
 
 
 def _run(words: Sequence[str], response: Any, event: Any) -> None:
-    """The command, with the event in its environment. Raises CommandError when it fails."""
+    """Run the command with the event in its environment. Raises CommandError if it fails."""
     environment = os.environ | {
         "ETCD_WATCH_REVISION": str(response.header.revision),
         "ETCD_WATCH_EVENT_TYPE": f'"{output.event_type(event)}"',
@@ -123,15 +123,15 @@ def _run(words: Sequence[str], response: Any, event: Any) -> None:
         "ETCD_WATCH_VALUE": quoted(event.kv.value),
     }
     try:
-        code = subprocess.run(words, env=environment, check=False).returncode  # noqa: S603 - that is what it is for
+        code = subprocess.run(words, env=environment, check=False).returncode  # noqa: S603
     except OSError as error:
         raise CommandError(f"cannot run {words[0]}: {error.strerror}") from None
     if code:
-        raise CommandError(f"the command {' '.join(words)} ended with exit status {code}")
+        raise CommandError(f"the command {' '.join(words)} exited with status {code}")
 
 
 async def _take_orders(session: ConcurrentSession, cluster: Cluster) -> None:
-    """`watch ...` and `progress`, a line each, from the standard input. Its end is the end."""
+    """Run `watch ...` and `progress` lines from standard input. Raises CommandError at the end of the input."""
     lines = standard_input.lines_apart()
     begun: list[Watch] = []
     async with trio.open_nursery() as nursery:
@@ -148,7 +148,7 @@ async def _take_orders(session: ConcurrentSession, cluster: Cluster) -> None:
                     session.warn(f"Invalid command {text.rstrip()} (only watch and progress are supported)")
             except (ValueError, UsageError, CommandError) as error:
                 session.warn(f"Invalid command {text.rstrip()} ({error})")
-        raise CommandError("the input of `watch -i` has ended", Exit.INVALID_INPUT)
+        raise CommandError("`watch -i` reached the end of its input", Exit.INVALID_INPUT)
 
 
 def _asked(words: Sequence[str]) -> Watch:
@@ -163,15 +163,15 @@ WATCH: Final = Command(
     "watch",
     watch,
     "KEY [RANGE_END] [-- COMMAND...]",
-    help="""Prints what happens to a key, to the keys from KEY up to RANGE_END, or to all with a prefix.
+    help="""Print changes to a key, to the keys from KEY up to but excluding RANGE_END, or to a prefix.
 
-A command behind -- is run for each event, with ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
-ETCD_WATCH_REVISION in its environment. The watch ends when it fails.""",
+COMMAND is run for each event, with ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
+ETCD_WATCH_REVISION in its environment. The watch stops if COMMAND fails.""",
     flags=[
-        switch("interactive", "Read `watch KEY` and `progress` from the standard input.", "i"),
-        switch("prefix", "All keys that begin with KEY."),
-        number("rev", "From this revision on, and not from now."),
-        switch("prev-kv", "Print also what stood there."),
-        switch("progress-notify", "Hear from time to time how far the server is."),
+        switch("interactive", "Read `watch KEY` and `progress` commands from standard input.", "i"),
+        switch("prefix", "Select all keys that start with KEY."),
+        number("rev", "Revision to start from (default 0, only new changes)."),
+        switch("prev-kv", "Also print each key's previous value."),
+        switch("progress-notify", "Print periodic progress notifications from the server."),
     ],
 )

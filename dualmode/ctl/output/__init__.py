@@ -1,1 +1,1 @@
-"""How answers are printed: etcdctl's simple, json, fields, protobuf and table forms."""
+"""Formatting of responses in etcdctl's simple, json, fields, protobuf and table formats."""

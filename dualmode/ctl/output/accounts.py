@@ -1,4 +1,4 @@
-"""Decides: how users, roles and permissions are printed."""
+"""Output of the `user`, `role` and `auth` commands."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from dualmode.api.key_range import prefix_end
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.ctl.output.reply import Fields, Reply, header_fields, line
 
-#: `authpb.Permission.Type`: its name, and the headings under which it is listed.
+#: The names of `authpb.Permission.Type` values.
 PERMISSIONS: Final = {0: "READ", 1: "WRITE", 2: "READWRITE"}
 _EVERYTHING: Final = b"\0"
 
 
 def names(response: Any, found: Sequence[str], heading: str = "") -> Reply:
-    """Users or roles, a line each."""
+    """Format a list of user or role names, one per line."""
     fields = None
     if heading:
 
@@ -29,12 +29,12 @@ def names(response: Any, found: Sequence[str], heading: str = "") -> Reply:
 
 
 def user(response: Any, name: str) -> Reply:
-    """AuthUserGetResponse."""
+    """Format a user and its roles."""
     return Reply(line(f"User: {name}\nRoles:" + "".join(f" {role}" for role in response.roles)), response)
 
 
 def role(response: Any, name: str) -> Reply:
-    """AuthRoleGetResponse."""
+    """Format a role and its permissions."""
 
     def simple() -> bytes:
         parts = [f"Role {name}\n".encode()]
@@ -56,7 +56,7 @@ def role(response: Any, name: str) -> Reply:
 
 
 def interval(key: bytes, range_end: bytes) -> bytes:
-    """One key, or where an interval begins and ends."""
+    """Format a permission's key or key range."""
     if not range_end:
         return key
     words = b"[%s, <open ended>" % key if range_end == _EVERYTHING else b"[%s, %s)" % (key, range_end)
@@ -64,6 +64,6 @@ def interval(key: bytes, range_end: bytes) -> bytes:
 
 
 def auth_status(response: Any) -> Reply:
-    """AuthStatusResponse."""
+    """Format the authentication status and revision."""
     enabled = "true" if response.enabled else "false"
     return Reply(line(f"Authentication Status: {enabled}\nAuthRevision: {response.authRevision}"), response)

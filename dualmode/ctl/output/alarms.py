@@ -1,4 +1,4 @@
-"""Decides: how alarms are printed."""
+"""Output of the `alarm` commands."""
 
 from __future__ import annotations
 
@@ -6,12 +6,12 @@ from typing import Any, Final
 
 from dualmode.ctl.output.reply import Fields, Id, Reply, header_fields
 
-#: `AlarmType`
+#: The names of `AlarmType` values.
 ALARMS: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 
 
 def alarms(response: Any) -> Reply:
-    """AlarmResponse."""
+    """Format a list of alarms."""
 
     def simple() -> bytes:
         return "".join(

@@ -1,7 +1,7 @@
-"""Decides: how it is printed what each endpoint says of itself.
+"""Output of the `endpoint` commands.
 
-etcd 3.6 has more columns than 3.5, in between: scripts that cut out the fifth one, which says who leads, would read
-another. So who calls says which are wanted.
+etcdctl 3.6 inserted columns between those of 3.5, which breaks scripts that select columns by position. The caller
+therefore chooses which set to print.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import in_words, quoted
 from dualmode.ctl.output.reply import Fields, Reply, header_fields, truth
 
-#: Heading -> whether etcd 3.5 has that column.
+#: Each column's heading, and whether etcdctl 3.5 has that column.
 _STATUS_COLUMNS: Final = {
     "ENDPOINT": True,
     "ID": True,
@@ -37,7 +37,7 @@ _UINT64: Final = 2**64
 
 
 class Health(NamedTuple):
-    """Whether an endpoint answered, and after how long."""
+    """The result and duration of one endpoint's health check."""
 
     endpoint: str
     is_healthy: bool
@@ -50,7 +50,7 @@ class Health(NamedTuple):
 
 
 def statuses(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
-    """Endpoint and StatusResponse of each. `with_later`: all columns that etcd 3.7 has."""
+    """Format each endpoint's status. `with_later` includes the columns added after etcdctl 3.5."""
     wanted = [with_later or is_early for is_early in _STATUS_COLUMNS.values()]
 
     def chosen(row: Sequence[str]) -> list[str]:
@@ -119,7 +119,7 @@ def _status_fields(endpoint: str, status: Any, with_later: bool) -> Fields:
 
 
 def hashes(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
-    """Endpoint and HashKVResponse of each."""
+    """Format each endpoint's hash. `with_later` includes the revision, which etcdctl 3.5 omits."""
     headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_later]
     rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_later] for endpoint, it in answers]
 
@@ -142,7 +142,7 @@ def hashes(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
 
 
 def usage(answers: Sequence[tuple[str, Any]]) -> Reply:
-    """Endpoint and PrefixUsageResponse of each. Where there is no limit, the column is empty."""
+    """Format each endpoint's prefix usage. A limit that is not set has an empty cell."""
     headings = ("ENDPOINT", "PREFIX", "KEYS", "MAX KEYS", "BYTES", "MAX BYTES", "IS COUNTED")
     rows = [
         [
@@ -167,7 +167,7 @@ def usage(answers: Sequence[tuple[str, Any]]) -> Reply:
 
 
 def health(answers: Sequence[Health]) -> Reply:
-    """Of all endpoints. The simple form has those that are healthy: scripts count its lines."""
+    """Format health check results. The simple format lists only healthy endpoints, because scripts count its lines."""
 
     def simple() -> bytes:
         healthy = [it for it in answers if it.is_healthy]

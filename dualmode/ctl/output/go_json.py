@@ -1,4 +1,4 @@
-"""Decides: how Go writes JSON: of a message, of bytes. Scripts read it back."""
+"""JSON encoding of protobuf messages that matches Go's `encoding/json`, as etcdctl uses it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
 
-#: Escaped within JSON, so that it can stand in a page (`encoding/json` does it by default).
+#: Characters that Go escapes by default, to make JSON safe inside HTML.
 _JSON_ESCAPES: Final = {
     "<": "\\u003c",
     ">": "\\u003e",
@@ -19,7 +19,7 @@ _JSON_ESCAPES: Final = {
 
 
 def to_json(value: Any) -> str:
-    """One line, in the order in which things were put in."""
+    """Encode `value` as one line of compact JSON, preserving key order."""
     text = json.dumps(value, ensure_ascii=False, separators=(",", ":"))
     for character, escape in _JSON_ESCAPES.items():
         if character in text:
@@ -28,8 +28,10 @@ def to_json(value: Any) -> str:
 
 
 def as_struct(message: Any) -> dict[str, Any]:
-    """A message as the fields of its Go struct: etcd's names, bytes in base64, nothing that is empty. What stands in a
-    `oneof` is within an object of its own."""
+    """Convert a message into the fields of its Go struct.
+
+    Fields keep etcd's names, bytes become base64, empty fields are omitted, and a `oneof` becomes a nested object.
+    """
     result: dict[str, Any] = {}
     for field in message.DESCRIPTOR.fields:
         oneof = field.containing_oneof
@@ -59,5 +61,5 @@ def _value(field: FieldDescriptor, value: Any) -> Any:
 
 
 def in_base64(data: bytes) -> str:
-    """Bytes within JSON."""
+    """Encode bytes as base64 text for JSON."""
     return base64.b64encode(data).decode()

@@ -1,4 +1,4 @@
-"""Decides: text as Go writes it, and reads it back: string literals, hexadecimal bytes, sizes in words."""
+"""Go-compatible text: string literals, hexadecimal bytes and human-readable sizes."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ _ESCAPES: Final = {
     0x5C: "\\\\",
 }
 _MEANT: Final = {escape[1:].encode(): bytes((code,)) for code, escape in _ESCAPES.items()}
-#: A letter, three octal digits, or a number of hexadecimal ones: of a byte, or of a character.
+#: A Go escape sequence: a letter, an octal or hexadecimal byte, or a code point. The last group means invalid.
 _ESCAPE: Final = re.compile(
     rb'\\(?:([abfnrtv\\"])|([0-3][0-7]{2})|x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|())', re.DOTALL
 )
 
 
 def quoted(data: bytes) -> str:
-    """Bytes as a string literal: what cannot be printed, or is no UTF-8, is escaped."""
+    """Format `data` as a Go string literal, escaping unprintable characters and invalid UTF-8."""
     parts = ['"']
     for character in data.decode("utf-8", "surrogateescape"):
         code = ord(character)
@@ -44,7 +44,7 @@ def quoted(data: bytes) -> str:
 
 
 def unquoted(literal: bytes) -> bytes:
-    """What a string literal means, without the quotes around it. Raises ValueError for an escape that Go has not."""
+    """Decode the contents of a Go string literal. Raises ValueError for an invalid escape."""
     return _ESCAPE.sub(_unescaped, literal)
 
 
@@ -57,20 +57,20 @@ def _unescaped(match: re.Match[bytes]) -> bytes:
     if byte:
         return bytes((int(byte, 16),))
     if not (short or long):
-        raise ValueError("a backslash stands before what it cannot stand before")
+        raise ValueError("invalid backslash escape")
     try:
         return chr(int(short or long, 16)).encode()
-    except (ValueError, OverflowError):  # UnicodeEncodeError is a ValueError: half of a pair
-        raise ValueError("an escape names no character") from None
+    except (ValueError, OverflowError):  # includes UnicodeEncodeError for a lone surrogate
+        raise ValueError("escape is not a valid Unicode code point") from None
 
 
 def as_hex(data: bytes) -> bytes:
-    """Each byte as `\\x61`."""
+    r"""Format each byte as an escape such as `\\x61`."""
     return b"".join(b"\\x%02x" % byte for byte in data)
 
 
 def in_words(size: int) -> str:
-    """Bytes in decimal units of a thousand, one decimal below ten of them ("20 kB", "1.5 MB")."""
+    """Format a size in decimal units, with one decimal place below 10: "20 kB", "1.5 MB"."""
     if size < 10:
         return f"{size} B"
     power = int(math.log(size) / math.log(1000))

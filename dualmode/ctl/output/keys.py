@@ -1,4 +1,4 @@
-"""Decides: how keys, transactions and events are printed."""
+"""Output of the `get`, `put`, `del`, `txn` and `watch` commands."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, tru
 
 
 def pair(kv: Any, in_hex: bool, value_only: bool = False) -> bytes:
-    """A key and its value, a line each."""
+    """Format a key and its value on separate lines."""
     form = as_hex if in_hex else bytes
     value = form(kv.value) + b"\n"
     return value if value_only else form(kv.key) + b"\n" + value
 
 
 def pair_fields(kv: Any, prefix: str = "") -> list[tuple[str, object]]:
-    """All that is known of one key."""
+    """Return the lines of the fields format for one key, with `prefix` before each name."""
     return [
         (f"{prefix}Key", quoted(kv.key)),
         (f"{prefix}CreateRevision", kv.create_revision),
@@ -29,7 +29,7 @@ def pair_fields(kv: Any, prefix: str = "") -> list[tuple[str, object]]:
 
 
 def found(response: Any, in_hex: bool, value_only: bool = False) -> Reply:
-    """RangeResponse."""
+    """Format the response to `get`."""
 
     def fields() -> Fields:
         lines = header_fields(response.header)
@@ -41,7 +41,7 @@ def found(response: Any, in_hex: bool, value_only: bool = False) -> Reply:
 
 
 def was_put(response: Any, in_hex: bool) -> Reply:
-    """PutResponse."""
+    """Format the response to `put`."""
 
     def simple() -> bytes:
         return b"OK\n" + (pair(response.prev_kv, in_hex) if response.HasField("prev_kv") else b"")
@@ -54,7 +54,7 @@ def was_put(response: Any, in_hex: bool) -> Reply:
 
 
 def deleted(response: Any, in_hex: bool) -> Reply:
-    """DeleteRangeResponse."""
+    """Format the response to `del`."""
 
     def fields() -> Fields:
         lines = [*header_fields(response.header), ("Deleted", response.deleted)]
@@ -68,7 +68,7 @@ def deleted(response: Any, in_hex: bool) -> Reply:
 
 
 def transacted(response: Any, in_hex: bool) -> Reply:
-    """TxnResponse, with the answers within."""
+    """Format a transaction's outcome and the responses of its operations."""
 
     def inner() -> list[Reply]:
         return [_of_operation(answer, in_hex) for answer in response.responses]
@@ -100,7 +100,7 @@ def _of_operation(answer: Any, in_hex: bool) -> Reply:
 
 
 def watched(response: Any, in_hex: bool) -> Reply:
-    """WatchResponse."""
+    """Format the events of a watch response."""
 
     def simple() -> bytes:
         parts = []
@@ -133,5 +133,5 @@ def watched(response: Any, in_hex: bool) -> Reply:
 
 
 def event_type(event: Any) -> str:
-    """PUT or DELETE."""
+    """Return "PUT" or "DELETE"."""
     return "DELETE" if event.type else "PUT"

@@ -1,4 +1,4 @@
-"""Decides: how leases are printed."""
+"""Output of the `lease` commands."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, lin
 
 
 def granted(response: Any) -> Reply:
-    """LeaseGrantResponse."""
+    """Format the response to `lease grant`."""
     return Reply(
         line(f"lease {response.ID:016x} granted with TTL({response.TTL}s)"),
         response.header,
@@ -20,12 +20,12 @@ def granted(response: Any) -> Reply:
 
 
 def revoked(response: Any, lease_id: int) -> Reply:
-    """LeaseRevokeResponse."""
+    """Format the response to `lease revoke`."""
     return Reply(line(f"lease {lease_id:016x} revoked"), response, lambda: header_fields(response.header))
 
 
 def kept_alive(response: Any) -> Reply:
-    """LeaseKeepAliveResponse."""
+    """Format the response to a lease renewal."""
     return Reply(
         line(f"lease {response.ID:016x} keepalived with TTL({response.TTL})"),
         response.header,
@@ -35,7 +35,7 @@ def kept_alive(response: Any) -> Reply:
 
 
 def time_to_live(response: Any, with_keys: bool) -> Reply:
-    """LeaseTimeToLiveResponse."""
+    """Format the response to `lease timetolive`."""
 
     def simple() -> bytes:
         name = f"lease {response.ID:016x}"
@@ -64,7 +64,7 @@ def time_to_live(response: Any, with_keys: bool) -> Reply:
 
 
 def listed(response: Any) -> Reply:
-    """LeaseLeasesResponse."""
+    """Format the response to `lease list`."""
     ids = [lease.ID for lease in response.leases]
     return Reply(
         lambda: "".join([f"found {len(ids)} leases\n", *(f"{one:016x}\n" for one in ids)]).encode(),

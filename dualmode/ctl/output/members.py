@@ -1,4 +1,4 @@
-"""Decides: how members are printed."""
+"""Output of the `member` commands."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _HEADINGS: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LE
 
 
 def members(response: Any) -> Reply:
-    """MemberListResponse."""
+    """Format the member list."""
     rows = [_member_row(member) for member in response.members]
 
     def fields() -> Fields:
@@ -40,7 +40,7 @@ def _member_row(member: Any) -> list[str]:
 
 
 def added(response: Any, name: str) -> Reply:
-    """MemberAddResponse: with what the new member is to be started with."""
+    """Format the response to `member add`, with the variables to start the new member with."""
     new = response.member
 
     def simple() -> bytes:
@@ -59,7 +59,7 @@ def added(response: Any, name: str) -> Reply:
 
 
 def changed(response: Any, member_id: int, what: str) -> Reply:
-    """An answer to a removal, an update or a promotion."""
+    """Format the response to a member's removal, update or promotion."""
     preposition = "from" if what == "removed" else "in"
     return Reply(
         line(f"Member {member_id:16x} {what} {preposition} cluster {response.header.cluster_id:16x}"),
@@ -69,7 +69,7 @@ def changed(response: Any, member_id: int, what: str) -> Reply:
 
 
 def _in_hex(response: Any) -> Any:
-    """The struct of an answer, with ids in hexadecimal digits."""
+    """Return the response's JSON structure with IDs in hexadecimal."""
     struct = as_struct(response)
     for name in ("cluster_id", "member_id"):
         struct["header"][name] = f"{struct['header'].get(name, 0):x}"

@@ -1,4 +1,4 @@
-"""Decides: what an answer is in each form that `--write-out` can ask for."""
+"""A command's result, renderable in each format that `--write-out` can select."""
 
 from __future__ import annotations
 
@@ -9,45 +9,48 @@ from dualmode.ctl.faults import CommandError, Exit
 
 
 class Id(int):
-    """Of a member or a cluster, which `--hex` shows as the simple form does."""
+    """A member or cluster ID, which `--hex` prints in hexadecimal."""
 
     def in_hex(self) -> str:
-        """In hexadecimal digits."""
+        """Format the ID in hexadecimal."""
         return f"{self:x}"
 
 
 class LeaseId(Id):
-    """Of a lease."""
+    """A lease ID, whose hexadecimal form is padded to 16 digits."""
 
     def in_hex(self) -> str:
         return f"{self:016x}"
 
 
-#: Name and value, a line each; an empty name is an empty line, and nothing stands behind a name whose value is None.
+#: The lines of the fields format, as name and value. An empty name gives an empty line; None omits the value.
 Fields = Sequence[tuple[str, object]]
 
 
 class Reply(NamedTuple):
-    """One answer. Forms are made only when they are asked for; None is "not supported"."""
+    """A command's result, with a function that renders each format on demand. None marks an unsupported format."""
 
-    #: Text for people and pipes, with its newlines: keys and values are bytes.
+    #: The simple format, including newlines. It is bytes because keys and values need not be text.
     simple: Callable[[], bytes]
-    #: A message, or what stands for one in JSON.
+    #: The protobuf message, for the protobuf format and by default for JSON.
     message: Any = None
     fields: Callable[[], Fields] | None = None
-    #: Headings and rows.
+    #: The table's headings and rows.
     table: Callable[[], tuple[Sequence[str], Sequence[Sequence[str]]]] | None = None
-    #: In place of the message, where etcdctl's JSON is not the message's.
+    #: The JSON structure, if etcdctl's differs from the message.
     struct: Callable[[], Any] | None = None
-    #: In place of both where ids are to be hexadecimal, if that changes anything.
+    #: The JSON structure with hexadecimal IDs, if `--hex` changes it.
     hex_struct: Callable[[], Any] | None = None
 
     def written(self, form: str, in_hex: bool = False) -> bytes:
-        """The bytes to print; `in_hex` is about ids. Raises CommandError for a form that this answer does not have."""
+        """Render the result in the format `form`, with hexadecimal IDs if `in_hex`.
+
+        Raises CommandError if unsupported.
+        """
         if form == "simple":
             return self.simple()
         if form == "json":
-            from dualmode.ctl.output.go_json import as_struct, to_json  # each form brings what it needs
+            from dualmode.ctl.output.go_json import as_struct, to_json  # deferred, to keep start-up fast
 
             struct = (in_hex and self.hex_struct) or self.struct
             return to_json(struct() if struct else as_struct(self.message)).encode() + b"\n"
@@ -72,12 +75,12 @@ def _field(name: str, value: object) -> str:
 
 
 def line(text: str) -> Callable[[], bytes]:
-    """A simple form that is one line."""
+    """Return a renderer of the simple format that prints `text` as one line."""
     return lambda: text.encode("utf-8", "surrogateescape") + b"\n"
 
 
 def header_fields(header: Any) -> list[tuple[str, object]]:
-    """What each answer begins with."""
+    """Return the lines of the fields format for a response header."""
     return [
         ("ClusterID", Id(header.cluster_id)),
         ("MemberID", Id(header.member_id)),
@@ -87,10 +90,10 @@ def header_fields(header: Any) -> list[tuple[str, object]]:
 
 
 def header_only(message: Any, text: str) -> Reply:
-    """An answer that says no more than that it is done."""
+    """Format a response that has only a header, printing `text` in the simple format."""
     return Reply(line(text), message, lambda: header_fields(message.header))
 
 
 def truth(value: bool) -> str:
-    """As Go writes it."""
+    """Format a boolean as Go does."""
     return "true" if value else "false"

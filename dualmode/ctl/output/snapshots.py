@@ -1,4 +1,4 @@
-"""Decides: how it is printed what is in a snapshot."""
+"""Output of the `snapshot status` and `hashkv` commands."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from dualmode.ctl.output.reply import Reply, line
 from dualmode.storage.bbolt.history_hash import HistoryHash
 from dualmode.storage.bbolt.summary import Summary
 
-#: Headings; names of fields; names in JSON. The last column came with etcd 3.6.
+#: Column headings, field names and JSON names. The last of each was added in etcd 3.6.
 _HEADINGS: Final = ("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION")
 _FIELDS: Final = ("Hash", "Revision", "Keys", "Size", "Version")
 _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 
 
 def summary(found: Summary, with_later: bool) -> Reply:
-    """What is in a file."""
+    """Format a snapshot's summary. `with_later` includes its storage version."""
     values = (found.hash, found.revision, found.total_keys, found.total_bytes, found.version)[: 4 + with_later]
     row = [f"{found.hash:x}", *map(str, values[1:3]), in_words(found.total_bytes), *values[4:]]
     return Reply(
@@ -29,7 +29,7 @@ def summary(found: Summary, with_later: bool) -> Reply:
 
 
 def history_hash(found: HistoryHash) -> Reply:
-    """Of a file."""
+    """Format the hash of a snapshot's key history."""
     row = [str(number) for number in found]
     return Reply(
         line(", ".join(row)),

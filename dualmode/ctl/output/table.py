@@ -1,4 +1,4 @@
-"""Decides: tables as etcdctl draws them."""
+"""ASCII tables in etcdctl's style."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 
 def table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
-    """Headings in the middle, cells at the right. Without a newline at its end."""
+    """Draw a table with centred headings and right-aligned cells, without a trailing newline."""
     widths = [max(map(len, column)) for column in zip(headings, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
     titles = [_centred(heading, width) for heading, width in zip(headings, widths, strict=True)]
@@ -18,5 +18,5 @@ def table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 
 
 def _centred(text: str, width: int) -> str:
-    """An odd gap has its greater half on the right."""
+    """Centre `text`, with the extra space on the right if the padding is odd."""
     return (" " * ((width - len(text)) // 2) + text).ljust(width)
