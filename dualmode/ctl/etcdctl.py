@@ -2,36 +2,59 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
+from importlib import import_module
 from typing import Final
 
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.global_flags import GLOBAL_FLAGS
-from dualmode.ctl.lazy_commands import LazyCommands
+from dualmode.runtime.garbage_collection import collector_paused
+
+
+class LazyCommands(Mapping[str, Command]):
+    """Commands by name, each imported on first use so that a single command starts quickly."""
+
+    def __init__(self, places: dict[str, str]) -> None:
+        """Map each command name to its module in `ctl.commands` and its attribute there, such as `keys.PUT`."""
+        self._places = places
+
+    def __getitem__(self, name: str) -> Command:
+        module, attribute = self._places[name].split(".")
+        with collector_paused():
+            found: Command = getattr(import_module(f"dualmode.ctl.commands.{module}"), attribute)
+        return found
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._places)
+
+    def __len__(self) -> int:
+        return len(self._places)
+
 
 _COMMANDS: Final = {
-    "get": "getting.GET",
+    "get": "get.GET",
     "put": "keys.PUT",
     "del": "keys.DELETE",
     "txn": "transactions.TXN",
-    "watch": "watching.WATCH",
-    "compaction": "compacting.COMPACTION",
+    "watch": "watch.WATCH",
+    "compaction": "maintenance.COMPACTION",
     "lease": "leases.LEASE",
-    "lock": "locking.LOCK",
-    "elect": "electing.ELECT",
+    "lock": "lock.LOCK",
+    "elect": "elect.ELECT",
     "member": "members.MEMBER",
     "endpoint": "endpoints.ENDPOINT",
     "move-leader": "members.MOVE_LEADER",
     "alarm": "alarms.ALARM",
-    "defrag": "defragmenting.DEFRAG",
-    "downgrade": "downgrading.DOWNGRADE",
+    "defrag": "maintenance.DEFRAG",
+    "downgrade": "maintenance.DOWNGRADE",
     "snapshot": "snapshots.SNAPSHOT",
     "auth": "auth.AUTH",
     "user": "users.USER",
     "role": "roles.ROLE",
-    "make-mirror": "mirroring.MAKE_MIRROR",
+    "make-mirror": "mirror.MAKE_MIRROR",
     "backup": "backups.BACKUP",
     "check": "checks.CHECK",
-    "edit": "editing.EDIT",
+    "edit": "edit.EDIT",
     "top": "top.TOP",
     "completion": "completion.COMPLETION",
     "version": "version.ETCDCTL_VERSION",

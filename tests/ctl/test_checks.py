@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.ctl.commands.checks import DATASCALE, PERF, Load, load_of, verdicts
+from dualmode.ctl.commands.checks import DATASCALE, PERF, Load, evaluate, load_of
 from dualmode.ctl.faults import CommandError
 
 
 def test_a_fit_cluster_passes():
-    told = list(verdicts([0.01] * 990, Load(100, 1), 10))
+    told = list(evaluate([0.01] * 990, Load(100, 1), 10))
     assert told == [
         (True, "Throughput is 100 writes/s"),
         (True, "Slowest request took 0.010000s"),
@@ -18,7 +18,7 @@ def test_a_fit_cluster_passes():
 
 
 def test_each_fault_is_named():
-    told = list(verdicts([0.01] * 10 + [0.9] * 10, Load(100, 1), 1))
+    told = list(evaluate([0.01] * 10 + [0.9] * 10, Load(100, 1), 1))
     assert told == [
         (False, "Throughput too low: 21 writes/s"),
         (False, "Slowest request took too long: 0.900000s"),

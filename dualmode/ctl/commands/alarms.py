@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
@@ -16,14 +16,15 @@ from dualmode.ctl.session import Session, command
 _GET, _DISARM = 0, 2
 
 
-async def _call(etcd: EtcdClient, **fields: int) -> Any:
-    return await etcd.call("/etcdserverpb.Maintenance/Alarm", pb.AlarmRequest(**fields), pb.AlarmResponse)
+async def _call(etcd: EtcdClient, action: int, member_id: int = 0, alarm: int = 0) -> pb.AlarmResponse:
+    request = pb.AlarmRequest(action=action, memberID=member_id, alarm=alarm)
+    response: pb.AlarmResponse = await etcd.call("/etcdserverpb.Maintenance/Alarm", request, pb.AlarmResponse)
+    return response
 
 
-async def raised_alarms(etcd: EtcdClient) -> Sequence[Any]:
+async def raised_alarms(etcd: EtcdClient) -> Sequence[pb.AlarmMember]:
     """Return the active alarms of all members."""
-    found: Sequence[Any] = (await _call(etcd, action=_GET)).alarms
-    return found
+    return (await _call(etcd, _GET)).alarms
 
 
 @command
@@ -31,7 +32,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
     """List the active alarms of all members."""
     check_count(words, 0, "alarm list command accepts no arguments")
     async with session.client() as etcd:
-        session.show(output.alarms(await _call(etcd, action=_GET)))
+        session.show(output.alarms(await _call(etcd, _GET)))
 
 
 @command
@@ -41,7 +42,7 @@ async def disarm(session: Session, words: tuple[str, ...]) -> None:
     ended = pb.AlarmResponse()
     async with session.client() as etcd:
         for one in await raised_alarms(etcd):
-            ended.alarms.extend((await _call(etcd, action=_DISARM, memberID=one.memberID, alarm=one.alarm)).alarms)
+            ended.alarms.extend((await _call(etcd, _DISARM, one.memberID, one.alarm)).alarms)
     session.show(output.alarms(ended))
 
 

@@ -33,8 +33,8 @@ async def enable(session: Session, words: tuple[str, ...]) -> None:
                 raise
             try:
                 await call(etcd, "RoleAdd", name="root")
-            except CallError as fault:
-                if "already exists" not in fault.message:
+            except CallError as failure:
+                if "already exists" not in failure.message:
                     raise
             await call(etcd, "UserGrantRole", user="root", role="root")
             await call(etcd, "AuthEnable")

@@ -17,8 +17,8 @@ from dualmode.api.key_range import prefix_end
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, switch, text
-from dualmode.ctl.commands.defragmenting import defragment
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands.key_ranges import as_bytes
+from dualmode.ctl.commands.maintenance import defragment
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import CommandError, Exit
 from dualmode.ctl.progress import PROGRESS_SECONDS, tell
@@ -28,7 +28,7 @@ _KEY_BYTES: Final = 256
 _VALUE_BYTES: Final = 1024
 _PERF_SECONDS: Final = 60
 #: Pass thresholds: the fraction of the target rate, the maximum latency and its standard deviation.
-_LEAST_SHARE: Final = 0.9
+_MIN_RATE_FRACTION: Final = 0.9
 _SLOWEST_SECONDS: Final = 0.5
 _STDDEV_SECONDS: Final = 0.1
 
@@ -58,11 +58,11 @@ def load_of(name: str, loads: dict[str, Load]) -> Load:
     return loads[known]
 
 
-def verdicts(took_seconds: list[float], load: Load, run_seconds: float) -> Iterator[tuple[bool, str]]:
+def evaluate(took_seconds: list[float], load: Load, run_seconds: float) -> Iterator[tuple[bool, str]]:
     """Yield whether throughput, maximum latency and standard deviation pass, each with etcdctl's message."""
     rate = len(took_seconds) / run_seconds
     slowest, deviation = max(took_seconds), statistics.pstdev(took_seconds)
-    fits = rate / load.limit > _LEAST_SHARE
+    fits = rate / load.limit > _MIN_RATE_FRACTION
     yield fits, f"Throughput is {int(rate) + 1} writes/s" if fits else f"Throughput too low: {int(rate) + 1} writes/s"
     fits = slowest <= _SLOWEST_SECONDS
     yield fits, f"Slowest request took {'' if fits else 'too long: '}{slowest:f}s"
@@ -75,13 +75,13 @@ async def perf(session: ConcurrentSession, words: tuple[str, ...], load: str, pr
     """Write at a fixed rate for a minute and report whether the cluster kept up."""
     wanted = load_of(load, PERF)
     async with session.client() as etcd:
-        start = await _empty_place(etcd, prefix)
+        start = await _unused_prefix(etcd, prefix)
         took = await _write(etcd, start, wanted.clients, wanted.limit * _PERF_SECONDS, wanted.limit)
         await _clean_up(session, etcd, start, **flags)
-    found = list(verdicts(took, wanted, _PERF_SECONDS))
+    found = list(evaluate(took, wanted, _PERF_SECONDS))
     is_good = all(fits for fits, _ in found)
-    for fits, said in found:
-        session.write(f"{'PASS' if fits else 'FAIL'}: {said}\n".encode())
+    for fits, message in found:
+        session.write(f"{'PASS' if fits else 'FAIL'}: {message}\n".encode())
     session.write(b"PASS\n" if is_good else b"FAIL\n")
     return Exit.OK if is_good else Exit.ERROR
 
@@ -91,7 +91,7 @@ async def datascale(session: ConcurrentSession, words: tuple[str, ...], load: st
     """Write many keys and report how much the first endpoint's memory grew."""
     wanted = load_of(load, DATASCALE)
     async with session.client() as etcd:
-        start = await _empty_place(etcd, prefix)
+        start = await _unused_prefix(etcd, prefix)
         before = await _resident_bytes(session)
         session.write(
             f"Start data scale check for work load [{wanted.limit} key-value pairs, "
@@ -104,7 +104,7 @@ async def datascale(session: ConcurrentSession, words: tuple[str, ...], load: st
     session.write(f"PASS: Approximate system memory used : {used / (1 << 20):.2f} MB.\n".encode())
 
 
-async def _empty_place(etcd: EtcdClient, prefix: str) -> bytes:
+async def _unused_prefix(etcd: EtcdClient, prefix: str) -> bytes:
     """Return `prefix` with a trailing slash. Raises CommandError if any key exists under it."""
     start = as_bytes(prefix if prefix.endswith("/") else f"{prefix}/")
     if (await etcd.range(start, prefix_end(start), limit=1)).kvs:
@@ -132,7 +132,7 @@ async def _write(etcd: EtcdClient, start: bytes, clients: int, count: int, rate:
             took.append(trio.current_time() - sent)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_tell_progress, took, count)
+        nursery.start_soon(_report_progress, took, count)
         async with trio.open_nursery() as writing:
             for _ in range(clients):
                 writing.start_soon(write)
@@ -140,7 +140,7 @@ async def _write(etcd: EtcdClient, start: bytes, clients: int, count: int, rate:
     return took
 
 
-async def _tell_progress(took: list[float], count: int) -> None:
+async def _report_progress(took: list[float], count: int) -> None:
     """Print progress periodically if standard error is a terminal."""
     while sys.stderr.isatty():
         await trio.sleep(PROGRESS_SECONDS)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from dualmode.api import dualmodepb
 from dualmode.client.core.link import finish
@@ -20,6 +20,8 @@ from dualmode.ctl.output.endpoints import Health
 from dualmode.ctl.session import Session, command
 from dualmode.errors import Code
 
+T = TypeVar("T")
+
 
 def whole_cluster() -> Flag:
     """Define the `--cluster` flag of commands that address each member."""
@@ -34,48 +36,51 @@ async def endpoints_of(session: Session, cluster: bool) -> list[str]:
         return [url for member in (await etcd.members()).members for url in member.clientURLs]
 
 
-async def _ask_each(
-    session: Session, cluster: bool, ask: Callable[[EtcdClient], Awaitable[Any]], what: str
-) -> tuple[list[tuple[str, Any]], int]:
+async def _query_each(
+    session: Session, cluster: bool, ask: Callable[[EtcdClient], Awaitable[T]], what: str
+) -> tuple[list[tuple[str, T]], int]:
     """Call `ask` on each endpoint. Return the responses, and an exit code that is nonzero if any call failed."""
-    answers, code = [], int(Exit.OK)
+    responses, code = [], int(Exit.OK)
     for endpoint in await endpoints_of(session, cluster):
         try:
             async with session.client(endpoint) as etcd:
-                answers.append((endpoint, await ask(etcd)))
+                responses.append((endpoint, await ask(etcd)))
         except CallError as error:
             code = ending_of(error).code
             session.warn(f"Failed to get the {what} of endpoint {endpoint} ({error.message})")
-    return answers, code
+    return responses, code
 
 
 @command
 async def status(session: Session, words: tuple[str, ...], cluster: bool) -> int:
     """Print the status of each endpoint."""
-    answers, code = await _ask_each(session, cluster, lambda etcd: etcd.status(), "status")
-    session.show(output.statuses(answers, session.options.prints_as_3_7))
+    responses, code = await _query_each(session, cluster, lambda etcd: etcd.status(), "status")
+    session.show(output.statuses(responses, session.options.prints_as_3_7))
     return code
 
 
 @command
 async def hash_kv(session: Session, words: tuple[str, ...], cluster: bool, rev: int) -> int:
     """Print the hash of each endpoint's key history."""
-    answers, code = await _ask_each(session, cluster, lambda etcd: etcd.hash_kv(rev), "hash")
-    session.show(output.hashes(answers, session.options.prints_as_3_7))
+    responses, code = await _query_each(session, cluster, lambda etcd: etcd.hash_kv(rev), "hash")
+    session.show(output.hashes(responses, session.options.prints_as_3_7))
     return code
 
 
 @command
 async def usage(session: Session, words: tuple[str, ...], cluster: bool) -> int:
     """Print each endpoint's usage of the prefixes that have a quota."""
-    answers, code = await _ask_each(session, cluster, _usage, "usage")
-    session.show(output.usage(answers))
+    responses, code = await _query_each(session, cluster, _usage, "usage")
+    session.show(output.usage(responses))
     return code
 
 
-async def _usage(etcd: EtcdClient) -> Any:
-    pb = dualmodepb
-    return await etcd.call("/dualmodepb.Limits/PrefixUsage", pb.PrefixUsageRequest(), pb.PrefixUsageResponse)
+async def _usage(etcd: EtcdClient) -> dualmodepb.PrefixUsageResponse:
+    request = dualmodepb.PrefixUsageRequest()
+    response: dualmodepb.PrefixUsageResponse = await etcd.call(
+        "/dualmodepb.Limits/PrefixUsage", request, dualmodepb.PrefixUsageResponse
+    )
+    return response
 
 
 @command
@@ -86,13 +91,13 @@ async def health(session: Session, words: tuple[str, ...], cluster: bool) -> Non
     endpoints = await endpoints_of(session, cluster)
     session.as_whom()  # prompt for the password once, before the threads start
     with ThreadPoolExecutor(max(1, len(endpoints))) as threads:
-        answers = list(threads.map(lambda endpoint: finish(_health(session, endpoint)), endpoints))
-    session.show(output.health(answers))
+        responses = list(threads.map(lambda endpoint: finish(_health(session, endpoint)), endpoints))
+    session.show(output.health(responses))
     if session.options.write_out == "simple":
-        for answer in answers:
-            if not answer.is_healthy:
-                session.warn(f"{answer.endpoint} is unhealthy: failed to commit proposal: {answer.error}")
-    if not all(answer.is_healthy for answer in answers):
+        for result in responses:
+            if not result.is_healthy:
+                session.warn(f"{result.endpoint} is unhealthy: failed to commit proposal: {result.error}")
+    if not all(result.is_healthy for result in responses):
         raise CommandError("unhealthy cluster")
 
 
@@ -103,13 +108,13 @@ async def _health(session: Session, endpoint: str) -> Health:
         async with session.client(endpoint) as etcd:
             try:
                 await etcd.range(b"health")
-            except CallError as fault:  # "permission denied" still shows that the member responds
-                if fault.code != Code.PERMISSION_DENIED:
+            except CallError as failure:  # "permission denied" still shows that the member responds
+                if failure.code != Code.PERMISSION_DENIED:
                     raise
             if alarms := await raised_alarms(etcd):
                 error = "Active Alarm(s): " + "".join(f"{ALARMS.get(one.alarm, 'UNKNOWN')} " for one in alarms)
-    except CallError as fault:
-        error = fault.message
+    except CallError as failure:
+        error = failure.message
     return Health(endpoint, not error, time.monotonic() - started, error)
 
 

@@ -14,19 +14,24 @@ from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import switch, text
 from dualmode.ctl.command_line.numbers import parse_int
-from dualmode.ctl.commands.intervals import as_bytes, interval
+from dualmode.ctl.commands.key_ranges import as_bytes, interval
 from dualmode.ctl.faults import bad_arguments
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
 
 
-async def range_of(cluster: Cluster, key: bytes, **fields: Any) -> Any:
+async def range_of(cluster: Cluster, key: bytes, **fields: Any) -> pb.RangeResponse:
     """Read a key or range, retrying on another endpoint if necessary."""
     request = pb.RangeRequest(key=key, **fields)
-    return await cluster.call("/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True)
+    response: pb.RangeResponse = await cluster.call(
+        "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True
+    )
+    return response
 
 
-def put_request(words: Sequence[str], lease: str, read_value: Callable[[], bytes] = lambda: b"", **flags: Any) -> Any:
+def put_request(
+    words: Sequence[str], lease: str, read_value: Callable[[], bytes] = lambda: b"", **flags: Any
+) -> pb.PutRequest:
     """Build the request for the arguments and flags of `put`.
 
     `read_value` supplies the value if it is not an argument. An empty result is an error, because it usually means that
@@ -74,7 +79,9 @@ PUT: Final = Command(
 )
 
 
-def delete_request(words: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, **_: Any) -> Any:
+def delete_request(
+    words: Sequence[str], prefix: bool, from_key: bool, prev_kv: bool, **_: Any
+) -> pb.DeleteRangeRequest:
     """Build the request for the arguments and flags of `del`."""
     if not 1 <= len(words) <= 2:
         raise bad_arguments("del command needs one argument as key and an optional argument as range_end")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -76,12 +76,12 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     check_count(words, 1, "lease keep-alive command needs lease ID as argument")
     wanted = lease_id(words[0], "lease ID arg")
     cluster = session.cluster(BLOCKING_LINK)
-    good_until = time.monotonic() + session.options.command_timeout
-    while (response := await _renewal(cluster, wanted, good_until)) is not None:
+    expires_at = time.monotonic() + session.options.command_timeout
+    while (response := await _renewal(cluster, wanted, expires_at)) is not None:
         session.show(output.kept_alive(response))
         if once:
             return
-        good_until = time.monotonic() + response.TTL
+        expires_at = time.monotonic() + response.TTL
         await cluster.link.pause(response.TTL / _RENEWALS)
     if once:
         raise CommandError(errors.LEASE_NOT_FOUND.message, Exit.BAD_CONNECTION)
@@ -89,14 +89,15 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
         session.write(line(f"lease {wanted:016x} expired or revoked.")())
 
 
-async def _renewal(cluster: Cluster, wanted: int, deadline: float) -> Any:
+async def _renewal(cluster: Cluster, wanted: int, deadline: float) -> pb.LeaseKeepAliveResponse | None:
     """Renew a lease, retrying until `deadline`. Return None if it does not exist or no member responded in time.
 
     Raises CallError if the server refuses the renewal.
     """
     while time.monotonic() < deadline:
         try:
-            return await renewal(cluster, wanted)
+            response: pb.LeaseKeepAliveResponse = await renewal(cluster, wanted)
+            return response
         except CallError as error:
             if error.code == Code.NOT_FOUND:
                 break

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
@@ -75,7 +75,12 @@ async def promote(session: Session, words: tuple[str, ...]) -> None:
     await _change(session, "Promote", pb.MemberPromoteRequest(ID=_member_id(words)), "promoted")
 
 
-async def _change(session: Session, what: str, request: Any, done: str) -> None:
+async def _change(
+    session: Session,
+    what: str,
+    request: pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest,
+    done: str,
+) -> None:
     async with session.client() as etcd:
         response = await etcd.call(f"{_CLUSTER}Member{what}", request, getattr(pb, f"Member{what}Response"))
     session.show(output.changed(response, request.ID, done))

@@ -8,7 +8,7 @@ from dualmode.api import authpb
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, switch
 from dualmode.ctl.commands.auth import call
-from dualmode.ctl.commands.intervals import interval
+from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.faults import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import header_only

@@ -5,10 +5,11 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 import trio
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag
@@ -20,13 +21,13 @@ from dualmode.ctl.screen import Screen
 _COLUMNS: Final = ("ENDPOINT", "NAME", "ROLE", "VERSION", "DB SIZE", "IN USE", "REVISION", "CHANGES/S", "BEHIND")
 _NUMBERS: Final = _COLUMNS[4:]
 #: Columns to drop on a narrow terminal, in this order.
-_LEAST: Final = ("IN USE", "VERSION", "DB SIZE", "NAME", "CHANGES/S", "REVISION")
+_DROP_ORDER: Final = ("IN USE", "VERSION", "DB SIZE", "NAME", "CHANGES/S", "REVISION")
 #: The width used if the output is not a terminal.
 _WIDEST: Final = 1000
 #: A lower limit, because each refresh queries every member.
 _SHORTEST_INTERVAL_SECONDS: Final = 0.1
 #: A member that takes longer to report its status is shown as failed.
-_ANSWER_SECONDS: Final = 1.0
+_STATUS_TIMEOUT_SECONDS: Final = 1.0
 
 
 @dataclass(slots=True)
@@ -37,11 +38,11 @@ class Seen:
     revisions: dict[str, tuple[float, int]] = field(default_factory=dict)
 
 
-def rows(answers: dict[str, Any], seen: Seen, now: float) -> list[tuple[str, ...]]:
+def rows(responses: dict[str, pb.StatusResponse | str], seen: Seen, now: float) -> list[tuple[str, ...]]:
     """Return a table row for each endpoint's status or error message. The last cell holds any errors."""
-    newest = max((it.raftIndex for it in answers.values() if not isinstance(it, str)), default=0)
+    newest = max((it.raftIndex for it in responses.values() if not isinstance(it, str)), default=0)
     made = []
-    for endpoint, status in answers.items():
+    for endpoint, status in responses.items():
         if isinstance(status, str):
             made.append((endpoint, *[""] * (len(_COLUMNS) - 1), status))
             continue
@@ -60,7 +61,7 @@ def rows(answers: dict[str, Any], seen: Seen, now: float) -> list[tuple[str, ...
 def drawn(found: Sequence[tuple[str, ...]], width: int) -> list[str]:
     """Format the rows as a table, dropping columns to fit `width`, followed by a line for each endpoint's errors."""
     widths = {name: max(map(len, cells)) for name, *cells in zip(_COLUMNS, _COLUMNS, *found, strict=False)}
-    for name in _LEAST:
+    for name in _DROP_ORDER:
         if sum(widths.values()) + 2 * len(widths) - 2 > width:
             del widths[name]
     lines = []
@@ -74,15 +75,15 @@ def drawn(found: Sequence[tuple[str, ...]], width: int) -> list[str]:
 @concurrent_command
 async def top(session: ConcurrentSession, words: tuple[str, ...], interval: float) -> int:
     """Refresh the table until the user presses q, or print it once if the output is not a terminal."""
-    impatient = ConcurrentSession(session.options.but(command_timeout=_ANSWER_SECONDS))
-    members = await _members(impatient)
+    status_session = ConcurrentSession(session.options.but(command_timeout=_STATUS_TIMEOUT_SECONDS))
+    members = await _members(status_session)
     seen = Seen({member.ID: member.name for member in members})
     of_members = [url for member in members for url in member.clientURLs[:1]]
     known = {url for member in members for url in member.clientURLs}
     endpoints = of_members + [url for url in map(session.url_of, session.endpoints) if url not in known]
 
     async def look(width: int) -> list[str]:
-        return drawn(rows(each_member_once(await _ask(impatient, endpoints)), seen, trio.current_time()), width)
+        return drawn(rows(each_member_once(await _ask(status_session, endpoints)), seen, trio.current_time()), width)
 
     if not sys.stdout.isatty():
         session.write("".join(f"{line}\n" for line in await look(_WIDEST)).encode())
@@ -94,9 +95,9 @@ async def top(session: ConcurrentSession, words: tuple[str, ...], interval: floa
     return Exit.OK
 
 
-async def _members(session: ConcurrentSession) -> Sequence[Any]:
+async def _members(session: ConcurrentSession) -> Sequence[pb.Member]:
     """Return the members, or an empty sequence if they cannot be listed, for example without a leader."""
-    members: Sequence[Any] = ()
+    members: Sequence[pb.Member] = ()
     try:
         async with session.client() as etcd:
             members = (await etcd.members()).members
@@ -105,28 +106,28 @@ async def _members(session: ConcurrentSession) -> Sequence[Any]:
     return members
 
 
-async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, Any]:
+async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, pb.StatusResponse | str]:
     """Return the status or the error message of each endpoint, queried concurrently."""
-    answers: dict[str, Any] = dict.fromkeys(endpoints, "")
+    responses: dict[str, pb.StatusResponse | str] = dict.fromkeys(endpoints, "")
 
     async def ask(endpoint: str) -> None:
         try:
             async with session.client(endpoint) as etcd:
-                answers[endpoint] = await etcd.status()
+                responses[endpoint] = await etcd.status()
         except* CallError as group:
-            answers[endpoint] = server_reason(group)
+            responses[endpoint] = server_reason(group)
 
     async with trio.open_nursery() as nursery:
         for endpoint in endpoints:
             nursery.start_soon(ask, endpoint)
-    return answers
+    return responses
 
 
-def each_member_once(answers: dict[str, Any]) -> dict[str, Any]:
+def each_member_once(responses: dict[str, pb.StatusResponse | str]) -> dict[str, pb.StatusResponse | str]:
     """Drop endpoints that lead to a member already listed, such as its other names or a load balancer."""
     members: set[int] = set()
-    kept = {}
-    for endpoint, status in answers.items():
+    kept: dict[str, pb.StatusResponse | str] = {}
+    for endpoint, status in responses.items():
         if isinstance(status, str):
             kept[endpoint] = status
         elif status.header.member_id not in members:

@@ -12,8 +12,8 @@ from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import UsageError, switch
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.command_line.words import go_string, split
-from dualmode.ctl.commands import getting, keys
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands import get, keys
+from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.faults import CommandError, Exit, check_count
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
@@ -38,11 +38,11 @@ _TARGETS: Final = {
 }
 _SECTIONS: Final = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 _OPERATIONS: Final = Command(
-    "txn", help="The operations allowed in a transaction.", commands=[getting.GET, keys.PUT, keys.DELETE]
+    "txn", help="The operations allowed in a transaction.", commands=[get.GET, keys.PUT, keys.DELETE]
 )
 
 
-def comparison(text: str) -> Any:
+def comparison(text: str) -> pb.Compare:
     """Parse one comparison line. Raises CommandError if it is malformed."""
     match = _COMPARISON.match(text)
     if match is None:
@@ -62,7 +62,7 @@ def comparison(text: str) -> Any:
     return pb.Compare(key=as_bytes(key), target=number, result=_RESULTS[sign], **{field: operand})
 
 
-def operation(text: str) -> Any:
+def operation(text: str) -> pb.RequestOp:
     """Parse one `get`, `put` or `del` line, which has that command's syntax. Raises CommandError if it is invalid."""
     try:
         asked = Asked("txn", _OPERATIONS, split(text))
@@ -76,8 +76,8 @@ def operation(text: str) -> Any:
         raise _refused("invalid txn request", text, error) from None
     if parsed.given.get("help"):
         raise _refused("invalid txn request", text, "see `txn --help`")
-    if asked.command is getting.GET:
-        return pb.RequestOp(request_range=pb.RangeRequest(**getting.range_fields(parsed.words, **flags)))
+    if asked.command is get.GET:
+        return pb.RequestOp(request_range=pb.RangeRequest(**get.range_fields(parsed.words, **flags)))
     if asked.command is keys.PUT:
         return pb.RequestOp(request_put=keys.put_request(parsed.words, **flags))
     if asked.command is keys.DELETE:

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.ctl.output.reply import Fields, Reply, header_fields, line
@@ -14,7 +15,9 @@ PERMISSIONS: Final = {0: "READ", 1: "WRITE", 2: "READWRITE"}
 _EVERYTHING: Final = b"\0"
 
 
-def names(response: Any, found: Sequence[str], heading: str = "") -> Reply:
+def names(
+    response: pb.AuthUserListResponse | pb.AuthRoleListResponse, found: Sequence[str], heading: str = ""
+) -> Reply:
     """Format a list of user or role names, one per line."""
     fields = None
     if heading:
@@ -28,12 +31,12 @@ def names(response: Any, found: Sequence[str], heading: str = "") -> Reply:
     return Reply(lambda: "".join(f"{name}\n" for name in found).encode(), response, fields)
 
 
-def user(response: Any, name: str) -> Reply:
+def user(response: pb.AuthUserGetResponse, name: str) -> Reply:
     """Format a user and its roles."""
     return Reply(line(f"User: {name}\nRoles:" + "".join(f" {role}" for role in response.roles)), response)
 
 
-def role(response: Any, name: str) -> Reply:
+def role(response: pb.AuthRoleGetResponse, name: str) -> Reply:
     """Format a role and its permissions."""
 
     def simple() -> bytes:
@@ -63,7 +66,7 @@ def interval(key: bytes, range_end: bytes) -> bytes:
     return words + (b" (prefix %s)" % key if prefix_end(key) == range_end else b"")
 
 
-def auth_status(response: Any) -> Reply:
+def auth_status(response: pb.AuthStatusResponse) -> Reply:
     """Format the authentication status and revision."""
     enabled = "true" if response.enabled else "false"
     return Reply(line(f"Authentication Status: {enabled}\nAuthRevision: {response.authRevision}"), response)

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.output.reply import Fields, Id, Reply, header_fields
 
 #: The names of `AlarmType` values.
 ALARMS: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 
 
-def alarms(response: Any) -> Reply:
+def alarms(response: pb.AlarmResponse) -> Reply:
     """Format a list of alarms."""
 
     def simple() -> bytes:

@@ -9,10 +9,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
+from dualmode.api import dualmodepb
+from dualmode.api import etcdserverpb as pb
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import in_words, quoted
-from dualmode.ctl.output.reply import Fields, Reply, header_fields, truth
+from dualmode.ctl.output.reply import Fields, Reply, format_bool, header_fields
 
 #: Each column's heading, and whether etcdctl 3.5 has that column.
 _STATUS_COLUMNS: Final = {
@@ -49,28 +51,28 @@ class Health(NamedTuple):
         return format_duration(round(self.took_seconds * SECOND))
 
 
-def statuses(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
+def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_later: bool) -> Reply:
     """Format each endpoint's status. `with_later` includes the columns added after etcdctl 3.5."""
     wanted = [with_later or is_early for is_early in _STATUS_COLUMNS.values()]
 
     def chosen(row: Sequence[str]) -> list[str]:
         return [cell for cell, is_wanted in zip(row, wanted, strict=True) if is_wanted]
 
-    rows = [chosen(_status_row(endpoint, status)) for endpoint, status in answers]
+    rows = [chosen(_status_row(endpoint, status)) for endpoint, status in responses]
 
     def fields() -> Fields:
-        return [field for answer in answers for field in _status_fields(*answer, with_later)]
+        return [field for entry in responses for field in _status_fields(*entry, with_later)]
 
     return Reply(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         None,
         fields,
         lambda: (chosen(list(_STATUS_COLUMNS)), rows),
-        lambda: [{"Endpoint": endpoint, "Status": as_struct(status)} for endpoint, status in answers],
+        lambda: [{"Endpoint": endpoint, "Status": as_struct(status)} for endpoint, status in responses],
     )
 
 
-def _status_row(endpoint: str, status: Any) -> list[str]:
+def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
     unused = 100 - status.dbSizeInUse * 100 // status.dbSize if status.dbSize else 0
     return [
         endpoint,
@@ -81,31 +83,31 @@ def _status_row(endpoint: str, status: Any) -> list[str]:
         in_words(status.dbSizeInUse),
         f"{unused}%",
         in_words(status.dbSizeQuota % _UINT64),
-        truth(status.leader == status.header.member_id),
-        truth(status.isLearner),
+        format_bool(status.leader == status.header.member_id),
+        format_bool(status.isLearner),
         str(status.raftTerm),
         str(status.raftIndex),
         str(status.raftAppliedIndex),
         ", ".join(status.errors),
         status.downgradeInfo.targetVersion,
-        truth(status.downgradeInfo.enabled),
+        format_bool(status.downgradeInfo.enabled),
     ]
 
 
-def _status_fields(endpoint: str, status: Any, with_later: bool) -> Fields:
-    later = {
+def _status_fields(endpoint: str, status: pb.StatusResponse, with_later: bool) -> Fields:
+    later: dict[str, Fields] = {
         "Version": [("StorageVersion", quoted(status.storageVersion.encode()))],
         "DBSize": [("DBSizeInUse", status.dbSizeInUse), ("DBSizeQuota", status.dbSizeQuota)],
         "Endpoint": [
             ("DowngradeTargetVersion", quoted(status.downgradeInfo.targetVersion.encode())),
-            ("DowngradeEnabled", truth(status.downgradeInfo.enabled)),
+            ("DowngradeEnabled", format_bool(status.downgradeInfo.enabled)),
         ],
     }
     early = [
         ("Version", quoted(status.version.encode())),
         ("DBSize", status.dbSize),
         ("Leader", status.leader),
-        ("IsLearner", truth(status.isLearner)),
+        ("IsLearner", format_bool(status.isLearner)),
         ("RaftIndex", status.raftIndex),
         ("RaftTerm", status.raftTerm),
         ("RaftAppliedIndex", status.raftAppliedIndex),
@@ -118,14 +120,14 @@ def _status_fields(endpoint: str, status: Any, with_later: bool) -> Fields:
     return [*lines, ("", "")]
 
 
-def hashes(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
+def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_later: bool) -> Reply:
     """Format each endpoint's hash. `with_later` includes the revision, which etcdctl 3.5 omits."""
     headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_later]
-    rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_later] for endpoint, it in answers]
+    rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_later] for endpoint, it in responses]
 
     def fields() -> Fields:
         lines: list[tuple[str, object]] = []
-        for endpoint, response in answers:
+        for endpoint, response in responses:
             lines += header_fields(response.header)
             lines += [("Endpoint", quoted(endpoint.encode())), ("Hash", response.hash)]
             lines += [("HashRevision", response.hash_revision)] if with_later else []
@@ -137,11 +139,11 @@ def hashes(answers: Sequence[tuple[str, Any]], with_later: bool) -> Reply:
         None,
         fields,
         lambda: (headings, rows),
-        lambda: [{"Endpoint": endpoint, "HashKV": as_struct(response)} for endpoint, response in answers],
+        lambda: [{"Endpoint": endpoint, "HashKV": as_struct(response)} for endpoint, response in responses],
     )
 
 
-def usage(answers: Sequence[tuple[str, Any]]) -> Reply:
+def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> Reply:
     """Format each endpoint's prefix usage. A limit that is not set has an empty cell."""
     headings = ("ENDPOINT", "PREFIX", "KEYS", "MAX KEYS", "BYTES", "MAX BYTES", "IS COUNTED")
     rows = [
@@ -152,9 +154,9 @@ def usage(answers: Sequence[tuple[str, Any]]) -> Reply:
             str(one.max_keys or ""),
             str(one.bytes),
             str(one.max_bytes or ""),
-            truth(not one.is_being_counted),
+            format_bool(not one.is_being_counted),
         ]
-        for endpoint, response in answers
+        for endpoint, response in responses
         for one in response.prefixes
     ]
     return Reply(
@@ -162,30 +164,30 @@ def usage(answers: Sequence[tuple[str, Any]]) -> Reply:
         None,
         None,
         lambda: (headings, rows),
-        lambda: [{"Endpoint": endpoint, "Usage": as_struct(response)} for endpoint, response in answers],
+        lambda: [{"Endpoint": endpoint, "Usage": as_struct(response)} for endpoint, response in responses],
     )
 
 
-def health(answers: Sequence[Health]) -> Reply:
+def health(responses: Sequence[Health]) -> Reply:
     """Format health check results. The simple format lists only healthy endpoints, because scripts count its lines."""
 
     def simple() -> bytes:
-        healthy = [it for it in answers if it.is_healthy]
-        said = "is healthy: successfully committed proposal: took"
-        return "".join(f"{it.endpoint} {said} = {it.took}\n" for it in healthy).encode()
+        healthy = [it for it in responses if it.is_healthy]
+        message = "is healthy: successfully committed proposal: took"
+        return "".join(f"{it.endpoint} {message} = {it.took}\n" for it in healthy).encode()
 
     def fields() -> Fields:
         lines: list[tuple[str, object]] = []
-        for it in answers:
-            lines += [("Endpoint", quoted(it.endpoint.encode())), ("Health", truth(it.is_healthy))]
+        for it in responses:
+            lines += [("Endpoint", quoted(it.endpoint.encode())), ("Health", format_bool(it.is_healthy))]
             lines += [("Took", it.took), ("Error", it.error), ("", "")]
         return lines
 
     def struct() -> Any:
         rows = [
-            {"endpoint": it.endpoint, "health": it.is_healthy, "took": it.took, "error": it.error} for it in answers
+            {"endpoint": it.endpoint, "health": it.is_healthy, "took": it.took, "error": it.error} for it in responses
         ]
         return [{name: value for name, value in row.items() if name != "error" or value} for row in rows]
 
-    rows = [[it.endpoint, truth(it.is_healthy), it.took, it.error] for it in answers]
+    rows = [[it.endpoint, format_bool(it.is_healthy), it.took, it.error] for it in responses]
     return Reply(simple, None, fields, lambda: (("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows), struct)

@@ -7,6 +7,7 @@ import json
 from typing import Any, Final
 
 from google.protobuf.descriptor import FieldDescriptor
+from google.protobuf.message import Message
 
 #: Characters that Go escapes by default, to make JSON safe inside HTML.
 _JSON_ESCAPES: Final = {
@@ -27,7 +28,7 @@ def to_json(value: Any) -> str:
     return text
 
 
-def as_struct(message: Any) -> dict[str, Any]:
+def as_struct(message: Message) -> dict[str, Any]:
     """Convert a message into the fields of its Go struct.
 
     Fields keep etcd's names, bytes become base64, empty fields are omitted, and a `oneof` becomes a nested object.
@@ -38,26 +39,26 @@ def as_struct(message: Any) -> dict[str, Any]:
         if oneof is not None:
             name = oneof.name[:1].upper() + oneof.name[1:]
             if message.HasField(field.name):
-                result[name] = {field.name: _value(field, getattr(message, field.name))}
+                result[name] = {field.name: _value(field.type, getattr(message, field.name))}
             else:
                 result.setdefault(name, None)
             continue
         value = getattr(message, field.name)
         if field.is_repeated:
             if len(value):
-                result[field.name] = [_value(field, item) for item in value]
+                result[field.name] = [_value(field.type, item) for item in value]
         elif field.type == FieldDescriptor.TYPE_MESSAGE:
             if message.HasField(field.name):
                 result[field.name] = as_struct(value)
         elif value:
-            result[field.name] = _value(field, value)
+            result[field.name] = _value(field.type, value)
     return result
 
 
-def _value(field: FieldDescriptor, value: Any) -> Any:
-    if field.type == FieldDescriptor.TYPE_MESSAGE:
+def _value(field_type: int, value: Any) -> Any:
+    if field_type == FieldDescriptor.TYPE_MESSAGE:
         return as_struct(value)
-    return in_base64(value) if field.type == FieldDescriptor.TYPE_BYTES else value
+    return in_base64(value) if field_type == FieldDescriptor.TYPE_BYTES else value
 
 
 def in_base64(data: bytes) -> str:

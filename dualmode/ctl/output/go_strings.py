@@ -17,7 +17,7 @@ _ESCAPES: Final = {
     0x22: '\\"',
     0x5C: "\\\\",
 }
-_MEANT: Final = {escape[1:].encode(): bytes((code,)) for code, escape in _ESCAPES.items()}
+_UNESCAPED: Final = {escape[1:].encode(): bytes((code,)) for code, escape in _ESCAPES.items()}
 #: A Go escape sequence: a letter, an octal or hexadecimal byte, or a code point. The last group means invalid.
 _ESCAPE: Final = re.compile(
     rb'\\(?:([abfnrtv\\"])|([0-3][0-7]{2})|x([0-9a-fA-F]{2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|())', re.DOTALL
@@ -51,7 +51,7 @@ def unquoted(literal: bytes) -> bytes:
 def _unescaped(match: re.Match[bytes]) -> bytes:
     letter, octal, byte, short, long, _ = match.groups()
     if letter:
-        return _MEANT[letter]
+        return _UNESCAPED[letter]
     if octal:
         return bytes((int(octal, 8),))
     if byte:

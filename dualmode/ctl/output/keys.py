@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import as_hex, quoted
-from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, truth
+from dualmode.ctl.output.reply import Fields, LeaseId, Reply, format_bool, header_fields
 
 
-def pair(kv: Any, in_hex: bool, value_only: bool = False) -> bytes:
+def pair(kv: mvccpb.KeyValue, in_hex: bool, value_only: bool = False) -> bytes:
     """Format a key and its value on separate lines."""
     form = as_hex if in_hex else bytes
     value = form(kv.value) + b"\n"
     return value if value_only else form(kv.key) + b"\n" + value
 
 
-def pair_fields(kv: Any, prefix: str = "") -> list[tuple[str, object]]:
+def pair_fields(kv: mvccpb.KeyValue, prefix: str = "") -> list[tuple[str, object]]:
     """Return the lines of the fields format for one key, with `prefix` before each name."""
     return [
         (f"{prefix}Key", quoted(kv.key)),
@@ -28,19 +31,19 @@ def pair_fields(kv: Any, prefix: str = "") -> list[tuple[str, object]]:
     ]
 
 
-def found(response: Any, in_hex: bool, value_only: bool = False) -> Reply:
+def found(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) -> Reply:
     """Format the response to `get`."""
 
     def fields() -> Fields:
         lines = header_fields(response.header)
         for kv in response.kvs:
             lines += pair_fields(kv)
-        return [*lines, ("More", truth(response.more)), ("Count", response.count)]
+        return [*lines, ("More", format_bool(response.more)), ("Count", response.count)]
 
     return Reply(lambda: b"".join(pair(kv, in_hex, value_only) for kv in response.kvs), response, fields)
 
 
-def was_put(response: Any, in_hex: bool) -> Reply:
+def was_put(response: pb.PutResponse, in_hex: bool) -> Reply:
     """Format the response to `put`."""
 
     def simple() -> bytes:
@@ -53,7 +56,7 @@ def was_put(response: Any, in_hex: bool) -> Reply:
     return Reply(simple, response, fields)
 
 
-def deleted(response: Any, in_hex: bool) -> Reply:
+def deleted(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
     """Format the response to `del`."""
 
     def fields() -> Fields:
@@ -67,11 +70,11 @@ def deleted(response: Any, in_hex: bool) -> Reply:
     )
 
 
-def transacted(response: Any, in_hex: bool) -> Reply:
+def transacted(response: pb.TxnResponse, in_hex: bool) -> Reply:
     """Format a transaction's outcome and the responses of its operations."""
 
     def inner() -> list[Reply]:
-        return [_of_operation(answer, in_hex) for answer in response.responses]
+        return [_operation_reply(item, in_hex) for item in response.responses]
 
     def simple() -> bytes:
         return b"".join(
@@ -79,27 +82,27 @@ def transacted(response: Any, in_hex: bool) -> Reply:
         )
 
     def fields() -> Fields:
-        lines = [*header_fields(response.header), ("Succeeded", truth(response.succeeded))]
-        for answer in inner():
-            assert answer.fields is not None
-            lines += answer.fields()
+        lines = [*header_fields(response.header), ("Succeeded", format_bool(response.succeeded))]
+        for item in inner():
+            assert item.fields is not None
+            lines += item.fields()
         return lines
 
     return Reply(simple, response, fields)
 
 
-def _of_operation(answer: Any, in_hex: bool) -> Reply:
-    kind = answer.WhichOneof("response")
-    forms = {
+def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> Reply:
+    kind = item.WhichOneof("response")
+    forms: dict[str | None, Callable[[Any, bool], Reply]] = {
         "response_range": found,
         "response_put": was_put,
         "response_delete_range": deleted,
         "response_txn": transacted,
     }
-    return forms[kind](getattr(answer, kind), in_hex)
+    return forms[kind](getattr(item, kind or ""), in_hex)
 
 
-def watched(response: Any, in_hex: bool) -> Reply:
+def watched(response: pb.WatchResponse, in_hex: bool) -> Reply:
     """Format the events of a watch response."""
 
     def simple() -> bytes:
@@ -132,6 +135,6 @@ def watched(response: Any, in_hex: bool) -> Reply:
     return Reply(simple, response, fields, struct=struct)
 
 
-def event_type(event: Any) -> str:
+def event_type(event: mvccpb.Event) -> str:
     """Return "PUT" or "DELETE"."""
     return "DELETE" if event.type else "PUT"

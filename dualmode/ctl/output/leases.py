@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.output.go_json import as_struct, in_base64
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, line
 
 
-def granted(response: Any) -> Reply:
+def granted(response: pb.LeaseGrantResponse) -> Reply:
     """Format the response to `lease grant`."""
     return Reply(
         line(f"lease {response.ID:016x} granted with TTL({response.TTL}s)"),
@@ -19,12 +20,12 @@ def granted(response: Any) -> Reply:
     )
 
 
-def revoked(response: Any, lease_id: int) -> Reply:
+def revoked(response: pb.LeaseRevokeResponse, lease_id: int) -> Reply:
     """Format the response to `lease revoke`."""
     return Reply(line(f"lease {lease_id:016x} revoked"), response, lambda: header_fields(response.header))
 
 
-def kept_alive(response: Any) -> Reply:
+def kept_alive(response: pb.LeaseKeepAliveResponse) -> Reply:
     """Format the response to a lease renewal."""
     return Reply(
         line(f"lease {response.ID:016x} keepalived with TTL({response.TTL})"),
@@ -34,7 +35,7 @@ def kept_alive(response: Any) -> Reply:
     )
 
 
-def time_to_live(response: Any, with_keys: bool) -> Reply:
+def time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -> Reply:
     """Format the response to `lease timetolive`."""
 
     def simple() -> bytes:
@@ -63,7 +64,7 @@ def time_to_live(response: Any, with_keys: bool) -> Reply:
     return Reply(simple, response.header, fields, struct=struct)
 
 
-def listed(response: Any) -> Reply:
+def listed(response: pb.LeaseLeasesResponse) -> Reply:
     """Format the response to `lease list`."""
     ids = [lease.ID for lease in response.leases]
     return Reply(

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
+from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.output.go_json import as_struct
 from dualmode.ctl.output.go_strings import quoted
-from dualmode.ctl.output.reply import Fields, Id, Reply, header_fields, line, truth
+from dualmode.ctl.output.reply import Fields, Id, Reply, format_bool, header_fields, line
 
 _HEADINGS: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")
 
 
-def members(response: Any) -> Reply:
+def members(response: pb.MemberListResponse) -> Reply:
     """Format the member list."""
     rows = [_member_row(member) for member in response.members]
 
@@ -21,7 +24,7 @@ def members(response: Any) -> Reply:
             lines += [("ID", Id(member.ID)), ("Name", quoted(member.name.encode()))]
             lines += [("PeerURL", quoted(url.encode())) for url in member.peerURLs]
             lines += [("ClientURL", quoted(url.encode())) for url in member.clientURLs]
-            lines += [("IsLearner", truth(member.isLearner)), ("", "")]
+            lines += [("IsLearner", format_bool(member.isLearner)), ("", "")]
         return lines
 
     return Reply(
@@ -33,13 +36,13 @@ def members(response: Any) -> Reply:
     )
 
 
-def _member_row(member: Any) -> list[str]:
+def _member_row(member: pb.Member) -> list[str]:
     status = "started" if member.name else "unstarted"
     urls = (",".join(member.peerURLs), ",".join(member.clientURLs))
-    return [f"{member.ID:x}", status, member.name, *urls, truth(member.isLearner)]
+    return [f"{member.ID:x}", status, member.name, *urls, format_bool(member.isLearner)]
 
 
-def added(response: Any, name: str) -> Reply:
+def added(response: pb.MemberAddResponse, name: str) -> Reply:
     """Format the response to `member add`, with the variables to start the new member with."""
     new = response.member
 
@@ -58,7 +61,9 @@ def added(response: Any, name: str) -> Reply:
     return Reply(simple, response, hex_struct=lambda: _in_hex(response))
 
 
-def changed(response: Any, member_id: int, what: str) -> Reply:
+def changed(
+    response: pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse, member_id: int, what: str
+) -> Reply:
     """Format the response to a member's removal, update or promotion."""
     preposition = "from" if what == "removed" else "in"
     return Reply(
@@ -68,7 +73,7 @@ def changed(response: Any, member_id: int, what: str) -> Reply:
     )
 
 
-def _in_hex(response: Any) -> Any:
+def _in_hex(response: Message) -> dict[str, Any]:
     """Return the response's JSON structure with IDs in hexadecimal."""
     struct = as_struct(response)
     for name in ("cluster_id", "member_id"):

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dualmode.ctl.faults import CommandError, Exit
+
+if TYPE_CHECKING:
+    from dualmode.api import etcdserverpb as pb
 
 
 class Id(int):
@@ -79,7 +82,7 @@ def line(text: str) -> Callable[[], bytes]:
     return lambda: text.encode("utf-8", "surrogateescape") + b"\n"
 
 
-def header_fields(header: Any) -> list[tuple[str, object]]:
+def header_fields(header: pb.ResponseHeader) -> list[tuple[str, object]]:
     """Return the lines of the fields format for a response header."""
     return [
         ("ClusterID", Id(header.cluster_id)),
@@ -94,6 +97,6 @@ def header_only(message: Any, text: str) -> Reply:
     return Reply(line(text), message, lambda: header_fields(message.header))
 
 
-def truth(value: bool) -> str:
+def format_bool(value: bool) -> str:
     """Format a boolean as Go does."""
     return "true" if value else "false"

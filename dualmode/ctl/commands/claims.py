@@ -18,7 +18,7 @@ from dualmode.ctl.faults import CommandError
 #: Terminating signals that can be caught, so that the claim is released first.
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)
 #: An effectively unlimited timeout, for calls that must outlast elections and restarts.
-PATIENCE_SECONDS: Final = 10_000_000
+UNLIMITED_TIMEOUT_SECONDS: Final = 10_000_000
 
 Signals = AsyncIterator[int]
 
@@ -33,53 +33,53 @@ async def held(
     """
     with trio.open_signal_receiver(*_SIGNALS) as signals:
         async with session.connected() as cluster:
-            cluster.timeout = PATIENCE_SECONDS
-            turn = AsyncClaim(cluster, name, value, ttl_seconds)
-            await _take(session, turn, signals)
+            cluster.timeout = UNLIMITED_TIMEOUT_SECONDS
+            claim = AsyncClaim(cluster, name, value, ttl_seconds)
+            await _acquire(session, claim, signals)
             try:
-                yield cluster, turn, signals
+                yield cluster, claim, signals
             finally:
-                await _leave(session, turn)
+                await _release(session, claim)
 
 
-async def _take(session: ConcurrentSession, turn: AsyncClaim, signals: Signals) -> None:
+async def _acquire(session: ConcurrentSession, claim: AsyncClaim, signals: Signals) -> None:
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_give_up_at, signals)
-        nursery.start_soon(_tell_of_silence, session, turn)
-        await turn.take()
+        nursery.start_soon(_cancel_on_signal, signals)
+        nursery.start_soon(_warn_if_unresponsive, session, claim)
+        await claim.take()
         nursery.cancel_scope.cancel()
 
 
-async def _give_up_at(signals: Signals) -> None:
+async def _cancel_on_signal(signals: Signals) -> None:
     await anext(signals)
     raise CommandError("context canceled")
 
 
-async def _tell_of_silence(session: ConcurrentSession, turn: AsyncClaim) -> None:
+async def _warn_if_unresponsive(session: ConcurrentSession, claim: AsyncClaim) -> None:
     await trio.sleep(session.options.command_timeout)
-    if not turn.key:
+    if not claim.key:
         session.warn(f"waiting for a member: no response from {', '.join(session.endpoints)}")
 
 
-async def _leave(session: ConcurrentSession, turn: AsyncClaim) -> None:
+async def _release(session: ConcurrentSession, claim: AsyncClaim) -> None:
     """Release the claim. If that fails, warn that it will be released when its lease expires."""
     with trio.move_on_after(session.options.command_timeout, shield=True) as limit:
         try:
-            await turn.release()
+            await claim.release()
         except CallError as error:
-            session.warn(f"release failed ({error.message}); the lease expires within {turn.lease.ttl_seconds} s")
+            session.warn(f"release failed ({error.message}); the lease expires within {claim.lease.ttl_seconds} s")
     if limit.cancelled_caught:
-        session.warn(f"no member responded to the release; the lease expires within {turn.lease.ttl_seconds} s")
+        session.warn(f"no member responded to the release; the lease expires within {claim.lease.ttl_seconds} s")
 
 
-async def until_signal(turn: AsyncClaim, signals: Signals) -> None:
+async def until_signal(claim: AsyncClaim, signals: Signals) -> None:
     """Wait for a signal. Raises CommandError if the claim is lost first."""
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_fail_when_lost, turn)
+        nursery.start_soon(_fail_when_lost, claim)
         await anext(signals)
         nursery.cancel_scope.cancel()
 
 
-async def _fail_when_lost(turn: AsyncClaim) -> None:
-    await turn.wait_lost()
+async def _fail_when_lost(claim: AsyncClaim) -> None:
+    await claim.wait_lost()
     raise CommandError("session expired")

@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Any, Final
 
 import trio
 
 from dualmode import limits
 from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import number, switch, text
-from dualmode.ctl.commands.holding import PATIENCE_SECONDS
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS
+from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import bad_arguments, check_count
@@ -27,7 +28,7 @@ _MAX_OPERATIONS: Final = limits.MAX_TXN_OPERATIONS
 _MAX_BYTES: Final = limits.MAX_REQUEST_BYTES - 1024
 #: The encoding overhead of an operation in a transaction: its tag and length.
 _FRAME_BYTES: Final = 5
-_TELL_SECONDS: Final = 30
+_REPORT_INTERVAL_SECONDS: Final = 30
 
 
 @concurrent_command
@@ -38,30 +39,32 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
         raise bad_arguments("`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one")
     source_prefix = as_bytes(flags["prefix"])
     target_prefix = b"" if flags["no_dest_prefix"] else as_bytes(flags["dest_prefix"]) or source_prefix
-    there = {name.removeprefix("dest_"): value for name, value in flags.items() if name in _OF_THE_TARGET}
-    target_session = ConcurrentSession(session.options.but(endpoints=words[0], **there))
+    destination_options = {
+        name.removeprefix("dest_"): value for name, value in flags.items() if name in _DESTINATION_FLAGS
+    }
+    target_session = ConcurrentSession(session.options.but(endpoints=words[0], **destination_options))
     async with (
         session.connected() as source,
         target_session.connected() as target,
         trio.open_nursery() as nursery,
     ):
-        source.timeout = target.timeout = PATIENCE_SECONDS
+        source.timeout = target.timeout = UNLIMITED_TIMEOUT_SECONDS
         copied = Copied()
-        nursery.start_soon(_tell, session, copied)
+        nursery.start_soon(_report_count, session, copied)
         async for operations in _changes(source, source_prefix, target_prefix, flags["rev"]):
-            for part in in_parts(operations, flags["max_txn_ops"], _MAX_BYTES):
+            for part in batches(operations, flags["max_txn_ops"], _MAX_BYTES):
                 # Only the mirror writes to these keys, so repeating the transaction is safe.
                 request = pb.TxnRequest(success=part)
                 await target.call("/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True)
                 copied.keys += len(part)
 
 
-def in_parts(operations: list[Any], most: int, most_bytes: int) -> Iterator[list[Any]]:
+def batches(operations: list[pb.RequestOp], most: int, most_bytes: int) -> Iterator[list[pb.RequestOp]]:
     """Split `operations`, in order, into batches of at most `most` operations and `most_bytes` bytes.
 
     An oversized operation gets a batch of its own, since the destination may have a higher limit.
     """
-    part: list[Any] = []
+    part: list[pb.RequestOp] = []
     part_bytes = 0
     for operation in operations:
         size_bytes = operation.ByteSize() + _FRAME_BYTES
@@ -81,15 +84,15 @@ class Copied:
         self.keys = 0
 
 
-async def _tell(session: ConcurrentSession, copied: Copied) -> None:
+async def _report_count(session: ConcurrentSession, copied: Copied) -> None:
     while True:
-        await trio.sleep(_TELL_SECONDS)
+        await trio.sleep(_REPORT_INTERVAL_SECONDS)
         session.write(b"%d\n" % copied.keys)
 
 
 async def _changes(
     source: Cluster, prefix: bytes, target_prefix: bytes, start_revision: int
-) -> AsyncIterator[list[Any]]:
+) -> AsyncIterator[list[pb.RequestOp]]:
     """Yield batches of operations: first a paginated copy at one revision, then each later revision's changes.
 
     As in etcdctl, a `start_revision` of 1 or less makes the full copy, because that history may have been compacted.
@@ -110,9 +113,9 @@ async def _changes(
             yield operations
 
 
-def _by_revision(events: Any, prefix: bytes, target_prefix: bytes) -> list[list[Any]]:
+def _by_revision(events: Iterable[mvccpb.Event], prefix: bytes, target_prefix: bytes) -> list[list[pb.RequestOp]]:
     """Group events into one batch per source revision, so that no batch changes a key twice."""
-    groups: dict[int, list[Any]] = {}
+    groups: dict[int, list[pb.RequestOp]] = {}
     for event in events:
         if event.type:
             request = pb.DeleteRangeRequest(key=target_prefix + event.kv.key[len(prefix) :])
@@ -123,11 +126,11 @@ def _by_revision(events: Any, prefix: bytes, target_prefix: bytes) -> list[list[
     return list(groups.values())
 
 
-def _put(kv: Any, prefix: bytes, target_prefix: bytes) -> Any:
+def _put(kv: mvccpb.KeyValue, prefix: bytes, target_prefix: bytes) -> pb.RequestOp:
     return pb.RequestOp(request_put=pb.PutRequest(key=target_prefix + kv.key[len(prefix) :], value=kv.value))
 
 
-_OF_THE_TARGET: Final = {
+_DESTINATION_FLAGS: Final = {
     "dest_cert",
     "dest_key",
     "dest_cacert",

@@ -10,6 +10,8 @@ from typing import Any, Final
 import trio
 
 from dualmode import limits
+from dualmode.api import etcdserverpb as pb
+from dualmode.api import mvccpb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.client.status import CallError, CompactedError
@@ -17,7 +19,7 @@ from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import UsageError, number, switch
 from dualmode.ctl.command_line.words import split
-from dualmode.ctl.commands.intervals import interval
+from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments, is_unknown_caller
 from dualmode.ctl.output import keys as output
@@ -73,7 +75,7 @@ async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive:
         # As in etcdctl, --command-timeout does not apply to a watch, which waits for a member.
         cluster.timeout = max(cluster.timeout, limits.CONNECT_TIMEOUT_SECONDS)
         if wanted is None:
-            await _take_orders(session, cluster)
+            await _run_interactive(session, cluster)
         else:
             await _follow(session, wanted, cluster)
             raise CommandError("watch is canceled by the server", Exit.INTERRUPTED)
@@ -82,7 +84,7 @@ async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive:
 async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> None:
     """Print the watch's events until the server cancels it, then report why."""
     try:
-        responses = await _begun(session, wanted, cluster)
+        responses = await _start(session, wanted, cluster)
         while (response := await responses.next()) is not None:
             if response.events:
                 session.show(output.watched(response, session.options.hex))
@@ -98,9 +100,9 @@ async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -
             session.show(output.watched(error.response, session.options.hex))
 
 
-async def _begun(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> Responses:
+async def _start(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> Responses:
     """Start the watch, retrying until a member is available."""
-    is_told = False
+    has_warned = False
     while True:
         wanted.responses = Responses(cluster, *wanted.interval, wanted.from_revision, prev_kv=wanted.wants_previous)
         try:
@@ -109,12 +111,12 @@ async def _begun(session: ConcurrentSession, wanted: Watch, cluster: Cluster) ->
         except CallError as error:
             if error.code != Code.UNAVAILABLE:
                 raise
-            if not is_told:
+            if not has_warned:
                 session.warn(f"waiting for a member: {error.message}")
-                is_told = True
+                has_warned = True
 
 
-def _run(words: Sequence[str], response: Any, event: Any) -> None:
+def _run(words: Sequence[str], response: pb.WatchResponse, event: mvccpb.Event) -> None:
     """Run the command with the event in its environment. Raises CommandError if it fails."""
     environment = os.environ | {
         "ETCD_WATCH_REVISION": str(response.header.revision),
@@ -130,7 +132,7 @@ def _run(words: Sequence[str], response: Any, event: Any) -> None:
         raise CommandError(f"the command {' '.join(words)} exited with status {code}")
 
 
-async def _take_orders(session: ConcurrentSession, cluster: Cluster) -> None:
+async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None:
     """Run `watch ...` and `progress` lines from standard input. Raises CommandError at the end of the input."""
     lines = standard_input.lines_apart()
     begun: list[Watch] = []

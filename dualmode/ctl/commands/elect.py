@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.api.key_range import prefix_end
@@ -11,8 +11,8 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import switch
-from dualmode.ctl.commands.holding import PATIENCE_SECONDS, held, until_signal
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS, held, until_signal
+from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import bad_arguments
@@ -31,16 +31,16 @@ async def elect(session: ConcurrentSession, words: tuple[str, ...], listen: bool
         raise bad_arguments("no proposal argument but -l not set")
     if listen:
         async with session.connected() as cluster:
-            cluster.timeout = PATIENCE_SECONDS
+            cluster.timeout = UNLIMITED_TIMEOUT_SECONDS
             async for leader in _leaders(cluster, as_bytes(words[0])):
                 session.show(output.found(leader, session.options.hex))
         return
-    async with held(session, as_bytes(words[0]), as_bytes(words[1]), _TTL_SECONDS) as (cluster, turn, signals):
-        session.show(output.found(await range_of(cluster, turn.key), session.options.hex))
-        await until_signal(turn, signals)
+    async with held(session, as_bytes(words[0]), as_bytes(words[1]), _TTL_SECONDS) as (cluster, claim, signals):
+        session.show(output.found(await range_of(cluster, claim.key), session.options.hex))
+        await until_signal(claim, signals)
 
 
-async def _leaders(cluster: Cluster, name: bytes) -> AsyncIterator[Any]:
+async def _leaders(cluster: Cluster, name: bytes) -> AsyncIterator[pb.RangeResponse]:
     """Yield the leader's key and value, and again whenever the leader or its value changes."""
     prefix = name + b"/"
     while True:
@@ -57,7 +57,7 @@ async def _leaders(cluster: Cluster, name: bytes) -> AsyncIterator[Any]:
             revision = changed.kvs[0].mod_revision
 
 
-async def _next(cluster: Cluster, revision: int, key: bytes, range_end: bytes = b"") -> Any:
+async def _next(cluster: Cluster, revision: int, key: bytes, range_end: bytes = b"") -> pb.RangeResponse | None:
     """Wait for the first change from `revision` on and return it as a RangeResponse, or None if it is a deletion."""
     responses = Responses(cluster, key, range_end, revision)
     try:

@@ -13,8 +13,8 @@ import trio
 from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import number
-from dualmode.ctl.commands.holding import Signals, held, until_signal
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands.claims import Signals, held, until_signal
+from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import CommandError, bad_arguments
@@ -31,17 +31,17 @@ async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> 
     if not words:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
     code = 0
-    async with held(session, as_bytes(words[0]), b"", ttl) as (cluster, turn, signals):
-        found = await range_of(cluster, turn.key)
+    async with held(session, as_bytes(words[0]), b"", ttl) as (cluster, claim, signals):
+        found = await range_of(cluster, claim.key)
         if words[1:]:
             environment = {
-                "ETCD_LOCK_KEY": turn.key.decode("utf-8", "surrogateescape"),
+                "ETCD_LOCK_KEY": claim.key.decode("utf-8", "surrogateescape"),
                 "ETCD_LOCK_REV": str(found.header.revision),
             }
-            code = await _run(session, words[1:], environment, turn, signals)
+            code = await _run(session, words[1:], environment, claim, signals)
         else:
             session.show(output.found(found, session.options.hex))
-            await until_signal(turn, signals)
+            await until_signal(claim, signals)
     if code < 0:
         raise CommandError(f"signal: {(signal.strsignal(-code) or '').lower()}", _ENDED_BY_SIGNAL)
     if code:
@@ -49,7 +49,7 @@ async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> 
 
 
 async def _run(
-    session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], turn: AsyncClaim, signals: Signals
+    session: ConcurrentSession, words: Sequence[str], environment: dict[str, str], claim: AsyncClaim, signals: Signals
 ) -> int:
     """Run the command and return its exit code.
 
@@ -58,18 +58,18 @@ async def _run(
     """
     process = _start(words, environment)
 
-    async def pass_over() -> None:
+    async def ignore_signals() -> None:
         async for _ in signals:
             pass
 
-    async def tell_when_lost() -> None:
-        await turn.wait_lost()
+    async def terminate_when_lost() -> None:
+        await claim.wait_lost()
         session.warn("the lock was lost; sending SIGTERM to the command")
         process.terminate()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(pass_over)
-        nursery.start_soon(tell_when_lost)
+        nursery.start_soon(ignore_signals)
+        nursery.start_soon(terminate_when_lost)
         code = await trio.to_thread.run_sync(process.wait)
         nursery.cancel_scope.cancel()
     return code
@@ -77,16 +77,16 @@ async def _run(
 
 def _start(words: Sequence[str], environment: dict[str, str]) -> subprocess.Popen[bytes]:
     """Start the command. Call this on the main thread: Linux sends the parent-death signal when that thread exits."""
-    signal_on_parent_death, ourselves = platform.parent_death_signal(), os.getpid()
+    signal_on_parent_death, parent_pid = platform.parent_death_signal(), os.getpid()
 
-    def die_with_us() -> None:
+    def terminate_with_parent() -> None:
         if signal_on_parent_death is not None:
             signal_on_parent_death(signal.SIGTERM)
-        if os.getppid() != ourselves:
+        if os.getppid() != parent_pid:
             os.kill(os.getpid(), signal.SIGTERM)
 
     try:
-        return subprocess.Popen(words, env=os.environ | environment, preexec_fn=die_with_us)  # noqa: S603
+        return subprocess.Popen(words, env=os.environ | environment, preexec_fn=terminate_with_parent)  # noqa: S603
     except OSError as error:
         raise CommandError(f"cannot run {words[0]}: {error.strerror}") from None
 

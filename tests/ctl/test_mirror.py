@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.commands.mirroring import in_parts
+from dualmode.ctl.commands.mirror import batches
 
 
 @pytest.mark.parametrize(
@@ -24,7 +24,7 @@ def test_no_transaction_is_larger_than_a_member_takes(value_sizes: list[int], ex
         pb.RequestOp(request_put=pb.PutRequest(key=b"%d" % number, value=bytes(size)))
         for number, size in enumerate(value_sizes)
     ]
-    parts = list(in_parts(operations, 3, 1000))
+    parts = list(batches(operations, 3, 1000))
     assert [len(part) for part in parts] == expected
     assert [operation for part in parts for operation in part] == operations
     assert all(pb.TxnRequest(success=part).ByteSize() <= 1000 for part in parts if len(part) > 1)

@@ -11,7 +11,7 @@ from typing import Any, Final
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import number, switch, text
 from dualmode.ctl.commands import light_ranges
-from dualmode.ctl.commands.intervals import interval
+from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 
@@ -62,8 +62,8 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
     cluster = session.cluster(BLOCKING_LINK)
     if form == "simple" and not in_hex:
-        answer = await cluster.call_raw(_RANGE, light_ranges.request(fields), repeatable=True)
-        session.write(light_ranges.printed(answer, print_value_only))
+        encoded = await cluster.call_raw(_RANGE, light_ranges.request(fields), repeatable=True)
+        session.write(light_ranges.printed(encoded, print_value_only))
         return
     from dualmode.api import etcdserverpb as pb
     from dualmode.ctl.output import keys as output

@@ -11,7 +11,7 @@ from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.commands.intervals import as_bytes
+from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.faults import CommandError, check_count
 from dualmode.ctl.session import Session, command
 
@@ -28,7 +28,7 @@ async def edit(session: Session, words: tuple[str, ...]) -> None:
         before, revision = (found[0].value, found[0].mod_revision) if found else (b"", 0)
         file = _file_with(before, Path(words[0]).suffix)
         _run_editor(file)
-        after = _as_meant(before, file.read_bytes())
+        after = _without_added_newline(before, file.read_bytes())
         if after == before:
             file.unlink()
             session.warn("Nothing was changed.")
@@ -48,7 +48,7 @@ async def edit(session: Session, words: tuple[str, ...]) -> None:
     session.write(b"OK\n")
 
 
-def _as_meant(before: bytes, after: bytes) -> bytes:
+def _without_added_newline(before: bytes, after: bytes) -> bytes:
     """Remove the trailing newline that editors add, unless the original value had one."""
     if before.endswith(b"\n"):
         return after
