@@ -24,6 +24,7 @@ from dualmode.rpc.decode import decode
 from dualmode.rpc.grpc import framing
 from dualmode.runtime import log
 from dualmode.runtime.varints import varint
+from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE
 from dualmode.storage.bbolt.writer import MiscountError
 from dualmode.storage.mvcc import rows
 
@@ -32,8 +33,6 @@ SNAPSHOT_BLOB_BYTES: Final = 32 * 1024
 
 _log = log.get("snapshot")
 _SERVICE: Final = "etcdserverpb.Maintenance"
-#: Operators restore snapshots with whatever they have: etcd 3.5 takes what says it is of 3.5, and so does 3.6.
-_READABLE_BY: Final = (3, 5)
 
 
 class SnapshotService:
@@ -72,7 +71,9 @@ class SnapshotService:
         conf_state = encode_conf_state(self._replica.conf_state)
         view = self._replica.store.backend.view(rows.RECORDS)
         try:
-            pieces = await self._in_turn(SnapshotPieces, view, conf_state, _READABLE_BY, breathe, self._uncounted_pages)
+            pieces = await self._in_turn(
+                SnapshotPieces, view, conf_state, OLDEST_RESTORING_RELEASE, breathe, self._uncounted_pages
+            )
             _log.info("sending database snapshot to client", total_bytes=pieces.size_bytes)
             await self._send(stream, pieces)
         except StorageError as error:

@@ -9,8 +9,7 @@ a member of the same cluster must not say anything else than that cluster does.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
-from types import MappingProxyType
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from dualmode import limits
@@ -24,7 +23,13 @@ from dualmode.storage.view import View
 #: Rows that the snapshot's thread takes before it lets the loop have the interpreter: about 1 ms.
 SNAPSHOT_PIECE_ROWS: Final = 512
 
-_CLUSTER_VERSION: Final = (b"cluster", b"clusterVersion")
+#: Snapshots for operators declare at most this version, so that etcd 3.5 and every later release can restore them.
+OLDEST_RESTORING_RELEASE: Final = (3, 5)
+
+_CLUSTER_VERSION: Final = b"clusterVersion"
+#: etcd writes this row at its first start, dualmode with the first change of a user or role. An etcd that receives a
+#: snapshot without it counts from 0 and stays one behind, so the other members drop the writes that it authorizes.
+_INITIAL_AUTH_REVISION: Final = (b"authRevision", (1).to_bytes(8, "big"))
 #: etcd 3.6 wants to be told how its database is written; there is no such row before.
 _FIRST_WITH_STORAGE_VERSION: Final = (3, 6)
 #: The longest key of the bucket `key`: that of a deletion.
@@ -36,7 +41,7 @@ def dump(
     conf_state: bytes,
     writer: Writer,
     breathe: Callable[[], None] = lambda: None,
-    readable_by: tuple[int, int] | None = (3, 5),
+    readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE,
 ) -> None:
     """Writes all buckets. `breathe` is called every few hundred rows.
 
@@ -51,15 +56,19 @@ def dump(
 class Dump:
     """The same in steps, for whoever has other things to do between them."""
 
-    def __init__(self, view: View, conf_state: bytes, readable_by: tuple[int, int] | None) -> None:
+    def __init__(
+        self, view: View, conf_state: bytes, readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE
+    ) -> None:
+        self.records_written = 0
         self._view = view
         self._conf_state = conf_state
         stored = view.get(rows.STATE)
         if stored is None:
             raise StorageError(f"the store in {view.directory} has no state row: nothing was ever applied to it")
         self._state = rows.State.decode(stored)
-        version = view.get(rows.bucket_prefix(_CLUSTER_VERSION[0]) + _CLUSTER_VERSION[1])
+        version = view.get(rows.bucket_prefix(b"cluster") + _CLUSTER_VERSION)
         self._version = None if version is None else _lowered(version, readable_by)
+        self._is_lowered = self._version != version
 
     def page_count(self, breathe: Callable[[], None] = lambda: None) -> int:
         """Pages that are enough for all of it, and not many more. The store counts its revisions; the small buckets are
@@ -75,18 +84,44 @@ class Dump:
             with writer.bucket(name) as bucket:
                 if name == b"key":
                     if has_revisions:
-                        # Behind the store's revision may be records of a deletion that is being prepared.
-                        end = rows.revision_row(self._state.revision + 1, 0)
-                        yield from _copy(self._view, rows.REVISION, end, bucket)
+                        yield from self._write_records(bucket)
                 elif name == b"meta":
-                    for key, value in meta_rows(self._state, self._conf_state, self._version):
-                        bucket.put(key, value)
+                    bucket.put_all(list(meta_rows(self._state, self._conf_state, self._version)))
+                elif name in (b"auth", b"cluster"):
+                    bucket.put_all(sorted(self._adjusted_items(name).items()))
                 else:
-                    prefix = rows.bucket_prefix(name)
-                    version = self._version if name == _CLUSTER_VERSION[0] else None
-                    changed = {_CLUSTER_VERSION[1]: version} if version else {}
-                    yield from _copy(self._view, prefix, prefix_end(prefix), bucket, changed)
+                    for items in self._chunks_of(name):
+                        bucket.put_all(items)
+                        yield
         writer.finish()
+
+    def _write_records(self, bucket: BucketWriter) -> Iterator[None]:
+        """Copy the revision rows, and raise `CorruptionError` unless they are as many as the store has counted."""
+        # Rows beyond the current revision belong to a deletion that is still being prepared, and are not counted yet.
+        end = rows.revision_row(self._state.revision + 1, 0)
+        self.records_written = 0
+        for items in _chunks(self._view, rows.REVISION, end):
+            bucket.put_all(items)
+            self.records_written += len(items)
+            yield
+        if self.records_written != self._state.record_count:
+            raise self._view.report_corruption(
+                f"a snapshot found {self.records_written} records, but the store counts {self._state.record_count}"
+            )
+
+    def _adjusted_items(self, name: bytes) -> dict[bytes, bytes]:
+        """Return the few items of the bucket `auth` or `cluster`, as etcd needs them."""
+        items = {key: value for chunk in self._chunks_of(name) for key, value in chunk}
+        if name == b"auth":
+            items.setdefault(*_INITIAL_AUTH_REVISION)
+        elif self._version is not None and self._is_lowered:
+            items[_CLUSTER_VERSION] = self._version
+            items.pop(b"downgrade", None)  # Its target would be above the declared version.
+        return items
+
+    def _chunks_of(self, name: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        prefix = rows.bucket_prefix(name)
+        return _chunks(self._view, prefix, prefix_end(prefix))
 
 
 class _Nowhere:
@@ -110,17 +145,12 @@ def meta_rows(state: rows.State, conf_state: bytes, cluster_version: bytes | Non
     yield b"term", state.applied_term.to_bytes(8, "big")
 
 
-def _copy(
-    view: View, low: bytes, high: bytes, bucket: BucketWriter, changed: Mapping[bytes, bytes] = MappingProxyType({})
-) -> Iterator[None]:
-    """Copies rows into a bucket, their prefix taken off (a revision row's is one letter). `changed` are values to write
-    in place of what the rows hold."""
-    start = len(low)
-    while piece := view.rows(low, high, SNAPSHOT_PIECE_ROWS, limits.SNAPSHOT_WRITE_BYTES):
-        low = piece[-1][0] + b"\x00"
-        items = [(row[start:], value) for row, value in piece]
-        bucket.put_all([(key, changed.get(key, value)) for key, value in items] if changed else items)
-        yield
+def _chunks(view: View, prefix: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+    """Yield the rows from `prefix` to `end` in chunks of bounded size, without the prefix."""
+    low, start = prefix, len(prefix)
+    while chunk := view.rows(low, end, SNAPSHOT_PIECE_ROWS, limits.SNAPSHOT_WRITE_BYTES):
+        low = chunk[-1][0] + b"\x00"
+        yield [(row[start:], value) for row, value in chunk]
 
 
 def _lowered(version: bytes, readable_by: tuple[int, int] | None) -> bytes:

@@ -18,8 +18,10 @@ from dualmode.member.server import MemberServer
 from dualmode.member.snapshots.service import SNAPSHOT_BLOB_BYTES, SnapshotService
 from dualmode.member.state import requests
 from dualmode.rpc.grpc.framing import unframed
+from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.reader import BboltFile
+from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 from tests.member.conftest import ask, running_member
 
@@ -165,11 +167,26 @@ async def test_a_store_that_counts_too_little_fails_once(tmp_path: Path) -> None
 
 
 async def test_a_store_that_cannot_be_read(tmp_path: Path) -> None:
-    def rows(*_: object, **__: object) -> None:
+    def fail(*_: object, **__: object) -> None:
         raise StorageError("a block is damaged")
 
     async with running_member(tmp_path) as member:
-        damaged = SimpleNamespace(get=member.store.backend.get, rows=rows, close=lambda: None)
+        damaged = SimpleNamespace(get=member.store.backend.get, rows=fail, close=lambda: None)
         service = SnapshotService(with_views(member, lambda walked: damaged), run_in_thread)
         with pytest.raises(RpcError, match="snapshot: a block is damaged"):
             await service.snapshot(Stream())  # type: ignore[arg-type]
+
+
+async def test_a_client_gets_no_hash_when_records_are_missing(tmp_path: Path) -> None:
+    stream = Stream()
+    async with running_member(tmp_path / "member") as member:
+        await put(member, b"k", b"v")
+        damaged = Backend.open(tmp_path / "damaged")
+        batch = damaged.new_batch()
+        batch.put(rows.STATE, member.store.state.encode())
+        damaged.write(batch)
+        service = SnapshotService(with_views(member, damaged.view), run_in_thread)
+        with pytest.raises(RpcError, match="found 0 records, but the store counts 1"):
+            await service.snapshot(stream)  # type: ignore[arg-type]
+        damaged.close()
+    assert all(len(one.blob) != hashlib.sha256().digest_size for one in stream.answers)

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dualmode.errors import StorageError
+from dualmode.errors import CorruptionError, StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.load import EtcdMeta, load
@@ -51,6 +51,7 @@ def contents(store: Store) -> dict[bytes, bytes]:
         row: value
         for row, value in store.backend.scan(b"", b"\xff")
         if not row.startswith((b"Bdualmode", b"Bmembers", b"Bcluster"))
+        and (row, value) != (b"Bauth\x00authRevision", (1).to_bytes(8, "big"))  # A snapshot adds this default.
     }
 
 
@@ -264,3 +265,31 @@ def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tre
     with pytest.raises(StorageError, match=complaint):
         load(BboltFile(written(tree)), backend)
     backend.close()
+
+
+@pytest.mark.parametrize("lost", [(2, 3), (20, 45)])
+def test_a_store_that_lacks_records_yields_no_snapshot(store: Store, lost: tuple[int, int]) -> None:
+    fill(store)
+    batch = store.backend.new_batch()
+    batch.delete_range(*(rows.revision_row(revision, 0) for revision in lost))
+    store.backend.write(batch)
+    file = io.BytesIO()
+    with pytest.raises(CorruptionError, match=f"records, but the store counts {store.state.record_count}"):
+        dump(store.backend.view(rows.RECORDS), CONF_STATE, Writer(file))
+    with pytest.raises(StorageError, match="invalid database"):
+        BboltFile(file.getvalue())
+
+
+def test_a_deletion_that_is_being_prepared_is_neither_dumped_nor_counted(store: Store) -> None:
+    fill(store)
+    before = dumped(store)
+    assert store.prepare_deletion(b"key", b"kez", False).step(1000)
+    assert dumped(store) == before
+
+
+def test_a_downgrade_above_the_declared_version_is_left_out(store: Store) -> None:
+    store.begin_pass()
+    store.bucket_put(b"cluster", b"clusterVersion", b"3.6.0")
+    store.bucket_put(b"cluster", b"downgrade", b'{"target-version":"3.6.0","enabled":true}')
+    store.end_pass(1, 1)
+    assert dict(BboltFile(dumped(store)).items(b"cluster")) == {b"clusterVersion": b"3.5.0"}
