@@ -7,12 +7,12 @@ The log behind it is kept meanwhile (`replica/wanted_snapshots.py`).
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
-from typing import IO
+from typing import IO, Final
 
 from dualmode import limits
-from dualmode.errors import StorageError
+from dualmode.errors import RpcError, StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
@@ -20,10 +20,13 @@ from dualmode.member.snapshots import v2_store
 from dualmode.member.snapshots.file import SnapshotFiles
 from dualmode.peer.interface import SnapshotSource
 from dualmode.raft import ConfState, Message, Snapshot, SnapshotMetadata, StateType
+from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
 _log = log.get("snapshot")
+#: The request kind of an entry that changes nothing.
+_NO_REQUEST: Final = 0
 
 
 class FileSource:
@@ -106,6 +109,10 @@ class SnapshotSender:
         index = described.metadata.index
         _log.info("sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size)
         self._send(replace(message, snapshot=described), FileSource(file, stack, self._run_blocking))
+        if self._replica.is_leader and self._replica.store.applied_index == index:
+            # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
+            with suppress(RpcError):
+                self._replica.pending.propose_encoded(b"", 0, _NO_REQUEST, None, AwaitableReply())
 
     def _describe(self) -> Snapshot:
         replica = self._replica

@@ -339,3 +339,17 @@ async def test_without_a_majority_nothing_is_decided_and_clients_are_told(tmp_pa
         leader.replica.pending.when_readable(lambda: read.reply(b""), read)
         for told in (await outcome(reply), await outcome(read)):
             assert told in (errors.TIMEOUT, errors.TIMEOUT_CONNECTION_LOST, errors.TIMEOUT_LEADER_FAIL)
+
+
+async def test_an_empty_entry_follows_a_snapshot_in_an_idle_cluster(tmp_path: Path) -> None:
+    """An etcd 3.7 that joins by snapshot can hang until the next entry."""
+    async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
+        leader, name = await group.leader(), group.name_of(await group.follower())
+        await group.stop(name)
+        await _leave_behind(group, leader, 20)
+        index, revision = leader.store.applied_index, leader.store.revision
+        restarted = await group.start(name)
+        await until(lambda: restarted.store.applied_index > index)
+        assert group.snapshots_sent
+        assert [entry.data for entry in leader.opened.raft_storage.entries(index + 1, index + 2)] == [b""]
+        assert restarted.store.revision == revision

@@ -36,6 +36,7 @@ async def made(member: MemberServer, file: Path) -> Message:
     sender = SnapshotSender(
         member.replica, wanted, wake, member.snapshot_files, run_blocking, lambda *one: sent.append(one)
     )
+    index = member.store.applied_index
     async with trio.open_nursery() as nursery:
         nursery.start_soon(sender.run)
         wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=Snapshot()))
@@ -43,10 +44,10 @@ async def made(member: MemberServer, file: Path) -> Message:
         with trio.fail_after(20):
             while not sent:  # noqa: ASYNC110 - nobody tells
                 await trio.sleep(0.005)
-        assert wanted.needed_index(lambda member_id: 0) == member.store.applied_index
+        assert wanted.needed_index(lambda member_id: 0) == index
         wanted.end(PEER, True)
         still_needed = wanted.needed_index(lambda member_id: 0)
-        assert still_needed == member.store.applied_index, "until the peer says that it goes on behind it"
+        assert still_needed == index, "until the peer says that it goes on behind it"
         nursery.cancel_scope.cancel()
     [(message, source)] = sent
     file.write_bytes(b"".join([piece async for piece in source.chunks()]))  # noqa: ASYNC240 - a test
