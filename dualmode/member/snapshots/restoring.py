@@ -27,6 +27,7 @@ from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import encode_conf_state
+from dualmode.peer.identity_headers import release_of
 from dualmode.peer.member import Member
 from dualmode.raft import decode_change
 from dualmode.runtime.directories import make_private_directory
@@ -35,6 +36,7 @@ from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import Loaded, load
 from dualmode.storage.bbolt.record_tables import RunTables, write_at_once
 from dualmode.storage.mvcc.store import Store
+from dualmode.version import ETCD_VERSION
 
 #: Hears what is being done, and how far it has come (None: it begins).
 Tell = Callable[[str, int | None], None]
@@ -148,6 +150,7 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump
     loaded.write_state(opened.backend, index, term)
     store = Store(opened.backend)
     store.begin_pass()
+    _keep_cluster_state(store, mapped)
     membership = Membership(store)
     for entry in entries:
         membership.put(Member.from_json(json.loads(decode_change(entry).context)))
@@ -157,3 +160,15 @@ def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump
     store.end_pass(index, term)
     opened.backend.flush()
     return loaded
+
+
+def _keep_cluster_state(store: Store, mapped: MappedFile) -> None:
+    """Keep the cluster version and a downgrade in progress, as etcdutl does.
+
+    An etcd leader restored from the same file does not propose a version that it already has, so a member without it
+    would never learn it. A version above the newest supported one is dropped and negotiated again.
+    """
+    items = dict(mapped.bbolt.items(b"cluster"))
+    if release_of(items.get(b"clusterVersion", b"").decode(errors="replace")) <= release_of(ETCD_VERSION):
+        for key, value in items.items():
+            store.bucket_put(b"cluster", key, value)

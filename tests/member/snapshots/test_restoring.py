@@ -67,7 +67,7 @@ async def test_a_member_starts_on_it(snapshot: Path, tmp_path: Path) -> None:
         assert member.lessor.has(7)
         assert [one.name for one in member.replica.applier.membership.members()] == ["default"]
         assert store.bucket_rows(b"members_removed") == []
-        assert store.bucket_get(b"cluster", b"clusterVersion") is None
+        assert store.bucket_get(b"cluster", b"clusterVersion") == b"3.5.0"
         await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=b"x"))
         assert store.revision == 4
 
