@@ -29,6 +29,9 @@ class DataDirs(Protocol):
     ) -> Any:
         """For a cluster of its own."""
 
+    def export(self, data_dir: Path, target: Path, wal_dir: Path | None, tell: Tell, /) -> Any:
+        """Write the member's data to an etcd snapshot file."""
+
     def defragment(self, data_dir: Path, /) -> Any:
         """Gives the disk back what is no longer used."""
 

@@ -12,6 +12,7 @@ from dualmode.config.option import Mode
 from dualmode.errors import InUseError, StorageError
 from dualmode.member.replica import store_directories
 from dualmode.member.snapshots.copying import Copied, copy_member
+from dualmode.member.snapshots.exporting import Exported, export_member
 from dualmode.member.snapshots.importing import import_data_dir
 from dualmode.member.snapshots.restoring import RestorePlan, Tell, restore_snapshot
 from dualmode.storage.backend import Backend
@@ -19,7 +20,7 @@ from dualmode.storage.bbolt.load import Loaded
 from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc import rows
 
-__all__ = ["copy_data_dir", "defragment", "import_data_dir", "restore"]
+__all__ = ["copy_data_dir", "defragment", "export", "import_data_dir", "restore"]
 
 
 class Sizes(NamedTuple):
@@ -38,6 +39,12 @@ def copy_data_dir(source: Path, target: Path, wal_dir: Path | None, target_wal_d
     """Makes the data dir of a new cluster's only member, with all that the one in `source` has: see `copy_member`."""
     with stopped_member(source, wal_dir) as member_dir:
         return copy_member(member_dir, wal_dir or member_dir / "wal", target, target_wal_dir, tell)
+
+
+def export(data_dir: Path, target: Path, wal_dir: Path | None, tell: Tell) -> Exported:
+    """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
+    with stopped_member(data_dir, wal_dir) as member_dir:
+        return export_member(member_dir, wal_dir or member_dir / "wal", target, tell)
 
 
 def defragment(data_dir: Path) -> Sizes:

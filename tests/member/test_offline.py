@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import secrets
 import shutil
 from pathlib import Path
@@ -13,6 +14,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.config.option import Mode
 from dualmode.errors import InUseError, StartError, StorageError
 from dualmode.member import offline
+from dualmode.member.snapshots.exporting import Exported
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
@@ -91,3 +93,18 @@ def test_what_is_no_data_dir_of_ours(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="has never run"):
         offline.defragment(tmp_path / "empty")
     assert not (tmp_path / "new").exists()
+
+
+async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directory(tmp_path: Path) -> None:
+    data_dir, file = tmp_path / "data", tmp_path / "snapshot.db"
+    datadir.claim(data_dir, Mode.MEMBER)
+    async with running_member(data_dir) as member:
+        await put_many(member, 0, 3)
+        with pytest.raises(InUseError):
+            offline.export(data_dir, file, None, lambda *_: None)
+    with pytest.raises(StartError, match="specify a file outside of"):
+        offline.export(data_dir, data_dir / "member" / "dualmode.json", None, lambda *_: None)
+    with pytest.raises(StorageError, match="no write-ahead log"):
+        offline.export(data_dir, file, tmp_path / "elsewhere", lambda *_: None)
+    assert os.listdir(tmp_path) == ["data"]
+    assert offline.export(data_dir, file, None, lambda *_: None) == Exported(4, 3, 0, 0)

@@ -127,6 +127,24 @@ def _import(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None, n
         tell(f"it is one of {imported.members} members: it leads, or follows, only together with them")
 
 
+@offline
+def _export(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None) -> None:
+    if len(words) != 2:
+        raise UsageError("snapshot export takes two arguments: a stopped member's data dir and the file to write")
+    data_dir, file = map(Path, words)
+    exported = data_dirs.export(data_dir, file, wal_dir, Progress())
+    tell(
+        f"exported {exported.records} records up to revision {exported.revision}, after applying "
+        f"{exported.replayed_entries} entries from the write-ahead log"
+    )
+    if exported.unconfirmed_entries:
+        tell(
+            f"warning: the member had not recorded the last {exported.unconfirmed_entries} entries as committed; they "
+            "are included because they may have been acknowledged"
+        )
+    print(f"Snapshot saved at {file}")
+
+
 def _warn_of_lost_leases(loaded: Any) -> None:
     for lease in sorted(loaded.lost_leases):
         tell(f"warning: keys name the lease {lease:x}, which is not there: they will not expire")
@@ -182,6 +200,13 @@ SNAPSHOT: Final = Command(
         ),
         STATUS,
         restore_command(),
+        Command(
+            "export",
+            _export,
+            "DATA-DIR FILE",
+            flags=[path("wal-dir", "The member's WAL directory, if it is not in the data dir.")],
+            help="Write the data of a stopped dualmode member to FILE, as a snapshot that etcd can restore.",
+        ),
         Command(
             "import",
             _import,

@@ -45,20 +45,9 @@ def copy_member(
     damaged or a disk that is full; nothing is left in `target` then."""
     new_wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
     check_is_free(target, new_wal_dir)
-    segments = [path for _, _, path in newest_run(list_segments(wal_dir))]
-    if not segments:
-        raise StorageError(f"there is no write-ahead log in {wal_dir}")
     with made_or_removed(target, new_wal_dir) as new_member_dir:
         old_log = new_member_dir / "wal.copied"
-        try:
-            tell("copying the store", None)
-            for folder in store_directories.in_use_or_waiting(member_dir):
-                _copy([path for path in folder.iterdir() if path.is_file()], new_member_dir / folder.name)
-            tell("copying the write-ahead log", None)
-            _copy(segments, old_log)
-        except OSError as error:
-            raise StorageError(f"cannot copy {member_dir}: {error}") from error
-        opened = open_member(new_member_dir, old_log, Bootstrap("", {}, ""), alone_at=_PEER_URLS)
+        opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, tell, alone_at=_PEER_URLS)
         try:
             _begin_log(new_wal_dir, opened)
             waiting = opened.raft_storage.last_index() - opened.store.applied_index
@@ -66,6 +55,32 @@ def copy_member(
         finally:
             opened.close()
             shutil.rmtree(old_log)
+
+
+def open_copy(
+    member_dir: Path,
+    wal_dir: Path,
+    target: Path,
+    target_wal_dir: Path,
+    tell: Tell,
+    alone_at: tuple[str, ...] | None = None,
+) -> OpenMember:
+    """Copy a stopped member's store into `target` and its log to `target_wal_dir`, and open the copy.
+
+    Recovery modifies files, so the original is never opened. See `open_member` for `alone_at`. Raises StorageError.
+    """
+    segments = [path for _, _, path in newest_run(list_segments(wal_dir))]
+    if not segments:
+        raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
+    try:
+        tell("copying the store", None)
+        for directory in store_directories.in_use_or_waiting(member_dir):
+            _copy([path for path in directory.iterdir() if path.is_file()], target / directory.name)
+        tell("copying the write-ahead log", None)
+        _copy(segments, target_wal_dir)
+    except OSError as error:
+        raise StorageError(f"cannot copy {member_dir}: {error}") from error
+    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), alone_at)
 
 
 def _copy(files: list[Path], target: Path) -> None:

@@ -65,6 +65,11 @@ def open_mapped(path: Path, lock: bool = False) -> Iterator[MappedFile]:
     """
     try:
         file = path.open("rb")
+    except IsADirectoryError:
+        raise StorageError(
+            f"{path} is a directory, not a snapshot file; to get one from a dualmode data dir, run "
+            "`dualmode snapshot export DATA-DIR FILE`"
+        ) from None
     except OSError as error:
         raise StorageError(f"stat {path}: {(error.strerror or '').lower()}") from error
     with file:
