@@ -11,6 +11,7 @@ from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import InUseError, StorageError
 from dualmode.member.replica import store_directories
+from dualmode.member.replica.start_checks import StoredState
 from dualmode.member.snapshots.copying import Copied, copy_member
 from dualmode.member.snapshots.exporting import Exported, export_member
 from dualmode.member.snapshots.importing import import_data_dir
@@ -51,7 +52,7 @@ def defragment(data_dir: Path) -> Sizes:
     """Gives the disk back what is no longer used. Raises StorageError, StartError."""
     with stopped_member(data_dir) as member_dir:
         store_dir = store_directories.current(member_dir)
-        if not store_dir.is_dir():
+        if not StoredState.read(store_dir).exists:  # Raises for a damaged store before anything is modified.
             raise StorageError(f"there is no store in {member_dir}: this member has never run")
         backend = Backend.open(store_dir)
         try:

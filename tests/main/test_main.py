@@ -106,7 +106,9 @@ def test_the_mode(line: str, there: str, kind: type, dualmode: Dispatcher) -> No
 )
 def test_data_dirs_that_are_refused(line: str, there: list[str], fault: str, dualmode: Dispatcher) -> None:
     for path in there:
-        (dualmode.directory / path).mkdir(parents=True)
+        created = dualmode.directory / path
+        created.parent.mkdir(parents=True, exist_ok=True)
+        (created.touch if created.name == "db" else created.mkdir)()
     before = sorted(dualmode.directory.rglob("*"))
     assert dualmode(f"{line} --data-dir=d") == 1
     assert dualmode.err.startswith("dualmode: ")

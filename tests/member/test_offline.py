@@ -12,13 +12,14 @@ import pytest
 from dualmode import datadir
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.option import Mode
-from dualmode.errors import InUseError, StartError, StorageError
+from dualmode.errors import CorruptionError, InUseError, StartError, StorageError
 from dualmode.member import offline
 from dualmode.member.snapshots.exporting import Exported
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
+from dualmode.storage.wal.files import list_segments
 from tests.member.conftest import ask, running_member
 
 SMALL_SEGMENTS = 1 << 16
@@ -108,3 +109,17 @@ async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directo
         offline.export(data_dir, file, tmp_path / "elsewhere", lambda *_: None)
     assert os.listdir(tmp_path) == ["data"]
     assert offline.export(data_dir, file, None, lambda *_: None) == Exported(4, 3, 0, 0)
+
+
+async def test_an_export_notices_that_the_end_of_the_log_is_missing(tmp_path: Path) -> None:
+    running, killed = tmp_path / "running", tmp_path / "killed"
+    datadir.claim(running, Mode.MEMBER)
+    async with running_member(running, segment_bytes=SMALL_SEGMENTS) as member:
+        for _ in range(4):
+            await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=bytes(SMALL_SEGMENTS)))
+        await put_many(member, 0, 3)
+        shutil.copytree(running, killed)
+    list_segments(killed / "member" / "wal")[-1][2].unlink()
+    with pytest.raises(CorruptionError):
+        offline.export(killed, tmp_path / "snapshot.db", None, lambda *_: None)
+    assert sorted(os.listdir(tmp_path)) == ["killed", "running"]

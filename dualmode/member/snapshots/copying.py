@@ -21,8 +21,10 @@ from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_memb
 from dualmode.member.snapshots.restoring import Tell, check_is_free, made_or_removed
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
+from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, made_aside, newest_run, sync_directory
+from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 
 #: Of a member that its own cluster has sent away; any other keeps the URLs that it has.
 _PEER_URLS: Final = ("http://localhost:2380",)
@@ -75,17 +77,17 @@ def open_copy(
     try:
         tell("copying the store", None)
         for directory in store_directories.in_use_or_waiting(member_dir):
-            _copy([path for path in directory.iterdir() if path.is_file()], target / directory.name)
+            copy_files([path for path in directory.iterdir() if path.is_file()], target / directory.name)
         tell("copying the write-ahead log", None)
-        _copy(segments, target_wal_dir)
+        copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
         raise StorageError(f"cannot copy {member_dir}: {error}") from error
     return open_member(target, target_wal_dir, Bootstrap("", {}, ""), alone_at)
 
 
-def _copy(files: list[Path], target: Path) -> None:
+def copy_files(files: list[Path], target: Path) -> None:
     """Into a new folder, and onto the disk."""
-    target.mkdir(mode=0o700)
+    make_private_directory(target)
     for file in files:
         with open(shutil.copyfile(file, target / file.name), "rb") as copied:
             platform.sync_file(copied.fileno())

@@ -8,7 +8,6 @@ They are looked at here already, so that an entry nobody can apply is found now.
 
 from __future__ import annotations
 
-import shutil
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -22,6 +21,7 @@ from dualmode.member.replica import store_directories
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.snapshots.conf_state import decode_conf_state
+from dualmode.member.snapshots.copying import copy_files
 from dualmode.member.snapshots.restoring import Tell, check_file, check_is_free, made_or_removed, write_records
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
@@ -163,8 +163,6 @@ def _keep_voters(store: Store, encoded_conf_state: bytes, base: LogSnapshot) -> 
 
 def _copy_log(source: Path, target: Path, index: int) -> None:
     try:
-        target.mkdir(mode=0o700, parents=True)
-        for _, _, path in segments_from(source, index):
-            shutil.copyfile(path, target / path.name)
+        copy_files([path for _, _, path in segments_from(source, index)], target)
     except OSError as error:
         raise StorageError(f"cannot copy the write-ahead log from {source}: {error}") from error

@@ -170,5 +170,6 @@ def _keep_cluster_state(store: Store, mapped: MappedFile) -> None:
     """
     items = dict(mapped.bbolt.items(b"cluster"))
     if release_of(items.get(b"clusterVersion", b"").decode(errors="replace")) <= release_of(ETCD_VERSION):
-        for key, value in items.items():
-            store.bucket_put(b"cluster", key, value)
+        for key in (b"clusterVersion", b"downgrade"):
+            if key in items:
+                store.bucket_put(b"cluster", key, items[key])
