@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 from typing import Final
 
-_TICKS_PER_SECOND: Final = os.sysconf("SC_CLK_TCK")
+#: The clock ID bits that select a whole process's scheduler time, as `clock_getcpuclockid` sets them on Linux.
+_PROCESS_CPU_CLOCK: Final = 2
 
 
 def cpu_seconds(pid: int) -> float:
-    """User and system time of all threads of the process, the ended ones too."""
-    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2].split()
-    user_ticks, system_ticks = int(fields[11]), int(fields[12])
-    return (user_ticks + system_ticks) / _TICKS_PER_SECOND
+    """Return the user and system time of all threads of a process, including those that have exited."""
+    return time.clock_gettime(~pid << 3 | _PROCESS_CPU_CLOCK)
 
 
 def loader_cpu_seconds() -> float:

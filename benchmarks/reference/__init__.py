@@ -1,0 +1,1 @@
+"""Benchmarks of the reference deployment: three members with mutual TLS and authentication."""
