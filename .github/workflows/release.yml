@@ -1,5 +1,5 @@
-# A tag such as v1.2.0 becomes a release: wheels that run on any Linux, x86-64 and arm64, with the compiled hot path.
-# On GitHub; the same two commands do it on any machine: `make release DUALMODE_REPOSITORY=URL`, then `twine upload dist/*`.
+# Pushing a tag such as v1.2.0 publishes a release, with compiled wheels for any Linux on x86-64 and arm64.
+# To do the same by hand: `make release DUALMODE_REPOSITORY=URL`, then `twine upload dist/*`.
 name: release
 on:
   push:
@@ -30,7 +30,7 @@ jobs:
           name: dist
           path: dist/
 
-  # The wheels for arm64 are made above and run here.
+  # The arm64 wheels are cross-compiled above and tested here.
   arm64:
     needs: packages
     runs-on: ubuntu-24.04-arm
