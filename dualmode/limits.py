@@ -88,13 +88,11 @@ USUAL_ANSWER_SECONDS: Final = 0.1
 
 #: Proposals taken into one batch: bounds how long one apply pass holds the loop (about 10 ms).
 PROPOSALS_PER_BATCH: Final = 512
-#: From so many keys on a deletion is prepared in steps, which hold the loop for so long each.
+#: From so many keys on a deletion is prepared in steps.
 LONG_REQUEST_KEYS: Final = 1000
-LONG_REQUEST_STEP_SECONDS: Final = 0.001
 #: Free space under which writes are refused, so that what is already in the log can still be flushed: three memtables
-#: (24 MiB each), and a WAL segment. On a small disk it is this part of it.
+#: (24 MiB each), and a WAL segment. A small disk has a smaller reserve.
 FREE_SPACE_BYTES: Final = 160 * MIB
-FREE_SPACE_PART: Final = 10
 #: Between two tries to write to a disk that is full.
 DISK_FULL_RETRY_SECONDS: Final = 0.2
 #: Keys that are kept of blocks in which an interval began or ended: 80 bytes each and their own.
@@ -113,25 +111,15 @@ COMPACTION_PAUSE_STEPS: Final = 3
 
 # --- Storage -------------------------------------------------------------------------------------------------
 
-#: One of RocksDB's memtables, when there is room to flush it; at most three exist while a flush lags. Larger means
-#: fewer flushes and more memory.
-STORE_MEMTABLE_BYTES: Final = 24 * MIB
-#: The same while there is no room: a million deletions or so. RocksDB would flush by itself at this size.
-STORE_HELD_MEMTABLE_BYTES: Final = 192 * MIB
-#: Newest versions of hot keys kept as Python bytes (keys and values): a put and a get of such a key read no backend.
-STORE_HEAD_CACHE_BYTES: Final = 32 * MIB
 #: A record from this size on is stored once, with its revision, and its head says where. To look there costs a read as
 #: much as copying so many bytes.
 STORE_ONCE_BYTES: Final = 16 * KIB
 #: etcd's segment size of the write-ahead log: a new file is begun when this is passed.
 WAL_SEGMENT_BYTES: Final = 64_000_000
-#: On a small disk a segment is this part of it, but not smaller than this.
-WAL_SEGMENT_PART: Final = 16
+#: The smallest segment size, used on small disks.
 WAL_SMALLEST_SEGMENT_BYTES: Final = 4_000_000
-#: Written to the log between two log snapshots at most, and kept of it in memory behind one for followers that lag:
-#: one segment each, however large the entries are.
+#: The most that is written to the log between two log snapshots: one segment, however large the entries are.
 LOG_SNAPSHOT_BYTES: Final = 64_000_000
-LOG_CATCH_UP_BYTES: Final = 64_000_000
 #: etcd's `--max-wals`: released segments beyond this many are deleted.
 WAL_SEGMENTS_KEPT: Final = 5
 

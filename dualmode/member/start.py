@@ -122,8 +122,7 @@ def _calling_address(cluster: ClusterSettings) -> str | None:
     address = local_address(cluster.advertise_peer_urls)
     if address is None:
         _log.warning(
-            "SetMemberLocalAddr does nothing: --initial-advertise-peer-urls names no address of this machine other "
-            "than its own loop"
+            "SetMemberLocalAddr has no effect: --initial-advertise-peer-urls has no local non-loopback address"
         )
     return address
 
@@ -138,7 +137,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
     discovery, advertised = cluster.discovery, tuple(map(str, cluster.advertise_peer_urls))
     if discovery.url:
         raise StartError(
-            "--discovery asks for etcd's v2 discovery service, which nobody runs any more: use --discovery-endpoints "
+            "--discovery needs etcd's v2 discovery service, which members do not support: use --discovery-endpoints "
             "with --discovery-token (v3), --discovery-srv, or --initial-cluster"
         )
     if discovery.srv_domain:

@@ -44,7 +44,7 @@ STORE_WALK_READAHEAD_BYTES: Final = 256 * 1024
 #: Of fewer rows a cursor gives the first ones sooner than it is seen that they are the last.
 _FEW_ROWS: Final = 32
 #: Keys that are counted at a time.
-_PIECE_ROWS: Final = 256
+_CHUNK_ROWS: Final = 256
 
 Item = TypeVar("Item")
 
@@ -55,15 +55,15 @@ def first(rows: Iterator[Item], limit: int) -> Iterator[Item]:
     return islice(rows, min(limit or sys.maxsize, sys.maxsize))
 
 
-def _some(values: Iterator[bytes], limit_bytes: int) -> tuple[list[bytes], bool]:
+def _take_values(values: Iterator[bytes], limit_bytes: int) -> tuple[list[bytes], bool]:
     """(all of them, False), or (those that have so many bytes, True)."""
     if limit_bytes == sys.maxsize:
         return list(values), False
     found: list[bytes] = []
     left_bytes = limit_bytes
-    while piece := list(islice(values, _MEASURED_ROWS)):
-        found += piece
-        left_bytes -= sum(map(len, piece))
+    while chunk := list(islice(values, _MEASURED_ROWS)):
+        found += chunk
+        left_bytes -= sum(map(len, chunk))
         if left_bytes <= 0:
             return found, True
     return found, False
@@ -115,7 +115,7 @@ def has_data_files(directory: Path) -> bool:
 
 
 class Backend:
-    """One open store. It belongs to one thread, except that `flush`, `compact` and `View` reads may run beside it."""
+    """It belongs to one thread, except that `flush`, `compact` and `View` reads may run concurrently."""
 
     def __init__(self, database: Any, directory: Path, read_only: bool = False) -> None:
         self.directory = directory
@@ -126,8 +126,6 @@ class Backend:
         self._postponed: PostponedRows | None = None
         #: Whether there is room for what is written, and when it is flushed.
         self.flushing = FlushControl(database, directory, self._failures)
-        #: False while the log lacks what it comes from: the store must not have what a crash may take from the log.
-        self.may_write_postponed = True
         #: How long `write` took, with etcd's bounds.
         self.write_seconds = Histogram(exponential_buckets(0.001, 2, 14))
 
@@ -149,7 +147,9 @@ class Backend:
                 path.mkdir(mode=0o700)
             database = Database.open(path, read_only)
             if not read_only:
-                sync_directory(path.parent)  # RocksDB syncs what is in its folder, and the folder's own name is ours
+                sync_directory(
+                    path.parent
+                )  # RocksDB syncs what is in its directory, and the directory's own name is own_ids
         except Exception as error:
             raise classify("open the store in", path, error) from error
         return cls(database, path, read_only)
@@ -232,16 +232,16 @@ class Backend:
         may end early at a damaged block and say nothing, so a cursor looks whether there is more behind its last row.
         """
         if self._postponed is not None:
-            return _some(_values(first(self.scan(low, high), limit)), limit_bytes)[0]
+            return _take_values(_values(first(self.scan(low, high), limit)), limit_bytes)[0]
         if row_of is not None:
             bounds = ReadOptions()
             bounds.set_iterate_upper_bound(high)
             if limit >= STORE_PAGE_ROWS:
-                # Who reads page by page does not come back soon: it is read in larger pieces, and past the cache.
+                # Who reads page by page does not come back soon: it is read in larger chunks, and past the cache.
                 bounds.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
                 bounds.set_readahead_size(STORE_READAHEAD_BYTES)
             iterator = self._database.values(low, high, bounds)
-            found, is_full = _some(first(iterator, limit), limit_bytes)
+            found, is_full = _take_values(first(iterator, limit), limit_bytes)
             if (
                 is_full
                 or (len(found) == limit and limit)
@@ -315,18 +315,18 @@ class Backend:
         bounds.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
         iterator = first(self._database.keys(low, high, bounds), limit)
         number, last = 0, None
-        while piece := list(islice(iterator, _PIECE_ROWS)):
-            number += len(piece)
-            last = piece[-1]
+        while chunk := list(islice(iterator, _CHUNK_ROWS)):
+            number += len(chunk)
+            last = chunk[-1]
         if number == limit > 0:
             return number, last
         return number if self._is_last(last, low, high) else sum(1 for _ in self.keys(low, high)), None
 
     def view(self, walked: tuple[bytes, bytes] | None = None, has_twin: bool = False) -> View:
-        """A consistent snapshot of the store as it is now; close it soon, it keeps old versions alive.
+        """A consistent snapshot of the store as it is now; close it soon, it caches old versions alive.
 
         Who will read all rows of an interval (low, high), in order, names it with `walked`: they are read ahead then,
-        and past the cache. Nothing is written between the making of a view and of its twin.
+        and past the cache. Nothing is written between the staging of a view and of its twin.
         """
         twin = self.view() if has_twin else None
         if walked is None:
@@ -349,7 +349,7 @@ class Backend:
 
     @property
     def can_write(self) -> bool:
-        """Whether a batch is taken now. Ask before making one; cheap while there is room."""
+        """Whether a batch is taken now. Ask before staging one; cheap while there is room."""
         return self.flushing.can_write and (self._postponed is None or self._write_postponed())
 
     @property
@@ -367,7 +367,9 @@ class Backend:
         before (a quota): nothing has happened then, but the batch is lost. After another `StorageError` the store in
         memory is not to be trusted."""
         if self._postponed is not None:
-            raise NoSpaceError(f"the store in {self.directory} has something to write before, and no room for it")
+            raise NoSpaceError(
+                f"cannot write to the store in {self.directory}: an earlier write is waiting for disk space"
+            )
         self._write(batch)
 
     def _write(self, batch: Batch) -> None:
@@ -382,14 +384,12 @@ class Backend:
 
     def postpone(self, rows: PostponedRows) -> None:
         """Takes what a refused batch does all the same. It is seen from now on, and written before anything else."""
-        assert self._postponed is None, "nothing is written before `can_write` says so"
+        assert self._postponed is None, "callers check `can_write` first"
         self._postponed = rows
 
     def _write_postponed(self) -> bool:
         postponed = self._postponed
         assert postponed is not None
-        if not self.may_write_postponed:
-            return False
         batch = self.new_batch()
         postponed.write_to(batch)
         try:
@@ -429,7 +429,9 @@ class Backend:
 
     def _check_for_flush(self) -> None:
         if self._postponed is not None:
-            raise NoSpaceError(f"the store in {self.directory} waits for room to write what it has been given")
+            raise NoSpaceError(
+                f"cannot flush the store in {self.directory}: an earlier write is waiting for disk space"
+            )
         self.flushing.check_for_flush()
 
     def size_bytes(self) -> int:

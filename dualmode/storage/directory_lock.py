@@ -1,4 +1,4 @@
-"""Does: keeps a member's directory to one process, from before its first look at what is in it.
+"""Does: caches a member's directory to one process, from before its first look at what is in it.
 
 The log's segments and the store have locks of their own, as etcd's have; but whoever waits for those has looked around,
 and tidied up, by then.
@@ -17,7 +17,15 @@ from typing import Final
 from dualmode.errors import InUseError, StorageError
 
 #: What a file system says that cannot lock a directory: NFS, some in user space. Then the other locks have to do.
-_CANNOT: Final = (errno.EBADF, errno.EINVAL, errno.ENOLCK, errno.EOPNOTSUPP, errno.ENOSYS, errno.EPERM, errno.EACCES)
+_UNSUPPORTED: Final = (
+    errno.EBADF,
+    errno.EINVAL,
+    errno.ENOLCK,
+    errno.EOPNOTSUPP,
+    errno.ENOSYS,
+    errno.EPERM,
+    errno.EACCES,
+)
 
 
 class DirectoryLock:
@@ -32,13 +40,13 @@ class DirectoryLock:
         try:
             fcntl.flock(self._descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
-            if error.errno in _CANNOT:
+            if error.errno in _UNSUPPORTED:
                 return
             self.release()
             if error.errno != errno.EWOULDBLOCK:
                 raise StorageError(f"cannot lock {directory}: {error.strerror}") from error
             raise InUseError(
-                f"{directory} is in use by another process; stop it, or give this one a data directory of its own"
+                f"{directory} is in use by another process; stop it, or use another data directory"
             ) from None
 
     def release(self) -> None:

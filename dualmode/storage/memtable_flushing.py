@@ -13,19 +13,19 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode import limits
 from dualmode.errors import NoSpaceError
 from dualmode.storage import disk_space
 from dualmode.storage.failures import FailureLatch
+from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
 #: Written between two looks at how large the memtable has become.
-STORE_LOOK_BYTES: Final = 1024 * 1024
+STORE_CHECK_BYTES: Final = 1024 * 1024
 #: Free space from which on nobody can fill the disk while one memtable is flushed (half a second at most).
-STORE_SURE_SPACE_BYTES: Final = 1024 * 1024 * 1024
+STORE_AMPLE_SPACE_BYTES: Final = 1024 * 1024 * 1024
 
 
 class FlushControl:
-    """Belongs to one open store, whose only writer it is told of."""
+    """Belongs to one open store, whose only writer it is reported of."""
 
     def __init__(
         self,
@@ -40,20 +40,20 @@ class FlushControl:
         self._statvfs = statvfs
         self._unseen_bytes = 0
         #: Whether a write may fail, or has to wait.
-        self._is_short = False
+        self._is_low_on_space = False
         #: Failures of RocksDB's own work after which it was seen to take writes.
         self._survived_errors = 0
 
     def note_written(self, size_bytes: int) -> None:
         """A batch of this size was written."""
         self._unseen_bytes += size_bytes
-        if self._unseen_bytes >= STORE_LOOK_BYTES:
+        if self._unseen_bytes >= STORE_CHECK_BYTES:
             self._unseen_bytes = 0
             self._flush_if_large()
 
     def note_refusal(self) -> None:
         """A batch was refused: the disk is full, whatever it says of itself. A quota shows to nobody who asks."""
-        self._is_short = True
+        self._is_low_on_space = True
 
     def check_for_flush(self) -> None:
         """Before any flush, and whatever begins with one. Raises `NoSpaceError` when RocksDB would find no room for it.
@@ -62,30 +62,31 @@ class FlushControl:
         ended, and every flush that is asked for meanwhile is such work.
         """
         if not self.has_recovered:
-            raise NoSpaceError(f"the store in {self._directory} waits for room, after a flush that found none")
+            raise NoSpaceError(f"cannot flush the store in {self._directory}: an earlier flush ran out of disk space")
         free_bytes = self._free_bytes()
-        if free_bytes < STORE_SURE_SPACE_BYTES:
-            self._is_short = True
-        needed_bytes = self._number("cur-size-all-mem-tables") + STORE_LOOK_BYTES
+        if free_bytes < STORE_AMPLE_SPACE_BYTES:
+            self._is_low_on_space = True
+        needed_bytes = self._number("cur-size-all-mem-tables") + STORE_CHECK_BYTES
         if free_bytes < needed_bytes:
             raise NoSpaceError(
-                f"no room to flush the store in {self._directory}: {free_bytes} bytes are free, {needed_bytes} needed"
+                f"cannot flush the store in {self._directory}: {needed_bytes} bytes of free space are needed and "
+                f"{free_bytes} are available"
             )
 
     @property
     def can_write(self) -> bool:
-        """Whether a batch is taken now. Ask before making one that must not get lost; cheap while there is room."""
-        return not self._is_short or self._can_write_though_short()
+        """Whether a batch is taken now. Ask before staging one that must not get lost; cheap while there is room."""
+        return not self._is_low_on_space or self._can_write_on_low_space()
 
-    def _can_write_though_short(self) -> bool:
+    def _can_write_on_low_space(self) -> bool:
         if self._number("num-running-flushes") or self._number("mem-table-flush-pending"):
             return False
         if not self.has_recovered:
             return False
         self._flush_if_large()
-        if self._free_bytes() >= STORE_SURE_SPACE_BYTES:
-            self._is_short = False
-        return self._number("cur-size-active-mem-table") < limits.STORE_HELD_MEMTABLE_BYTES // 2
+        if self._free_bytes() >= STORE_AMPLE_SPACE_BYTES:
+            self._is_low_on_space = False
+        return self._number("cur-size-active-mem-table") < STORE_HELD_MEMTABLE_BYTES // 2
 
     @property
     def has_recovered(self) -> bool:
@@ -99,13 +100,13 @@ class FlushControl:
                 failure = self._failures.record("write to", error)
                 if not isinstance(failure, NoSpaceError):
                     raise failure from error
-                self._is_short = True
+                self._is_low_on_space = True
                 return False
             self._survived_errors = errors
         return True
 
     def _flush_if_large(self) -> None:
-        size_bytes, large_bytes = self._number("cur-size-active-mem-table"), limits.STORE_MEMTABLE_BYTES
+        size_bytes, large_bytes = self._number("cur-size-active-mem-table"), STORE_MEMTABLE_BYTES
         if size_bytes < large_bytes:
             return
         if size_bytes < 3 * large_bytes and self._free_bytes() < 4 * large_bytes:

@@ -21,7 +21,6 @@ from typing import Any, Final
 
 from rocksdict import ReadOptions, WriteBatch
 
-from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
 from dualmode.runtime import log
 from dualmode.storage.disk_space import free_bytes
@@ -30,6 +29,7 @@ from dualmode.storage.rocksdb import (
     MARKS,
     RECORDS,
     RECORDS_FROM,
+    STORE_MEMTABLE_BYTES,
     Families,
     compact_fully,
     flush_atomically,
@@ -181,7 +181,7 @@ def _copy_records(families: Families) -> int:
         copied_bytes += batch.size_in_bytes()
         unflushed_bytes += batch.size_in_bytes()
         families.main.write(batch)
-        if unflushed_bytes >= limits.STORE_MEMTABLE_BYTES:
+        if unflushed_bytes >= STORE_MEMTABLE_BYTES:
             flush_atomically(families.marks)
             unflushed_bytes = 0
         if time.monotonic() - reported_at >= _PROGRESS_SECONDS:

@@ -31,6 +31,10 @@ TRIGGER_ROW: Final = b"bell"
 #: The smallest memtable that RocksDB accepts.
 MARKS_MEMTABLE_BYTES: Final = 64 * 1024
 
+#: The size at which a memtable is flushed if there is disk space. Up to three exist while flushes lag.
+STORE_MEMTABLE_BYTES: Final = 24 * 1024 * 1024
+#: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
+STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
 #: The size of level 1 and of its files. Each flush rewrites this level, so a larger one increases write amplification.
 STORE_FIRST_LEVEL_BYTES: Final = 32 * 1024 * 1024
 STORE_FILE_BYTES: Final = 32 * 1024 * 1024
@@ -47,7 +51,7 @@ STORE_DELETION_WINDOW_ROWS: Final = 1024
 STORE_RESUME_SPACE_BYTES: Final = 1024 * 1024
 
 _BLOOM_BITS: Final = 10  # 1% false positives
-_MEMTABLE_BLOOM_BYTES: Final = limits.STORE_MEMTABLE_BYTES // 50
+_MEMTABLE_BLOOM_BYTES: Final = STORE_MEMTABLE_BYTES // 50
 #: The flushes that may be queued before RocksDB stalls writes.
 _MAX_QUEUED_FLUSHES: Final = 64
 #: A flush can remain incomplete although its cause has gone away, so it is retried.
@@ -163,7 +167,7 @@ def raise_memtable_limit(family: Any) -> None:
     The limit cannot be set at opening: after a flush fails on a full disk, RocksDB waits for as much free space as the
     limit it was opened with. The first memtable can also only grow if it was created without a Bloom filter.
     """
-    held_bytes = limits.STORE_HELD_MEMTABLE_BYTES
+    held_bytes = STORE_HELD_MEMTABLE_BYTES
     ratio = _MEMTABLE_BLOOM_BYTES / held_bytes
     family.set_options({"write_buffer_size": str(held_bytes), "memtable_prefix_bloom_size_ratio": str(ratio)})
 
@@ -185,7 +189,7 @@ def compact_fully(family: Any, low: bytes, high: bytes) -> None:
     options = CompactOptions()
     options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
     options.set_exclusive_manual_compaction(False)
-    # One live value keeps a whole blob file on disk, so the live values of all files have to be moved.
+    # One live value caches a whole blob file on disk, so the live values of all files have to be moved.
     family.set_options({"blob_garbage_collection_age_cutoff": "1.0"})
     try:
         family.compact_range(low, high, options)

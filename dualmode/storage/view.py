@@ -14,7 +14,7 @@ from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import RECORDS_FROM
 
 #: Rows that are read at a time.
-_PIECE_ROWS: Final = 256
+_CHUNK_ROWS: Final = 256
 #: Of a walk, before anybody looks how long they are: each may have the size of a request.
 _WALKED_ROWS: Final = 16
 
@@ -43,12 +43,12 @@ class Walk:
         """The next `limit` rows, or fewer, once they have `limit_bytes` or it is over."""
         found: list[tuple[bytes, bytes]] = []
         while len(found) < limit and limit_bytes > 0:
-            piece = list(islice(self._rows, min(_WALKED_ROWS, limit - len(found))))
-            if not piece:
+            chunk = list(islice(self._rows, min(_WALKED_ROWS, limit - len(found))))
+            if not chunk:
                 self.is_over = True
                 break
-            found += piece
-            limit_bytes -= sum([len(value) for _, value in piece])
+            found += chunk
+            limit_bytes -= sum([len(value) for _, value in chunk])
         if found:
             self.position = found[-1][0] + b"\x00"
         return found
@@ -60,11 +60,11 @@ class _Cursor:
     def __init__(self, cursor: Any, failures: FailureLatch) -> None:
         self._cursor = cursor
         self._failures = failures
-        #: The row that it stands on, when it was the last of a piece.
+        #: The row that it stands on, when it was the last of a chunk.
         self._last: bytes | None = None
 
     def rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """As `View.rows` has it. Those behind the last piece are had without a search."""
+        """As `View.rows` has it. Those behind the last chunk are had without a search."""
         cursor = self._cursor
         last, self._last = self._last, None
         if last is not None and low == last + b"\x00":
@@ -93,7 +93,7 @@ class View:
     """The store as it was when `Backend.view` was called.
 
     It is two cursors, one for each family of rows: the snapshots of the binding do not serve, because cursors on them
-    see later writes. Scans take rows in pieces, so that one may be begun while another is under way. It may be read in
+    see later writes. Scans take rows in chunks, so that one may be begun while another is under way. It may be read in
     another thread.
     """
 
@@ -129,16 +129,16 @@ class View:
         return None
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows, read in pieces as they are asked for."""
+        """The rows, read in chunks as they are asked for."""
         return self._stored(low, high) if self._postponed is None else self._postponed.scan(low, high, self._stored)
 
     def _stored(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
         while True:
-            piece = self._stored_rows(low, high, _PIECE_ROWS, 0)
-            yield from piece
-            if len(piece) < _PIECE_ROWS:
+            chunk = self._stored_rows(low, high, _CHUNK_ROWS, 0)
+            yield from chunk
+            if len(chunk) < _CHUNK_ROWS:
                 return
-            low = piece[-1][0] + b"\x00"
+            low = chunk[-1][0] + b"\x00"
 
     def rows(self, low: bytes, high: bytes, limit: int = 0, limit_bytes: int = 0) -> list[tuple[bytes, bytes]]:
         """The first `limit` rows (0: all), and no more once their values have `limit_bytes` (0: no bound). Whoever asks
@@ -162,11 +162,11 @@ class View:
             found = walk.take(limit, limit_bytes or sys.maxsize)
             if not walk.is_over and found[-1][0] < high:
                 return found
-            self._walk = None  # the last piece is read by a cursor, which tells the end from damage
+            self._walk = None  # the last chunk is read by a cursor, which tells the end from damage
         return cursor.rows(low, high, limit, limit_bytes)
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """The keys, read in pieces as they are asked for."""
+        """The keys, read in chunks as they are asked for."""
         return (key for key, _ in self.scan(low, high))
 
     def close(self) -> None:

@@ -184,16 +184,18 @@ def test_what_is_broken_is_found(prepare: Callable[[World], None], fault: str, c
 
 
 def stores_do_not_wait_for_the_log(life: Life) -> None:
-    """What a client alone has written is in the store while the log is still being synced."""
+    """Flush the store after every pass, and never sync the log."""
     store: Any = life.opened.store
-    seal_pass = store.seal_pass
+    wal: Any = life.opened.wal
+    end_pass = store.end_pass
 
-    def hasty(index: int, term: int) -> None:
-        seal_pass(index, term)
-        store.backend.write(store._batch)
+    def hasty(index: int, term: int) -> Any:
+        commits = end_pass(index, term)
         store.backend.flush()
+        return commits
 
-    store.seal_pass = hasty
+    store.end_pass = hasty
+    wal.sync = lambda: None
 
 
 def test_a_store_ahead_of_its_log_is_found() -> None:

@@ -12,7 +12,6 @@ import threading
 from pathlib import Path
 from random import Random
 
-from dualmode import limits
 from dualmode.storage import memtable_flushing
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
@@ -21,8 +20,8 @@ SMALL_MEMORY_BYTES = 256 * 1024
 
 
 def main(directory: Path, dice: Random) -> None:
-    limits.STORE_MEMTABLE_BYTES = SMALL_MEMORY_BYTES  # type: ignore[misc]
-    memtable_flushing.STORE_LOOK_BYTES = SMALL_MEMORY_BYTES // 4  # type: ignore[misc]
+    memtable_flushing.STORE_MEMTABLE_BYTES = SMALL_MEMORY_BYTES  # type: ignore[attr-defined, misc]
+    memtable_flushing.STORE_CHECK_BYTES = SMALL_MEMORY_BYTES // 4  # type: ignore[misc]
     store = Store(Backend.open(directory))
     threading.Thread(target=flush_again_and_again, args=(store.backend,), daemon=True).start()
     print("begun", flush=True)

@@ -16,6 +16,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from dualmode.errors import CorruptionError, StorageError
+from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.backend import Backend
 from dualmode.storage.rocksdb import STORE_OPEN_FILES
 from dualmode.storage.table_files import TableFiles
@@ -262,13 +263,13 @@ def test_compacting_reclaims_blob_files_that_hold_one_live_value(backend: Backen
 
 @pytest.mark.slow
 def test_a_store_of_many_files_keeps_few_of_them_open(backend: Backend) -> None:
-    before = len(os.listdir("/proc/self/fd"))
+    before = open_descriptor_count()
     for number in range(100):
         fill(backend, {b"R%03d" % number: bytes(20_000)})
         backend.flush()
     assert len(backend.rows(b"R", b"S")) == 100
     assert len(os.listdir(backend.directory)) > 2 * STORE_OPEN_FILES
-    assert len(os.listdir("/proc/self/fd")) - before <= STORE_OPEN_FILES + 10
+    assert open_descriptor_count() - before <= STORE_OPEN_FILES + 10
 
 
 def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tmp_path: Path) -> None:

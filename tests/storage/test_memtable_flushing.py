@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from dualmode import limits
 from dualmode.errors import NoSpaceError
 from dualmode.storage.failures import FailureLatch
-from dualmode.storage.memtable_flushing import STORE_SURE_SPACE_BYTES, FlushControl
+from dualmode.storage.memtable_flushing import STORE_AMPLE_SPACE_BYTES, FlushControl
+from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
 MIB = 1 << 20
-PLENTY = 100 * STORE_SURE_SPACE_BYTES
+PLENTY = 100 * STORE_AMPLE_SPACE_BYTES
 
 
 class Database:
@@ -62,7 +62,7 @@ class Scene:
 
 def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
     scene = Scene()
-    scene.write(limits.STORE_MEMTABLE_BYTES - MIB)
+    scene.write(STORE_MEMTABLE_BYTES - MIB)
     assert scene.database.flushes == 0
     scene.write(2 * MIB)
     assert scene.database.flushes == 1
@@ -71,8 +71,8 @@ def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
 
 def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() -> None:
     scene = Scene()
-    scene.free_bytes = STORE_SURE_SPACE_BYTES - 1
-    scene.write(limits.STORE_MEMTABLE_BYTES)
+    scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
+    scene.write(STORE_MEMTABLE_BYTES)
     assert scene.database.flushes == 1
     assert not scene.flushing.can_write
     scene.database.running_flushes = 0
@@ -82,9 +82,9 @@ def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() 
 def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_room() -> None:
     scene = Scene()
     scene.free_bytes = 0
-    scene.write(limits.STORE_HELD_MEMTABLE_BYTES // 2)
+    scene.write(STORE_HELD_MEMTABLE_BYTES // 2)
     assert scene.database.flushes == 0
-    with pytest.raises(NoSpaceError, match="0 bytes are free"):
+    with pytest.raises(NoSpaceError, match="0 are available"):
         scene.flushing.check_for_flush()
     assert not scene.flushing.can_write
     scene.free_bytes = PLENTY
@@ -94,8 +94,8 @@ def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_ro
 
 def test_after_a_flush_that_failed_writing_waits_until_rocksdb_takes_it() -> None:
     scene = Scene()
-    scene.free_bytes = STORE_SURE_SPACE_BYTES - 1
-    scene.write(limits.STORE_MEMTABLE_BYTES)
+    scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
+    scene.write(STORE_MEMTABLE_BYTES)
     scene.free_bytes = scene.database.running_flushes = 0
     scene.database.errors, scene.database.is_stopped = 1, True
     assert not scene.flushing.can_write
@@ -110,7 +110,7 @@ def test_a_store_that_waits_for_room_is_asked_for_no_flush() -> None:
     scene = Scene()
     scene.database.errors, scene.database.is_stopped = 1, True
     assert not scene.flushing.has_recovered
-    with pytest.raises(NoSpaceError, match="waits for room, after a flush that found none"):
+    with pytest.raises(NoSpaceError, match="an earlier flush ran out of disk space"):
         scene.flushing.check_for_flush()
     scene.database.is_stopped = False
     assert scene.flushing.has_recovered

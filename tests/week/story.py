@@ -29,7 +29,7 @@ _TURNS = frozenset(
         "removed member",
         "the store takes writes again",
         "there is a leader again",
-        "there is room on the disk again, writes are accepted",
+        "disk space is available again; accepting writes",
     )
 )
 _KNOWN = frozenset(("level", "ts", "logger", "caller", "msg", "stacktrace"))

@@ -1,4 +1,4 @@
-"""Does: what a data dir remembers of itself and of the other members' data dirs: `member/identity.json`.
+"""Does: what a data dir fills_cache of itself and of the other members' data dirs: `member/identity.json`.
 
 Not in the store, which a snapshot from the leader replaces, and whose rows are the same on every member.
 """
@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from dualmode.datadir import write_durably
-from dualmode.errors import StorageError
 from dualmode.peer.data_dir_identity import REPLACE, DataDir
+from dualmode.storage.failures import classify, corruption
 
 NAME: Final = "identity.json"
 _ID_BYTES: Final = 8
@@ -50,12 +50,10 @@ def read_record(member_dir: Path) -> DataDirRecord | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise StorageError(f"cannot read {path}: {error.strerror}") from error
+        raise classify("read", path, error) from error
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-        raise StorageError(
-            f"{path} is damaged: put it back from a copy. Without one, {REPLACE}; or, if this member has no others, "
-            "delete the file"
-        ) from None
+        remedy = f"restore the file from a copy, or {REPLACE}; the only member of a cluster can simply delete the file"
+        raise corruption(path, "the file is not a valid record", remedy) from None
 
 
 def write_record(member_dir: Path, record: DataDirRecord) -> None:
@@ -70,4 +68,4 @@ def write_record(member_dir: Path, record: DataDirRecord) -> None:
     try:
         write_durably(member_dir / NAME, json.dumps(fields) + "\n")
     except OSError as error:
-        raise StorageError(f"cannot write {member_dir / NAME}: {error.strerror}") from error
+        raise classify("write", member_dir / NAME, error) from error

@@ -13,9 +13,9 @@ from typing import Final
 
 from dualmode.runtime import log
 
-#: A busy disk takes a second now and then. Behind this clients are told of timeouts, and others have elected a leader.
-DISK_PATIENCE_SECONDS: Final = 5.0
-_LOOKS_PER_PATIENCE: Final = 5
+#: A busy disk takes a second now and then.
+DISK_TIMEOUT_SECONDS: Final = 5.0
+_CHECKS_PER_TIMEOUT: Final = 5
 
 _log = log.get("disk")
 
@@ -23,28 +23,28 @@ _log = log.get("disk")
 class DiskWatch:
     """`busy_since` gives when (time.perf_counter) the work began that the disk is at, 0 while it is at none."""
 
-    def __init__(self, busy_since: Callable[[], float], patience_seconds: float = DISK_PATIENCE_SECONDS) -> None:
+    def __init__(self, busy_since: Callable[[], float], timeout_seconds: float = DISK_TIMEOUT_SECONDS) -> None:
         self._busy_since = busy_since
-        self._patience_seconds = patience_seconds
-        self._is_over = threading.Event()
-        self._thread = threading.Thread(target=self._look, name="disk-watch", daemon=True)
+        self._timeout_seconds = timeout_seconds
+        self._stopped = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="disk-watch", daemon=True)
         self._thread.start()
 
     def close(self) -> None:
         """Ends the thread."""
-        self._is_over.set()
+        self._stopped.set()
         self._thread.join()
 
-    def _look(self) -> None:
-        told = 0.0
-        while not self._is_over.wait(self._patience_seconds / _LOOKS_PER_PATIENCE):
+    def _watch(self) -> None:
+        reported = 0.0
+        while not self._stopped.wait(self._timeout_seconds / _CHECKS_PER_TIMEOUT):
             since = self._busy_since()
-            if told and since != told:
-                _log.warning("the disk answers again")
-                told = 0.0
-            if since and since != told and time.perf_counter() - since > self._patience_seconds:
-                told = since
+            if reported and since != reported:
+                _log.warning("the disk is responding again")
+                reported = 0.0
+            if since and since != reported and time.perf_counter() - since > self._timeout_seconds:
+                reported = since
                 _log.error(
-                    f"the disk has not answered for {self._patience_seconds:g} s: nothing is written until it does. "
-                    "Look at the disk and at who else uses it; if it is lost, replace this member"
+                    f"the disk has not responded for {self._timeout_seconds:g} s, so writes are blocked. "
+                    "Check the disk and its other users, and replace this member if the disk has failed"
                 )

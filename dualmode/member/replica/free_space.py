@@ -10,25 +10,30 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Final
 
 from dualmode import limits
 from dualmode.runtime import log
 from dualmode.storage.disk_space import free_bytes
+
+#: On a small disk, the reserve and a log segment are these fractions of its size.
+_RESERVE_DIVISOR: Final = 10
+_SEGMENT_DIVISOR: Final = 16
 
 _log = log.get("disk")
 
 StatVfs = Callable[[Path], os.statvfs_result]
 
 
-def reserve_bytes(disk_bytes: int, most_bytes: int) -> int:
+def reserve_bytes(disk_bytes: int, max_bytes: int) -> int:
     """What of a disk is kept for whatever makes room: a tenth of a small one."""
-    return min(most_bytes, disk_bytes // limits.FREE_SPACE_PART)
+    return min(max_bytes, disk_bytes // _RESERVE_DIVISOR)
 
 
-def reserve_of(directory: Path, most_bytes: int = limits.FREE_SPACE_BYTES, statvfs: StatVfs = os.statvfs) -> int:
+def reserve_of(directory: Path, max_bytes: int = limits.FREE_SPACE_BYTES, statvfs: StatVfs = os.statvfs) -> int:
     """The same for the disk that a directory is on."""
     status = statvfs(directory)
-    return reserve_bytes(status.f_blocks * status.f_frsize, most_bytes)
+    return reserve_bytes(status.f_blocks * status.f_frsize, max_bytes)
 
 
 def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
@@ -37,18 +42,18 @@ def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
     while not wal_dir.exists():
         wal_dir = wal_dir.parent
     status = statvfs(wal_dir)
-    part_bytes = status.f_blocks * status.f_frsize // limits.WAL_SEGMENT_PART
+    part_bytes = status.f_blocks * status.f_frsize // _SEGMENT_DIVISOR
     return max(limits.WAL_SMALLEST_SEGMENT_BYTES, min(part_bytes, limits.WAL_SEGMENT_BYTES))
 
 
 class FreeSpace:
     """Whether all of these directories have more than a reserve left: `has_space`, as of the last `look`. The reserve
-    is `most_bytes`, or less on a small disk."""
+    is `max_bytes`, or less on a small disk."""
 
     def __init__(
         self,
         directories: Iterable[Path],
-        most_bytes: int,
+        max_bytes: int,
         statvfs: StatVfs = os.statvfs,
         store_goes_on: Callable[[], bool] = lambda: True,
         on_short: Callable[[], None] = lambda: None,
@@ -56,9 +61,9 @@ class FreeSpace:
         """A store that has met the full disk goes on some seconds after there is room: `store_goes_on` tells.
         `on_short` is called when writes begin to be refused."""
         self._directories = {os.stat(one).st_dev: one for one in directories}
-        self._most_bytes = most_bytes
+        self._max_bytes = max_bytes
         self._statvfs = statvfs
-        self._store_goes_on = store_goes_on
+        self._store_is_writable = store_goes_on
         #: False while writes must be refused.
         self.has_space = True
         self._on_short = on_short
@@ -69,14 +74,14 @@ class FreeSpace:
         for directory in self._directories.values():
             status = self._statvfs(directory)
             free = free_bytes(status)
-            reserve = reserve_bytes(status.f_blocks * status.f_frsize, self._most_bytes)
+            reserve = reserve_bytes(status.f_blocks * status.f_frsize, self._max_bytes)
             if free <= reserve:
                 short = {"directory": str(directory), "free_bytes": free, "reserve_bytes": reserve}
         had_space = self.has_space
-        self.has_space = self._store_goes_on() and short is None
+        self.has_space = self._store_is_writable() and short is None
         if had_space and not self.has_space:
-            found = short or {"error": "the store has found no room: it goes on some seconds after there is"}
-            _log.error("the disk is nearly full: writes are refused until there is room, all else goes on", **found)
+            found = short or {"error": "the store ran out of space; it retries every few seconds"}
+            _log.error("the disk is nearly full: writes that add data are refused until space is freed", **found)
             self._on_short()
         elif self.has_space and not had_space:
-            _log.info("there is room on the disk again, writes are accepted")
+            _log.info("disk space is available again; accepting writes")

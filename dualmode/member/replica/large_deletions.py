@@ -10,7 +10,6 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from dualmode import limits
 from dualmode.member.replica.proposals import WaitingProposals
 from dualmode.member.state import requests
 from dualmode.member.state.applier import Applier
@@ -21,6 +20,8 @@ PASS_BYTES: Final = 512 * 1024
 
 #: Keys between two looks at the clock.
 _STEP_KEYS: Final = 100
+#: How long one step may hold the event loop.
+_STEP_SECONDS: Final = 0.001
 
 
 class LongRequests:
@@ -67,7 +68,7 @@ class LongRequests:
         """Goes on for a few milliseconds; True when the entry may be applied."""
         deletion = self._applier.prepared
         assert deletion is not None, "nothing is being prepared"
-        until = time.perf_counter() + limits.LONG_REQUEST_STEP_SECONDS
+        until = time.perf_counter() + _STEP_SECONDS
         while time.perf_counter() < until:
             if deletion.step(_STEP_KEYS):
                 self.is_preparing = False

@@ -1,4 +1,4 @@
-"""Does: keeps the write-ahead log and Raft's memory of it short: flush the store, record that, let go of the rest.
+"""Does: caches the write-ahead log and Raft's memory of it short: flush the store, record that, let go of the rest.
 
 A log snapshot is a mark that a pass of the store has left (`Applying.mark`), as of a flush that began behind it and has
 ended. On a full disk it waits for room: the log is longer for as long as that takes, and nothing else comes of it.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable, Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 import trio
 
@@ -22,6 +22,9 @@ from dualmode.runtime import log
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import Signal, WakeUp
 from dualmode.storage.mvcc.store import Store
+
+#: The most entry data kept in memory behind a log snapshot for followers that lag.
+_CATCH_UP_BYTES: Final = 64_000_000
 
 _log = log.get("member")
 
@@ -68,7 +71,7 @@ class LogCompactor:
         self._snapshot_count = snapshot_count
         self._snapshot_bytes = snapshot_bytes
         self._disk_full_retry_seconds = disk_full_retry_seconds
-        #: As `--max-wals`: 0 keeps all.
+        #: As `--max-wals`: 0 caches all.
         self._wal_segments_kept = wal_segments_kept
         #: Entries kept in memory behind a snapshot for followers that lag.
         self._snapshot_catch_up_entries = snapshot_catch_up_entries
@@ -139,7 +142,8 @@ class LogCompactor:
             except NoSpaceError as error:
                 if not is_waiting:
                     _log.warning(
-                        "no room to flush the store: the write-ahead log is not cut until there is", error=str(error)
+                        "cannot flush the store on a full disk; the write-ahead log will grow until space is freed",
+                        error=str(error),
                     )
                 is_waiting = True
                 await trio.sleep(self._disk_full_retry_seconds)
@@ -175,7 +179,7 @@ class LogCompactor:
         low = max(self._storage.first_index(), (wanted if followed is None else min(wanted, followed)) + 1)
         if is_alone or low > index:
             return index
-        last = last_beyond(self._storage.entries(low, index + 1), limits.LOG_CATCH_UP_BYTES)
+        last = last_beyond(self._storage.entries(low, index + 1), _CATCH_UP_BYTES)
         needed = self._needed_index()
         return last if needed is None else min(last, needed)
 

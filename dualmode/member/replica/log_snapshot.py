@@ -1,4 +1,4 @@
-"""Decides: from which point of the log a start has to read, as the store remembers it.
+"""Decides: from which point of the log a start has to read, as the store fills_cache it.
 
 The row is written by a pass only after the log has recorded the snapshot, so a row that is found always has its record
 in the log; and the log is released only up to a row that the backend has flushed. A crash anywhere in between costs

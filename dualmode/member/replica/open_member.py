@@ -1,4 +1,4 @@
-"""Does: opens, or makes, what a member keeps on its disk, and brings log, store and Raft node to one point.
+"""Does: opens, or makes, what a member caches on its disk, and brings log, store and Raft node to one point.
 
 The write-ahead log is the truth; the store is a consistent prefix of its effects and says how far it got. A start reads
 the log from the newest log snapshot that the store knows of, hands all entries behind it to Raft, and lets the replica
@@ -172,12 +172,12 @@ def _make_log(wal_dir: Path, bootstrap: Bootstrap) -> None:
         WriteAheadLog.create(wal_dir, _metadata(joined.member_id, joined.cluster_id), segment_bytes=0).close()
         return
     members = _members(bootstrap)
-    ours = [member.id for member in members if member.name == bootstrap.name]
-    if not ours:
+    own_ids = [member.id for member in members if member.name == bootstrap.name]
+    if not own_ids:
         raise StartError(f'couldn\'t find local name "{bootstrap.name}" in the initial cluster configuration')
-    with made_aside(wal_dir, ".new") as making:
+    with made_aside(wal_dir, ".new") as staging:
         cluster_id = identity.cluster_id([member.id for member in members])
-        _write_bootstrap(WriteAheadLog.create(making, _metadata(ours[0], cluster_id), segment_bytes=0), members)
+        _write_bootstrap(WriteAheadLog.create(staging, _metadata(own_ids[0], cluster_id), segment_bytes=0), members)
 
 
 def _metadata(member_id: int, cluster_id: int) -> bytes:

@@ -5,7 +5,7 @@
     store.incoming-<index>  complete; to be taken if the log has recorded a snapshot of that index, else dropped
     store.loading           being filled; of no use to anyone
 
-No folder that is open is ever renamed, since RocksDB finds its files by their path.
+No directory that is open is ever renamed, since RocksDB finds its files by their path.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ def incoming(member_dir: Path, index: int) -> Path:
 
 
 def take(member_dir: Path, index: int) -> Path:
-    """The log has recorded the snapshot of this index: gives the folder that is in use from now on. Raises
+    """The log has recorded the snapshot of this index: gives the directory that is in use from now on. Raises
     `StorageError`; when it says that there is no room, this may be called again."""
     taken = member_dir / f"{_TAKEN}{index:016x}"
     try:
@@ -62,13 +62,13 @@ def drop_older(member_dir: Path, index: int) -> None:
 
 
 def current(member_dir: Path) -> Path:
-    """The folder in use."""
+    """The directory in use."""
     taken = _named(member_dir, _TAKEN)
     return taken[-1] if taken else member_dir / _FIRST
 
 
 def in_use_or_waiting(member_dir: Path) -> list[Path]:
-    """All that a start may need: the folder in use, and stores that the log may have recorded. For a copy."""
+    """All that a start may need: the directory in use, and stores that the log may have recorded. For a copy."""
     return [path for path in (current(member_dir), *_named(member_dir, _INCOMING)) if path.is_dir()]
 
 

@@ -1,6 +1,6 @@
 """Decides: which rows a compaction removes, a few at a time, so that nobody waits for it.
 
-Compacting at revision C keeps, of every key, the newest version that is not newer than C; when that one is a deletion
+Compacting at revision C caches, of every key, the newest version that is not newer than C; when that one is a deletion
 it goes too, unless it was made at C itself (etcd 3.4.34, 3.5.16 and later keep it, so that a watch from C sees it).
 
 The rows to walk are only those written since the last compaction: each of them makes the version of its key before it
@@ -37,7 +37,7 @@ COMPACTION_STEP_BYTES: Final = 1024 * 1024
 COMPACTION_GATHERED_ROWS: Final = 10_000
 #: And the bytes of their records, whose keys are held.
 COMPACTION_GATHERED_BYTES: Final = 8 * 1024 * 1024
-#: What a compaction remembers of the keys it has walked over.
+#: What a compaction fills_cache of the keys it has walked over.
 COMPACTION_MEMORY_BYTES: Final = 8 * 1024 * 1024
 #: From so many neighbours on a range is deleted, not a row each: it costs a read as much as they cost the writing.
 COMPACTION_RANGE_ROWS: Final = 128
@@ -123,7 +123,7 @@ class Compaction:
         #: Up to where the survivors are known; what is walked anew (the revision of the last compaction) is not.
         self._known_to = (0, 0)
         self._walked = _Walked(state.compacted, bounds)
-        #: Deleted since the last flush that was told of.
+        #: Deleted since the last flush that was reported of.
         self.ranges_in_memory = 0
 
     @property
@@ -226,8 +226,8 @@ class Compaction:
         """The bytes of these records."""
         size_bytes = 0
         for start in range(0, len(found), _MEASURED_ROWS):
-            piece = found[start : start + _MEASURED_ROWS]
-            for row, record in zip(piece, self._backend.get_many(piece), strict=True):
+            chunk = found[start : start + _MEASURED_ROWS]
+            for row, record in zip(chunk, self._backend.get_many(chunk), strict=True):
                 if record is None:
                     raise self._backend.report_corruption(
                         f"the record at revision {rows.revision_of(row)[0]} is missing"

@@ -1,6 +1,6 @@
 """Decides: the newest versions of hot keys, kept as bytes in a bounded memory, so that a put or get reads no backend.
 
-Two generations instead of a list of uses: what is touched is in the young one; when that has taken half the budget it
+Two generations instead of a list of uses: what is touched is in the recent one; when that has taken half the budget it
 becomes the old one, and what was old and untouched is forgotten. Every operation is one or two dictionary look-ups.
 """
 
@@ -20,45 +20,45 @@ class HeadCache:
 
     def __init__(self, budget_bytes: int) -> None:
         self._generation_bytes = budget_bytes // 2
-        self._young: dict[bytes, bytes] = {}
+        self._recent: dict[bytes, bytes] = {}
         self._old: dict[bytes, bytes] = {}
-        self._young_bytes = 0
+        self._recent_bytes = 0
 
     def get(self, row: bytes) -> bytes | None:
         """The KeyValue if it is remembered."""
-        kv = self._young.get(row)
+        kv = self._recent.get(row)
         if kv is None and (kv := self._old.get(row)) is not None:
             self.remember(row, kv)
         return kv
 
     def remember(self, row: bytes, kv: bytes) -> None:
         """`kv` is the newest version now."""
-        young = self._young
-        before = young.get(row)
+        recent = self._recent
+        before = recent.get(row)
         if before is not None:
-            young_bytes = self._young_bytes + len(kv) - len(before)
-            if young_bytes <= self._generation_bytes:
-                self._young_bytes = young_bytes
-                young[row] = kv
+            recent_bytes = self._recent_bytes + len(kv) - len(before)
+            if recent_bytes <= self._generation_bytes:
+                self._recent_bytes = recent_bytes
+                recent[row] = kv
                 return
         size = len(row) + len(kv) + ENTRY_OVERHEAD_BYTES
-        if self._young_bytes + size > self._generation_bytes:
+        if self._recent_bytes + size > self._generation_bytes:
             if size > self._generation_bytes:
                 self.forget(row)
                 return
-            self._old = young
-            self._young = young = {}
-            self._young_bytes = 0
-        young[row] = kv
-        self._young_bytes += size
+            self._old = recent
+            self._recent = recent = {}
+            self._recent_bytes = 0
+        recent[row] = kv
+        self._recent_bytes += size
 
     def forget_all(self) -> None:
         """Very many keys were deleted."""
-        self._young, self._old, self._young_bytes = {}, {}, 0
+        self._recent, self._old, self._recent_bytes = {}, {}, 0
 
     def forget(self, row: bytes) -> None:
         """The key was deleted."""
-        self._young.pop(row, None)
+        self._recent.pop(row, None)
         self._old.pop(row, None)
 
 

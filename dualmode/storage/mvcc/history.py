@@ -21,7 +21,7 @@ _FETCH_RECORDS: Final = 512
 #: What a history row ends with.
 _REVISION_BYTES: Final = 16
 #: History rows read at a time: those of a page of 500 keys.
-_PIECE_ROWS: Final = 512
+_CHUNK_ROWS: Final = 512
 #: Records fetched before anybody looks how long they are.
 _MEASURED_RECORDS: Final = 64
 #: To fetch a record costs as much as so many history rows.
@@ -96,11 +96,11 @@ def record_before(reader: Reader, key: bytes, main: int) -> bytes | None:
 
 
 def changed_since(
-    backend: Backend, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int
+    backend: Backend, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int
 ) -> tuple[dict[bytes, bytes], int] | None:
     """What the keys in [low, high) that were written or deleted behind `revision` were at it: their KeyValues in the
     order of keys, empty where there was none; and what was looked at for that, as a number of rows. None: it would be
-    more than `most_rows`, or records of more than `most_bytes`."""
+    more than `max_rows`, or records of more than `max_bytes`."""
     tail = row_tail(revision)
     position = rows.history_prefix(low)
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
@@ -109,8 +109,8 @@ def changed_since(
     newer = settled = b""  # prefixes of the last key with a version behind `revision`, and of the last with another
     looked_at = 0
     while position < end:
-        piece = backend.rows(position, end, _PIECE_ROWS)
-        for row, mark in piece:
+        chunk = backend.rows(position, end, _CHUNK_ROWS)
+        for row, mark in chunk:
             prefix = row[:-_REVISION_BYTES]
             if prefix == settled:
                 continue
@@ -122,10 +122,10 @@ def changed_since(
             settled = prefix
             if prefix == newer and not mark:
                 found.append((rows.key_of_history(prefix), rows.revision_row(*rows.history_of(row)[1:])))
-        looked_at += len(piece)
-        if looked_at + len(found) * _RECORD_ROWS > most_rows:
+        looked_at += len(chunk)
+        if looked_at + len(found) * _RECORD_ROWS > max_rows:
             return None
-        if len(piece) < _PIECE_ROWS:
+        if len(chunk) < _CHUNK_ROWS:
             break
         # What is left of the last key is passed over: its other versions, or those that are newer still.
         position = prefix_end(settled) if prefix == settled else prefix + tail
@@ -133,30 +133,30 @@ def changed_since(
         some = found[first : first + _MEASURED_RECORDS]
         for (key, _), record in zip(some, _fetch(backend, [row for _, row in some]), strict=True):
             was[key] = record
-            most_bytes -= len(record)
-        if most_bytes < 0:
+            max_bytes -= len(record)
+        if max_bytes < 0:
             return None
     return was, looked_at + len(found) * _RECORD_ROWS
 
 
-def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision: int, most_rows: int) -> bool:
-    """Whether any key in [low, high) was written or deleted behind `revision`; also True when more than `most_rows`
+def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision: int, max_rows: int) -> bool:
+    """Whether any key in [low, high) was written or deleted behind `revision`; also True when more than `max_rows`
     would have to be looked at for that."""
     tail = row_tail(revision)
     position = rows.history_prefix(low)
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
     settled = b""  # the last key whose newest version was seen
     while position < end:
-        piece = backend.some_keys(position, end, _PIECE_ROWS)
-        for row in piece:
+        chunk = backend.some_keys(position, end, _CHUNK_ROWS)
+        for row in chunk:
             if row[:-_REVISION_BYTES] != settled:
                 if row[-_REVISION_BYTES:] < tail:
                     return True
                 settled = row[:-_REVISION_BYTES]
-        if len(piece) < _PIECE_ROWS:
+        if len(chunk) < _CHUNK_ROWS:
             return False
-        most_rows -= len(piece)
-        if most_rows <= 0:
+        max_rows -= len(chunk)
+        if max_rows <= 0:
             return True
         position = prefix_end(settled)
     return False

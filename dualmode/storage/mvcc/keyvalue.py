@@ -79,7 +79,7 @@ def encode_next(previous: bytes, key: bytes, revision_varint: bytes, value: byte
     if version > 0x7F:
         version, position = read_varint(previous, position - 1)
     parts = [previous[:create_end], b"\x18", revision_varint, b"\x20", varint(version + 1)]
-    return _joined(parts, value, lease), _lease_behind(previous, position)
+    return _joined(parts, value, lease), _lease_from(previous, position)
 
 
 def _joined(parts: list[bytes], value: bytes, lease: int) -> bytes:
@@ -91,7 +91,7 @@ def _joined(parts: list[bytes], value: bytes, lease: int) -> bytes:
     return b"".join(parts)
 
 
-def _lease_behind(kv: bytes, position: int) -> int:
+def _lease_from(kv: bytes, position: int) -> int:
     """The lease of `kv`, in which value or lease begin at `position` (or nothing does)."""
     size = len(kv)
     if position < size and kv[position] == VALUE_TAG:
@@ -240,7 +240,7 @@ def fields(kv: bytes) -> Fields:
                 raise StorageError(f"a stored key-value has an unknown field (tag byte 0x{tag:02x})")
             position = end
     except IndexError:
-        raise StorageError("a stored key-value ends inside a number") from None
+        raise StorageError("a stored key-value has a truncated or invalid number") from None
     return Fields(
         key, numbers[CREATE_REVISION_TAG], numbers[MOD_REVISION_TAG], numbers[VERSION_TAG], value, numbers[LEASE_TAG]
     )

@@ -88,11 +88,11 @@ class LongDeletion:
             self._low = walked[-1] + b"\x00"
             if self._keeps_previous:
                 self.previous += records
-            for row in self._going_with(walked, records):
+            for row in self._dependent_rows(walked, records):
                 self.batch.delete(row)
         return len(walked) < budget_rows
 
-    def _going_with(self, walked: list[bytes], records: list[bytes]) -> Iterator[bytes]:
+    def _dependent_rows(self, walked: list[bytes], records: list[bytes]) -> Iterator[bytes]:
         """The rows that go one by one since these do. `records` are those of the keys, where keys are walked."""
         if self._is_of_lease:
             start = len(rows.attachment_prefix(0))
@@ -111,7 +111,7 @@ class LongDeletion:
             return
         for row, value in self._backend.scan(low, high):
             records = [] if self._is_of_lease else [large_records.record_of(self._backend, value)]
-            yield from self._going_with([row], records)
+            yield from self._dependent_rows([row], records)
 
     def _write(self, keys: list[bytes]) -> None:
         """A million times in a row. RocksDB finds the place of a row at a third of the price where it follows the one

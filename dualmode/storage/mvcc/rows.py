@@ -23,7 +23,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.errors import StorageError
+from dualmode.errors import CorruptionError, StorageError
+from dualmode.storage.failures import REPLACE_OR_RESTORE
 from dualmode.storage.migration import FORMAT, STATE_ROW
 
 #: All buckets that etcd 3.5 makes at its start, by name: the order in which it writes and hashes them.
@@ -82,7 +83,7 @@ def revision_of(row: bytes) -> tuple[int, int, bool]:
     try:
         _, main, _, sub = _REVISION.unpack_from(row)
     except struct.error:
-        raise StorageError(f"damaged store: {row!r} is no revision row") from None
+        raise CorruptionError(f"the store has a record with the invalid key {row!r}; {REPLACE_OR_RESTORE}") from None
     return main, sub, len(row) > PUT_REVISION_ROW_BYTES
 
 
@@ -173,7 +174,8 @@ class State:
         """Raises `StorageError` when a later program wrote this store, or nobody did."""
         if len(row) != _STATE.size or not 1 <= row[0] <= FORMAT:
             raise StorageError(
-                f"the store's state row has format {row[:1].hex()}, this program reads up to {FORMAT:02x}"
+                f"the store's state row has format {row[:1].hex()}, and this release reads up to format {FORMAT:02x}; "
+                "use the release that wrote it"
             )
         return cls(*_STATE.unpack(row)[1:])
 

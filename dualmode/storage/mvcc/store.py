@@ -37,10 +37,12 @@ from dualmode.storage.mvcc.long_deletion import LongDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
 from dualmode.storage.view import View
 
-#: What etcd's file has before there is anything in it: five pages. Clients are told so, and take 0 for no answer.
+#: What etcd's file has before there is anything in it: five pages. Clients are reported so, and take 0 for no answer.
 EMPTY_STORE_BYTES: Final = 5 * 4 * 1024
 
 
+#: The memory for the newest versions of hot keys. A put or get of such a key does not read the backend.
+HEAD_CACHE_BYTES: Final = 32 * 1024 * 1024
 _PROGRESS_ROWS: Final = 1_000_000
 _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
@@ -51,7 +53,7 @@ class Store:
     def __init__(
         self,
         backend: Backend,
-        head_cache_bytes: int = limits.STORE_HEAD_CACHE_BYTES,
+        head_cache_bytes: int = HEAD_CACHE_BYTES,
         compaction_bounds: CompactionBounds = DEFAULT_BOUNDS,
     ) -> None:
         """Raises `StorageError` when the backend holds something else or is damaged."""
@@ -64,8 +66,8 @@ class Store:
         self._large: dict[bytes, bytes] = {}
         #: The deletion that it has made seen.
         self._prepared: LongDeletion | None = None
-        #: Hears the commits of every pass once it is written, and None when too much has changed to be told, or the
-        #: backend is another one: whoever remembers answers.
+        #: Hears the commits of every pass once it is written, and None when too much has changed to be reported, or the
+        #: backend is another one: whoever fills_cache answers.
         self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
 
     def _open(self, backend: Backend) -> None:
@@ -87,7 +89,7 @@ class Store:
 
     def replace_backend(self, backend: Backend) -> None:
         """Goes on with another backend, whose content is that of a later point of the same history. Between passes;
-        whoever remembers something of the store must read it anew. Raises `StorageError` as at the start."""
+        whoever fills_cache something of the store must read it anew. Raises `StorageError` as at the start."""
         assert self._batch is None, "a backend is replaced between passes"
         self._pending.backend = backend
         self._open(backend)
@@ -145,7 +147,7 @@ class Store:
                 self._heads.remember(row, kv)
         return kv
 
-    def get_all(self, keys: list[bytes], remembers: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
+    def get_all(self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
         """The same for many keys; the backend is asked once. Who is about to overwrite them need not remember them.
         Raises `ManyLargeError` before it reads more than `most_large` records that are stored once."""
         written, heads = self._pending.written, self._heads
@@ -169,7 +171,7 @@ class Store:
                     if most_large < 0:
                         raise large_records.ManyLargeError
                 found[place] = kv = large_records.record_of(self.backend, head)
-                if remembers:
+                if fills_cache:
                     heads.remember(row, kv)
         return found
 
@@ -207,14 +209,14 @@ class Store:
         return found, len(found) == limit or max(sum(map(len, heads)), sum(map(len, found))) >= limit_bytes
 
     def changed_since(
-        self, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int
+        self, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int
     ) -> tuple[dict[bytes, bytes], int] | None:
         """See `history.changed_since`. Only between passes, for a revision that is not compacted."""
-        return history.changed_since(self.backend, low, high, revision, most_rows, most_bytes)
+        return history.changed_since(self.backend, low, high, revision, max_rows, max_bytes)
 
-    def has_changed_since(self, low: bytes, high: bytes | None, revision: int, most_rows: int) -> bool:
+    def has_changed_since(self, low: bytes, high: bytes | None, revision: int, max_rows: int) -> bool:
         """The same."""
-        return history.has_changed_since(self.backend, low, high, revision, most_rows)
+        return history.has_changed_since(self.backend, low, high, revision, max_rows)
 
     def count(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> int:
         """How many keys the interval has at `revision` (0: now). Raises as `select` does."""
@@ -290,7 +292,7 @@ class Store:
 
         Between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
-        assert self._batch is None, "a view is of what finished passes wrote"
+        assert self._batch is None, "views are created between passes"
         if revision > 0:
             self._check_revision(revision)
         return self.backend.view(has_twin=revision > 0)
@@ -302,7 +304,7 @@ class Store:
 
         Between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
-        assert self._batch is None, "a hash is of what finished passes wrote"
+        assert self._batch is None, "hashes are started between passes"
         if revision <= 0:
             revision = self.revision
         self._check_revision(revision)
@@ -354,12 +356,6 @@ class Store:
 
         Raises `StorageError` when the backend cannot take it: then the process must stop and replay.
         """
-        self.seal_pass(applied_index, applied_term)
-        return self.write_sealed()
-
-    def seal_pass(self, applied_index: int, applied_term: int) -> None:
-        """The first half of `end_pass`, for who has something to do before the backend gets the pass: to wait until the
-        log has its entries for good, since a store that keeps what its log has lost is of no use."""
         batch = self._batch
         assert batch is not None, "no pass was begun"
         assert self._transaction is None, "a transaction is open"
@@ -379,29 +375,10 @@ class Store:
         state.applied_term = applied_term
         state.revision = self.revision
         batch.put(rows.STATE, state.encode())
-
-    def write_sealed(self) -> list[Commit]:
-        """The second half. See `end_pass`. A full disk makes no difference to who reads: it is written when there is
-        room, before anything else."""
-        batch = self._batch
-        assert batch is not None, "no pass was sealed"
         try:
             self.backend.write(batch)
         except NoSpaceError:
-            self.backend.postpone(self._rows_of_pass())
-        return self._end_pass()
-
-    def postpone_sealed(self) -> list[Commit]:
-        """In place of `write_sealed`, while the log has no room for the entries: reads see the pass, and the backend
-        gets it once `may_write_postponed` is set there."""
-        self.backend.postpone(self._rows_of_pass())
-        self.backend.may_write_postponed = False
-        return self._end_pass()
-
-    def _rows_of_pass(self) -> PostponedRows:
-        return _rows_of_pass(self._commits, self._pending.written, self.state.encode(), self._prepared)
-
-    def _end_pass(self) -> list[Commit]:
+            self.backend.postpone(_rows_of_pass(self._commits, self._pending.written, state.encode(), self._prepared))
         commits = self._commits
         self._prepared = None
         self._batch = None
@@ -423,7 +400,7 @@ class Store:
         assert written is not None, "no transaction is open"
         self._transaction = None
         if written:
-            _tell_what_was_before(written)
+            _set_previous_values(written)
             self._advance(written)
 
     def _advance(self, written: list[Change]) -> None:
@@ -454,7 +431,7 @@ class Store:
         if len(puts) == 1:
             self.put(*puts[0])
             return
-        before = self.get_all([key for key, _ in puts], remembers=False)
+        before = self.get_all([key for key, _ in puts], fills_cache=False)
         written = [self._change(key, value, 0, kv) for (key, value), kv in zip(puts, before, strict=True)]
         self._write(written, 0)
         self._advance(written)
@@ -585,7 +562,7 @@ class Store:
         self._pending.put(rows.bucket_prefix(bucket) + key, None)
 
 
-def _tell_what_was_before(written: list[Change]) -> None:
+def _set_previous_values(written: list[Change]) -> None:
     """Watchers hear of the record before the transaction: what it overwrites of its own was never there for anybody.
     A put whose key was created by the transaction, though it may have deleted it first, has none before it, as in etcd
     (create_revision = mod_revision)."""
@@ -602,11 +579,11 @@ def _tell_what_was_before(written: list[Change]) -> None:
 
 
 def _rows_of_pass(
-    commits: Sequence[Commit], beside: Mapping[bytes, bytes | None], state: bytes, prepared: LongDeletion | None
+    commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LongDeletion | None
 ) -> PostponedRows:
-    """`beside` are the rows beside the records (heads of keys, leases, buckets; None where one goes), `prepared` the
+    """`other_rows` are rows beside the records (heads of keys, leases, buckets; None where one goes), `prepared` the
     deletion of very many keys that the pass has made seen."""
-    written = dict(beside)
+    written = dict(other_rows)
     written[rows.STATE] = state
     if prepared is not None:
         written.update(dict.fromkeys(prepared.single_rows()))

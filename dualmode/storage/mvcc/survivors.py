@@ -14,7 +14,7 @@ ENTRY_OVERHEAD_BYTES: Final = 300
 
 
 class Unknown(Enum):
-    """A type of one value, so that it can be told from None."""
+    """A type of one value, so that it can be reported from None."""
 
     UNKNOWN = "unknown"
 
@@ -35,27 +35,27 @@ class Survivors:
 
     def __init__(self, budget_bytes: int) -> None:
         self._generation_bytes = budget_bytes // 2
-        self._young: dict[bytes, Survivor | None] = {}
+        self._recent: dict[bytes, Survivor | None] = {}
         self._old: dict[bytes, Survivor | None] = {}
-        self._young_bytes = 0
+        self._recent_bytes = 0
 
     def get(self, key: bytes) -> Survivor | Unknown | None:
         """What is left of `key`; UNKNOWN when that is not remembered."""
-        if key in self._young:
-            return self._young[key]
+        if key in self._recent:
+            return self._recent[key]
         return self._old.get(key, UNKNOWN)
 
     def remember(self, left: dict[bytes, Survivor | None]) -> None:
         """These were walked last."""
         for key, version in left.items():
-            if key not in self._young:
-                self._young_bytes += len(key) + ENTRY_OVERHEAD_BYTES
-                if self._young_bytes > self._generation_bytes:
-                    self._old, self._young = self._young, {}
-                    self._young_bytes = len(key) + ENTRY_OVERHEAD_BYTES
-            self._young[key] = version
+            if key not in self._recent:
+                self._recent_bytes += len(key) + ENTRY_OVERHEAD_BYTES
+                if self._recent_bytes > self._generation_bytes:
+                    self._old, self._recent = self._recent, {}
+                    self._recent_bytes = len(key) + ENTRY_OVERHEAD_BYTES
+            self._recent[key] = version
 
     def forget_all(self) -> None:
         """What was walked is not known any more."""
-        self._young, self._old = {}, {}
-        self._young_bytes = 0
+        self._recent, self._old = {}, {}
+        self._recent_bytes = 0

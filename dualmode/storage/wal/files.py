@@ -3,17 +3,16 @@
 from __future__ import annotations
 
 import errno
-import fcntl
 import itertools
 import os
 import shutil
-import struct
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 from dualmode.errors import StorageError
+from dualmode.runtime import platform
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.failures import classify, corruption
 from dualmode.storage.wal.records import parse_segment_name
@@ -100,9 +99,8 @@ def open_locked(path: Path) -> int:
 
 def _lock(descriptor: int, path: Path) -> None:
     """The lock etcd takes too (of the open file, not of the process), so that neither opens what the other one has."""
-    whole_file = struct.pack("hhqqixxxx", fcntl.F_WRLCK, os.SEEK_SET, 0, 0, 0)
     try:
-        fcntl.fcntl(descriptor, fcntl.F_OFD_SETLK, whole_file)
+        platform.lock_file(descriptor)
     except OSError as error:
         if error.errno in (errno.EAGAIN, errno.EACCES):
             raise StorageError(f"{path} is in use by another process; stop it, or use another data directory") from None
@@ -119,12 +117,7 @@ def preallocate(descriptor: int, size: int) -> None:
         return
     if free_bytes(os.fstatvfs(descriptor)) < missing_bytes:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-    try:
-        os.posix_fallocate(descriptor, 0, size)
-    except OSError as error:
-        if error.errno not in (errno.EOPNOTSUPP, errno.EINVAL, errno.ENOSYS):
-            raise
-        os.ftruncate(descriptor, size)
+    platform.allocate(descriptor, size)
 
 
 def write_all(descriptor: int, data: bytes, offset: int) -> None:
@@ -138,15 +131,15 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
 
 @contextmanager
 def made_aside(directory: Path, suffix: str) -> Iterator[Path]:
-    """For making a log: a folder of another name beside it, which gets the log's own name once the block has ended, so
+    """A directory of another name beside it, which gets the log's own name once the block has ended, so
     that a half-made log is never opened. Raises `StorageError` for what the disk refuses."""
-    making = directory.with_name(directory.name + suffix)
+    staging = directory.with_name(directory.name + suffix)
     try:
-        shutil.rmtree(making, ignore_errors=True)
-        yield making
+        shutil.rmtree(staging, ignore_errors=True)
+        yield staging
         if directory.exists():
             directory.rmdir()  # an empty one, made by whoever prepared the data directory
-        making.rename(directory)
+        staging.rename(directory)
         sync_directory(directory.parent)
     except OSError as error:
         raise classify("create a write-ahead log in", directory, error) from error
@@ -156,6 +149,6 @@ def sync_directory(directory: Path) -> None:
     """Makes names in a directory last. Raises `OSError`."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
-        os.fsync(descriptor)
+        platform.sync_file(descriptor)
     finally:
         os.close(descriptor)

@@ -20,6 +20,7 @@ from typing import NoReturn
 
 from dualmode import limits
 from dualmode.errors import NoSpaceError, StorageError
+from dualmode.runtime import platform
 from dualmode.storage.failures import OUT_OF_SPACE, corruption
 from dualmode.storage.raft_entries import EntryLike
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
@@ -89,7 +90,7 @@ class WriteAheadLog:
         self._state: HardState | None = None
         self._failure: str | None = None
         self._sync_mark = SyncMark()
-        self._one_at_a_time = threading.Lock()
+        self._lock = threading.Lock()
 
     # --- Opening -----------------------------------------------------------------------------------------------
 
@@ -104,15 +105,15 @@ class WriteAheadLog:
         path = Path(directory)
         if list_segments(path):
             raise StorageError(f"cannot create a write-ahead log in {path}: there is one already")
-        with made_aside(path, ".tmp") as making:
-            making.mkdir(mode=0o700, parents=True)
-            first = making / segment_name(0, 0)
+        with made_aside(path, ".tmp") as staging:
+            staging.mkdir(mode=0o700, parents=True)
+            first = staging / segment_name(0, 0)
             descriptor = new_segment(first, segment_bytes)
             encoder = Encoder()
             head = encoder.segment_head(metadata, None) + encoder.record(SNAPSHOT, encode_snapshot(0, 0, None))
             write_all(descriptor, head, 0)
-            os.fsync(descriptor)
-            sync_directory(making)
+            platform.sync_file(descriptor)
+            sync_directory(staging)
         log = cls(path, metadata, [Segment(0, 0, path / first.name, descriptor)], encoder, segment_bytes)
         log._end.offset = len(head)
         return log
@@ -180,37 +181,33 @@ class WriteAheadLog:
         A hard state of which only the commit index moved needs none. Raises `StorageError`; when the disk is full the
         log is as it was before the call and the caller may try again later.
         """
-        with self._one_at_a_time:
+        with self._lock:
             self._check()
             last_index = entries[-1].index if entries else self.last_index
             crc_before = self._encoder.crc
-            pieces = self._encoder.entries(entries)
+            chunks = self._encoder.entries(entries)
             must_sync = bool(entries)
             state = self._state
             if hard_state is not None and hard_state != state and hard_state != (0, 0, 0):
                 assert hard_state[2] <= last_index, f"commit index {hard_state[2]}, and the log ends at {last_index}"
-                pieces.append(self._encoder.record(STATE, encode_hard_state(hard_state)))
+                chunks.append(self._encoder.record(STATE, encode_hard_state(hard_state)))
                 must_sync = must_sync or state is None or state[:2] != hard_state[:2]
                 state = hard_state
-            if not pieces:
+            if not chunks:
                 return False
-            self._write(b"".join(pieces), crc_before)
+            self._write(b"".join(chunks), crc_before)
             self._state = state
             self.last_index = last_index
             return must_sync
 
     def save_snapshot(self, index: int, term: int, conf_state: bytes | None = None) -> None:
         """Records that a snapshot was saved, and syncs. Raises as `append` and `sync` do."""
-        with self._one_at_a_time:
+        with self._lock:
             self._check()
             crc_before = self._encoder.crc
             self._write(self._encoder.record(SNAPSHOT, encode_snapshot(index, term, conf_state)), crc_before)
             self.last_index = max(self.last_index, index)
         self.sync()
-
-    def begin_sync(self) -> None:
-        """The disk begins to write what was appended last, while the caller does what can be done before `sync`."""
-        self._end.begin_sync()
 
     def do_without_sync(self) -> None:
         """`sync` will not be called for what is appended."""
@@ -219,7 +216,7 @@ class WriteAheadLog:
     def sync(self) -> None:
         """Blocks until what was appended is on the disk. Raises `NoSpaceError` when there is no room for it: nobody may
         rely on it yet, and this is to be called again. After another `StorageError` from here the log is dead."""
-        with self._one_at_a_time:
+        with self._lock:
             if self._failure:
                 raise StorageError(self._failure)
             self._sync()
@@ -228,7 +225,7 @@ class WriteAheadLog:
         try:
             self._end.sync()
         except OSError as error:
-            self._refuse("sync", error)
+            self._raise_for("sync", error)
         self._mark_synced()
 
     def _mark_synced(self) -> None:
@@ -251,7 +248,7 @@ class WriteAheadLog:
 
         Raises `StorageError`; when the disk is full the old segment goes on being used and this may be called again.
         """
-        with self._one_at_a_time:
+        with self._lock:
             if not self.is_full:
                 return False
             if self._failure:
@@ -262,23 +259,23 @@ class WriteAheadLog:
     def _cut(self) -> None:
         last = self._segments[-1]
         crc_before = self._encoder.crc
-        making = self.directory / "0.tmp"
+        staging = self.directory / "0.tmp"
         path = self.directory / segment_name(last.sequence + 1, self.last_index + 1)
         descriptor = -1
         try:
-            descriptor = self._disk.new_segment(making, self._segment_bytes)
+            descriptor = self._disk.new_segment(staging, self._segment_bytes)
             head = self._encoder.segment_head(self.metadata, self._state)
             write_all(descriptor, head, 0)
-            os.fsync(descriptor)
+            platform.sync_file(descriptor)
             self._end.finish()
-            making.rename(path)
+            staging.rename(path)
         except OSError as error:
             self._encoder.crc = crc_before
             if descriptor >= 0:
                 os.close(descriptor)
             with contextlib.suppress(OSError):
-                making.unlink()
-            self._refuse("cut", error)
+                staging.unlink()
+            self._raise_for("cut", error)
         try:
             sync_directory(self.directory)
         except OSError as error:
@@ -288,11 +285,11 @@ class WriteAheadLog:
         self._mark_synced()
 
     def release(self, index: int, keep: int = limits.WAL_SEGMENTS_KEPT) -> list[str]:
-        """Deletes segments that a start from the snapshot at `index` does not read, but keeps the newest `keep` ones.
+        """Deletes segments that a start from the snapshot at `index` does not read, but caches the newest `keep` ones.
 
         Returns the names of what it deleted. Call it once the backend has flushed everything up to `index`.
         """
-        with self._one_at_a_time:
+        with self._lock:
             needed = 0
             for number, segment in enumerate(self._segments):
                 if segment.index <= index:
@@ -325,7 +322,7 @@ class WriteAheadLog:
                 with contextlib.suppress(NoSpaceError):  # nobody relies on it then
                     self.sync()
         finally:
-            with self._one_at_a_time:
+            with self._lock:
                 for segment in self._segments:
                     os.close(segment.descriptor)
                 self._segments = []
@@ -337,18 +334,18 @@ class WriteAheadLog:
             self._end.write(data)
         except OSError as error:
             self._encoder.crc = crc_before
-            self._refuse("write", error)
+            self._raise_for("write", error)
         self.written_bytes += len(data)
 
-    def _refuse(self, doing: str, error: OSError) -> NoReturn:
+    def _raise_for(self, operation: str, error: OSError) -> NoReturn:
         """The disk has not done what it should: a full one will, when there is room."""
         if error.errno not in OUT_OF_SPACE:
-            self._fail(doing, error)
+            self._fail(operation, error)
         raise NoSpaceError(
-            f"cannot {doing} the write-ahead log {self._segments[-1].path}: no space left on device"
+            f"cannot {operation} the write-ahead log {self._segments[-1].path}: no space left on device"
         ) from error
 
-    def _fail(self, doing: str, error: OSError) -> NoReturn:
+    def _fail(self, operation: str, error: OSError) -> NoReturn:
         path = self._segments[-1].path
-        self._failure = f"cannot {doing} the write-ahead log {path}: {error}; its state on disk is unknown"
+        self._failure = f"cannot {operation} the write-ahead log {path}: {error}; its state on disk is unknown"
         raise StorageError(self._failure) from error

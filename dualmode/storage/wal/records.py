@@ -105,8 +105,8 @@ class Encoder:
         return frame(record_type, self.crc, data)
 
     def entries(self, entries: Sequence[EntryLike]) -> list[bytes]:
-        """The frames of these entries, in pieces to be joined. Hot: written out instead of calling the above."""
-        pieces: list[bytes] = []
+        """The frames of these entries, in chunks to be joined. Hot: written out instead of calling the above."""
+        chunks: list[bytes] = []
         crc = self.crc
         lengths = _LENGTHS
         for body in encode_entries(entries):
@@ -118,9 +118,9 @@ class Encoder:
             else:
                 head = b"\x08\x02\x10%b\x1a%b" % (varint(crc), varint(length))
             size = len(head) + length
-            pieces += (lengths[size] if size < _SHORT_BYTES else length_field(size), head, body, _PADDING[-size & 7])
+            chunks += (lengths[size] if size < _SHORT_BYTES else length_field(size), head, body, _PADDING[-size & 7])
         self.crc = crc
-        return pieces
+        return chunks
 
     def segment_head(self, metadata: bytes, state: HardState | None) -> bytes:
         """What a segment begins with: the checksum so far, the metadata, and the last hard state once there is one."""

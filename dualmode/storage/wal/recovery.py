@@ -11,6 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from dualmode.runtime import platform
 from dualmode.storage.failures import REPLACE_OR_RESTORE, classify, corruption
 from dualmode.storage.wal.files import Segment, list_segments, newest_run
 from dualmode.storage.wal.replay import Replay
@@ -18,8 +19,8 @@ from dualmode.storage.wal.scan import Damage, is_zero
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME, read_sync_mark
 from dualmode.storage.wal.torn_writes import is_torn
 
-#: Read at once, into the same memory: most of a segment is room, whose zeros nobody keeps.
-_PIECE_BYTES: Final = 1 << 16
+#: Read at once, into the same memory: most of a segment is room, whose zeros nobody caches.
+_CHUNK_BYTES: Final = 1 << 16
 
 
 def replay_segments(segments: list[Segment], begin: Callable[[], Replay]) -> tuple[Replay, bytes, Damage | None]:
@@ -92,7 +93,7 @@ def cut_torn_tail(segment: Segment, damage: Damage) -> str:
     try:
         shutil.copyfile(segment.path, broken)
         os.ftruncate(segment.descriptor, damage.offset)
-        os.fsync(segment.descriptor)
+        platform.sync_file(segment.descriptor)
     except OSError as error:
         raise classify("repair the torn end of", segment.path, error) from error
     return f"{segment.path} was torn at offset {damage.offset} ({damage.reason}); the original is kept as {broken.name}"
@@ -108,21 +109,21 @@ def _reading(segment: Segment, read: Callable[[int], bytes]) -> bytes:
 def _read_all(descriptor: int) -> bytes:
     size = os.fstat(descriptor).st_size
     content = os.pread(descriptor, size, 0)
-    while len(content) < size and (piece := os.pread(descriptor, size - len(content), len(content))):
-        content += piece
+    while len(content) < size and (chunk := os.pread(descriptor, size - len(content), len(content))):
+        content += chunk
     return content
 
 
 def _read_written(descriptor: int) -> bytes:
-    """The same without whole pieces of zeros at the end."""
-    memory = bytearray(_PIECE_BYTES)
-    pieces: list[bytes] = []
+    """The same without whole chunks of zeros at the end."""
+    memory = bytearray(_CHUNK_BYTES)
+    chunks: list[bytes] = []
     offset = zeros = 0
     while count := os.preadv(descriptor, [memory], offset):
         offset += count
         if is_zero(memory, 0, count):
             zeros += count
         else:
-            pieces += (bytes(zeros), bytes(memory[:count]))
+            chunks += (bytes(zeros), bytes(memory[:count]))
             zeros = 0
-    return b"".join(pieces)
+    return b"".join(chunks)

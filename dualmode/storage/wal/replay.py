@@ -44,7 +44,7 @@ class Replay:
         self.crc: int | None = None  #: running checksum; None until the first record of the first segment
         self.last_index = 0
         self.end = 0  #: where the records of the segment taken last end
-        self.sure_end = 0  #: up to where they had been synced before the last of them were written (`tail.py`)
+        self.synced_end = 0  #: up to where they had been synced before the last of them were written (`tail.py`)
         self._state_end = 0
         self.head_complete = False  #: whether that segment has its checksum and metadata records
         self._keep_entries = keep_entries
@@ -56,11 +56,11 @@ class Replay:
 
     def take(self, segment: bytes) -> None:
         """Takes one segment. Raises `Damage`; everything before its offset (which is `end` then) has been taken."""
-        self.end = self.sure_end = self._state_end = 0
+        self.end = self.synced_end = self._state_end = 0
         self.head_complete = False
         for record in scan(segment):
             if (record.offset == 0) != (record.type == CRC):
-                raise Damage(record.offset, "a checksum record where none belongs, or none where one does", record.end)
+                raise Damage(record.offset, "misplaced or missing checksum record", record.end)
             crc = self._chained(record)
             if record.type not in (CRC, METADATA) and not self.head_complete:
                 raise Damage(record.offset, "the segment does not begin with metadata", record.end)
@@ -109,9 +109,9 @@ class Replay:
         elif record.type == STATE:
             state = decode_hard_state(record)
             if self.hard_state is not None and state[0] < self.hard_state[0]:
-                raise Damage(record.offset, "the term of the hard state goes backwards", record.end)
-            self.hard_state = self._believable(state)
-            self.sure_end, self._state_end = self._state_end, record.end
+                raise Damage(record.offset, "the term of the hard state decreases", record.end)
+            self.hard_state = self._plausible_state(state)
+            self.synced_end, self._state_end = self._state_end, record.end
         else:
             index, term = decode_snapshot(record)
             self.snapshots.append((index, term))
@@ -119,9 +119,9 @@ class Replay:
             if self.hard_state is not None and index <= self.hard_state[2] and names_members(record):
                 self.stored_index = max(self.stored_index, index)
             if index == self.snapshot_index and term != self.snapshot_term and names_members(record):
-                self._begin_behind(index, term)
+                self._restart_after(index, term)
 
-    def _begin_behind(self, index: int, term: int) -> None:
+    def _restart_after(self, index: int, term: int) -> None:
         """A snapshot came from the leader, which had another entry at this index than the log: neither that one nor
         those behind it count any more. (What a member notes of its own snapshots says nothing new, and up to dualmode
         0.1 it could have the wrong term.)"""
@@ -129,7 +129,7 @@ class Replay:
         self.entries.clear()
         self.last_index = index
 
-    def _believable(self, state: HardState) -> HardState:
+    def _plausible_state(self, state: HardState) -> HardState:
         """Up to dualmode 0.1 a member that was stopped on a full disk noted a commit index that speaks of entries for
         which there had been no room. What is committed among the others is only known from before."""
         term, vote, commit = state
@@ -152,7 +152,9 @@ class Replay:
         keep = entry.index - self.snapshot_index - 1
         entries = self.entries
         if keep > len(entries):
-            raise Damage(record.offset, f"entry {entry.index} is not next to the snapshot", record.end)
+            raise Damage(
+                record.offset, f"the entries between the store and entry {entry.index} are missing", record.end
+            )
         if keep < len(entries):
             del entries[keep:]
         if entries and entries[-1].term > entry.term:

@@ -47,7 +47,7 @@ def scan(segment: bytes) -> Iterator[Record]:
         (length_field,) = LENGTH_FIELD.unpack_from(segment, offset)
         if length_field == 0:
             if not is_zero(segment, offset, size):
-                raise Damage(offset, "bytes behind the end of the log are not zero")
+                raise Damage(offset, "non-zero bytes follow the end of the log")
             return
         record = read_frame(segment, offset, length_field)
         yield record
@@ -65,18 +65,18 @@ def read_frame(segment: bytes, offset: int, length_field: int) -> Record:
         raise Damage(offset, "impossible length field")
     end = offset + 8 + length
     if end > len(segment):
-        raise Damage(offset, "the record goes on behind the end of the file", len(segment))
+        raise Damage(offset, "the record extends past the end of the file", len(segment))
     record_type, crc, data = parse_record(segment[offset + 8 : end], offset, end)
     if not is_zero(segment, end, min(end + padding, len(segment))):  # a file may end inside it: nothing is missing
-        raise Damage(offset, "the padding behind a record is not zero", end)
+        raise Damage(offset, "the padding after a record is not zero", end)
     return Record(offset, end + padding, record_type, crc, data)
 
 
 def is_zero(segment: bytes | bytearray, start: int, end: int) -> bool:
     """Whether nothing but zeros stands in [start, end): a preallocated tail, padding, a sector."""
     for position in range(start, end, len(_ZEROS)):
-        piece = segment[position : min(end, position + len(_ZEROS))]
-        if piece != _ZEROS[: len(piece)]:
+        chunk = segment[position : min(end, position + len(_ZEROS))]
+        if chunk != _ZEROS[: len(chunk)]:
             return False
     return True
 
@@ -107,7 +107,7 @@ def chained_crc(record: Record, running: int | None) -> int:
     """
     if record.type == CRC:
         if record.data is not None or (running is not None and record.crc != running):
-            raise Damage(record.offset, "checksum of the segments does not go on", record.end)
+            raise Damage(record.offset, "the checksum does not continue the previous segment", record.end)
         return record.crc
     if record.data is None or running is None:
         raise Damage(record.offset, "unreadable record", record.end)

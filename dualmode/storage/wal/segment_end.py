@@ -14,6 +14,7 @@ import contextlib
 import os
 from typing import Final
 
+from dualmode.runtime import platform
 from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.wal.disk_calls import DiskCalls
 
@@ -32,32 +33,30 @@ class SegmentEnd:
         self._disk = disk
         #: Whether `sync` is called for what is written, so that it is held until then.
         self.is_synced = is_synced
-        self._written_from = offset
         #: Up to where zeros were written, and how long the segment is from the start.
         self._zeros_end = 0
-        self._room_bytes = os.fstat(descriptor).st_size
+        self._allocated_bytes = os.fstat(descriptor).st_size
         #: What was written since the last sync: it ends at `offset`.
         self._unsynced: list[bytes] = []
         #: Whether the kernel may have dropped that.
         self.is_dropped = False
         #: Whether a part of something that found no room stands behind `offset`.
-        self._has_rest = False
+        self._has_partial_write = False
 
     def write(self, data: bytes) -> None:
         """Nothing has happened when the disk is full."""
-        if self._has_rest:
-            self._cut_rest()
+        if self._has_partial_write:
+            self._remove_partial_write()
         try:
             self._disk.write(self.descriptor, data, self.offset)
         except OSError as error:
             if error.errno in OUT_OF_SPACE:
-                self._has_rest = True
+                self._has_partial_write = True
                 with contextlib.suppress(OSError):  # else before the next write
-                    self._cut_rest()
+                    self._remove_partial_write()
             raise
         if self.is_synced:
             self._unsynced.append(data)
-        self._written_from = self.offset
         self.offset += len(data)
         if self.offset > self._zeros_end and self.is_synced:
             self._write_zeros()
@@ -65,20 +64,15 @@ class SegmentEnd:
     def _write_zeros(self) -> None:
         """What a record would find here is what there is already, so it does not matter whether the disk gets them."""
         self._zeros_end = self.offset + ZEROS_AHEAD_BYTES
-        if self._zeros_end <= self._room_bytes:
+        if self._zeros_end <= self._allocated_bytes:
             with contextlib.suppress(OSError):
                 self._disk.write(self.descriptor, _ZEROS, self.offset)
 
-    def _cut_rest(self) -> None:
+    def _remove_partial_write(self) -> None:
         """The file ends with a whole record again, and has no room behind it."""
         os.ftruncate(self.descriptor, self.offset)
-        self._has_rest = False
-        self._room_bytes = 0
-
-    def begin_sync(self) -> None:
-        """The disk begins to write what was written last."""
-        if not self._disk.begin_write_out(self.descriptor, self._written_from, self.offset - self._written_from):
-            self.is_dropped = True
+        self._has_partial_write = False
+        self._allocated_bytes = 0
 
     def sync(self) -> None:
         """Returns when all is on the disk."""
@@ -99,7 +93,7 @@ class SegmentEnd:
         if self.is_dropped:
             self.sync()
         try:
-            os.fsync(self.descriptor)
+            platform.sync_file(self.descriptor)
         except OSError:
             self.is_dropped = True
             raise

@@ -14,12 +14,13 @@ from __future__ import annotations
 import os
 from typing import Final
 
+from dualmode.runtime import platform
 from dualmode.storage.failures import OUT_OF_SPACE, classify
 from dualmode.storage.wal.files import Segment, preallocate, sync_directory, write_all
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
 
-#: What the kernel keeps, and forgets, as one. (Where its pages are larger, their other parts are whole, or read anew.)
+#: What the kernel caches, and forgets, as one. (Where its pages are larger, their other parts are whole, or read anew.)
 _PAGE_BYTES: Final = 64 * 1024
 
 
@@ -30,7 +31,7 @@ def make_durable(segments: list[Segment], content: bytes, replay: Replay, encode
     try:
         if replay.head_complete:
             offset = replay.end
-            doubtful = replay.sure_end - replay.sure_end % _PAGE_BYTES
+            doubtful = replay.synced_end - replay.synced_end % _PAGE_BYTES
             write_all(last.descriptor, content[doubtful:offset], doubtful)
         else:  # a crash tore the head of the new segment: begin it again
             os.ftruncate(last.descriptor, 0)
@@ -38,16 +39,16 @@ def make_durable(segments: list[Segment], content: bytes, replay: Replay, encode
             head = encoder.segment_head(replay.metadata or b"", replay.hard_state)
             write_all(last.descriptor, head, 0)
             offset = len(head)
-        _make_room(last, segment_bytes)
+        _preallocate_if_possible(last, segment_bytes)
         for segment in segments:
-            os.fsync(segment.descriptor)
+            platform.sync_file(segment.descriptor)
         sync_directory(last.path.parent)
     except OSError as error:
         raise classify("rewrite the end of", last.path, error) from error
     return offset
 
 
-def _make_room(segment: Segment, segment_bytes: int) -> None:
+def _preallocate_if_possible(segment: Segment, segment_bytes: int) -> None:
     """Behind the last record there are zeros already. That there is no room for more is no reason not to start."""
     try:
         preallocate(segment.descriptor, segment_bytes)

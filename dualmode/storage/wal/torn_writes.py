@@ -78,10 +78,10 @@ def _looks_unwritten(segment: bytes, damage: Damage, running_crc: int) -> bool:
         end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
         if offset + 8 == end and is_zero(segment, offset, end):
             return True
-        if _is_whole_record(segment, offset + 8, running_crc):
+        if _is_intact_record(segment, offset + 8, running_crc):
             return False
         return _has_zero_sector(segment, offset, end) or _has_zero_sector(segment, offset + 8, end)
-    if _is_whole_record(segment, offset + 8, running_crc):
+    if _is_intact_record(segment, offset + 8, running_crc):
         return False
     return end >= len(segment) or _has_zero_sector(segment, offset + 8, end)
 
@@ -96,7 +96,7 @@ def _has_zero_sector(segment: bytes, start: int, end: int) -> bool:
     return False
 
 
-def _is_whole_record(segment: bytes, start: int, running_crc: int) -> bool:
+def _is_intact_record(segment: bytes, start: int, running_crc: int) -> bool:
     """Whether a record with the right checksum stands at `start`, whatever the length field before it says."""
     window = segment[start : start + 32]
     if len(window) < 4 or window[0] != 0x08 or window[2] != 0x10:

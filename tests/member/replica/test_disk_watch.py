@@ -22,10 +22,10 @@ def test_it_is_said_once_and_taken_back() -> None:
             threading.Event().wait(0.005)
 
     with capture_logs() as lines:
-        watch = DiskWatch(lambda: since, patience_seconds=0.02)
+        watch = DiskWatch(lambda: since, timeout_seconds=0.02)
         since = time.perf_counter()
-        wait_for("the disk has not answered for 0.02 s")
+        wait_for("the disk has not responded for 0.02 s")
         since = time.perf_counter() + 100  # other work, which has just begun
-        wait_for("the disk answers again")
+        wait_for("the disk is responding again")
         watch.close()
     assert len(said) == 2

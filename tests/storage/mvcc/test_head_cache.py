@@ -31,7 +31,7 @@ def test_what_is_used_stays_and_what_is_not_goes() -> None:
         cache.remember(b"%d" % number, bytes(80))
         assert cache.get(b"hot") == b"1"
     assert cache.get(b"1") is None
-    assert len(cache._young) + len(cache._old) <= 30
+    assert len(cache._recent) + len(cache._old) <= 30
 
 
 def test_what_is_written_again_and_again_takes_its_room_once() -> None:

@@ -118,8 +118,8 @@ def test_cut_records_are_refused_or_end_at_a_field(
         (b"\x0a\x01k\x0a\x01k", "out of order"),
         (b"\x0a\x05k", "ends inside field 1"),
         (b"\x0a\x01k\x3a\x00", "unknown field"),
-        (b"\x10\xff", "ends inside a number"),
-        (b"\x10" + b"\xff" * 11, "ten bytes"),
+        (b"\x10\xff", "invalid number"),
+        (b"\x10" + b"\xff" * 11, "invalid number"),
     ],
 )
 def test_what_is_no_key_value_is_refused(record: bytes, complaint: str) -> None:

@@ -46,7 +46,7 @@ def test_revision_rows_are_etcds_keys() -> None:
 
 
 def test_a_short_revision_row_is_refused() -> None:
-    with pytest.raises(StorageError, match="no revision row"):
+    with pytest.raises(StorageError, match="invalid key"):
         rows.revision_of(b"R123")
 
 

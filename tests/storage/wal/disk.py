@@ -30,13 +30,9 @@ class TestedDisk:
         self.record_type = 0
         #: Asked before each call: what it fails with, if anything.
         self.faults: dict[str, Callable[[], OSError | None]] = {}
-        #: Whether what is to be written ahead of a sync is dropped instead.
-        self.is_refusing_write_out = False
         #: (descriptor, offset, size) of what no sync has been for: one that fails drops it, as the kernel may.
         self._unsynced: list[tuple[int, int, int]] = []
-        self.calls = DiskCalls(
-            new_segment=self._new_segment, write=self._write, begin_write_out=self._begin_write_out, sync=self._sync
-        )
+        self.calls = DiskCalls(new_segment=self._new_segment, write=self._write, sync=self._sync)
 
     def _enter(self, name: str) -> None:
         self.notes.append(name)
@@ -57,13 +53,6 @@ class TestedDisk:
             raise
         KERNEL.write(descriptor, data, offset)
         self._unsynced.append((descriptor, offset, len(data)))
-
-    def _begin_write_out(self, descriptor: int, offset: int, size: int) -> bool:
-        self._enter("begin_write_out")
-        if self.is_refusing_write_out:
-            self._drop()
-            return False
-        return KERNEL.begin_write_out(descriptor, offset, size)
 
     def _sync(self, descriptor: int) -> None:
         try:

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import pytest
 
 from dualmode.errors import CorruptionError, StorageError
+from dualmode.runtime.platform import open_descriptor_count
 from dualmode.storage.wal import LogEntry, WriteAheadLog, read_snapshots
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
@@ -286,8 +287,8 @@ def test_a_damaged_sync_mark_is_ignored(tmp_path: Path) -> None:
 
 def test_released_segments_that_are_kept_hold_no_descriptor(tmp_path: Path) -> None:
     write_synced(tmp_path / "wal", 30, 512)
-    before = len(os.listdir("/proc/self/fd"))
+    before = open_descriptor_count()
     log, _ = WriteAheadLog.open(tmp_path / "wal", segment_bytes=512)
     assert log.release(30, keep=1000) == []
-    assert len(os.listdir("/proc/self/fd")) - before <= 3
+    assert open_descriptor_count() - before <= 3
     log.close()

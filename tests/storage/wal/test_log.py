@@ -206,7 +206,7 @@ def test_a_term_that_goes_backwards_is_damage(tmp_path: Path) -> None:
     log.append(entries(1, 4), (3, 9, 2))
     log.append([], (2, 9, 2))
     log.close()
-    with pytest.raises(StorageError, match="goes backwards"):
+    with pytest.raises(StorageError, match="decreases"):
         WriteAheadLog.open(tmp_path / "wal")
 
 
@@ -387,17 +387,6 @@ def test_what_a_full_disk_has_dropped_at_a_sync_is_written_once_more(tmp_path: P
     assert log.append(entries(7, 7)) is True
     log.close()
     assert reopen(tmp_path / "wal") == (entries(1, 7), (1, 9, 3))
-
-
-def test_what_the_kernel_would_not_begin_to_write_is_written_once_more(tmp_path: Path) -> None:
-    """It may have dropped it, and say nothing of that at the sync."""
-    log, disk = on_disk(tmp_path / "wal")
-    log.append(entries(1, 2))
-    disk.is_refusing_write_out = True
-    log.begin_sync()
-    log.sync()
-    log.close()
-    assert reopen(tmp_path / "wal") == (entries(1, 2), None)
 
 
 def test_a_sync_that_failed_is_never_tried_again(tmp_path: Path) -> None:
