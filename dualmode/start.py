@@ -10,9 +10,10 @@ A mode is imported only when it runs, so `--help` and configuration errors never
 
 from __future__ import annotations
 
+import os
 import sys
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -28,7 +29,7 @@ from dualmode.runtime import platform
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
 
 if TYPE_CHECKING:
-    from dualmode import lifecycle
+    from dualmode.proxy.workers.worker import Worker
 
 #: A function that runs a mode until it stops and returns the exit code.
 Runner = Callable[[MemberSettings | ProxySettings], int]
@@ -108,6 +109,8 @@ def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:
 
 def run(settings: MemberSettings | ProxySettings, on_ready: Callable[[], None] = lambda: None) -> int:
     """Run a member or a proxy until it stops, and return the exit code. `on_ready` is called once it serves clients."""
+    if isinstance(settings, ProxySettings) and settings.workers > 1:
+        return _run_workers(settings, on_ready)
     with collector_paused():
         from dualmode import lifecycle
 
@@ -125,7 +128,31 @@ def run(settings: MemberSettings | ProxySettings, on_ready: Callable[[], None] =
     return lifecycle.run(start)
 
 
-def _import_mode(settings: MemberSettings | ProxySettings) -> lifecycle.Start:
+def _run_workers(settings: ProxySettings, on_ready: Callable[[], None]) -> int:
+    """Run a proxy as supervised worker processes and return the exit code. Raises `StartError` if a port is in use."""
+    shared = replace(settings, serving=replace(settings.serving, reuse_port=True))
+    with collector_paused():
+        from dualmode import lifecycle
+        from dualmode.proxy.workers.supervisor import Supervisor, check_ports_are_free
+
+        run_mode = _import_mode(shared)  # before forking, so that the workers share the memory
+
+    def run_worker(worker: Worker) -> int:
+        return lifecycle.run(partial(worker.run, partial(run_mode, worker=worker)), environ={})
+
+    def notify(state: str) -> None:
+        if address := os.environ.get("NOTIFY_SOCKET"):
+            lifecycle.notify_systemd(address, state)
+
+    def announce() -> None:
+        notify("READY=1")
+        on_ready()
+
+    check_ports_are_free(settings.serving)
+    return Supervisor(settings.workers, run_worker, announce, partial(notify, "STOPPING=1")).run()
+
+
+def _import_mode(settings: MemberSettings | ProxySettings) -> Callable[..., Awaitable[None]]:
     """Import the mode that `settings` belong to, and return its entry point bound to them."""
     if isinstance(settings, MemberSettings):
         from dualmode.member.start import run as run_member

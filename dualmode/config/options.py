@@ -407,6 +407,9 @@ GROUPS: Final = (
             Option("mode", choice("http", "tcp"), "http",
                    "Proxy mode: http parses and forwards each request; tcp relays bytes without inspecting them, "
                    "like `etcd gateway`.", PROXY, DUALMODE),
+            Option("workers", COUNT, "1",
+                   "Number of proxy processes that share the listening ports through SO_REUSEPORT. Connection and "
+                   "rate limits apply to each process separately.", PROXY, DUALMODE),
             Option("endpoints-auto-sync-interval", DURATION, "2s",
                    "Interval between refreshes of the endpoints from the cluster's member list. 0 disables refreshing.",
                    PROXY, "3.5", etcd_default="0"),

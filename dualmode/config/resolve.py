@@ -159,6 +159,7 @@ def proxy_settings(values: Values) -> ProxySettings:
         srv_domain=srv_domain,
         srv_name=values["discovery-srv-name"],
         allows_insecure_srv=values["insecure-discovery"],
+        workers=values["workers"],
         upstream_tls=_upstream_tls(values),
         peer_tls=_borrowed_tls(values, "peer-") if uses_peer_tls(values) else None,
         keeps_cluster_file=not values.is_etcd_command or values.is_given("data-dir"),

@@ -272,6 +272,7 @@ class ProxySettings:
     srv_domain: str
     srv_name: str
     allows_insecure_srv: bool
+    workers: int  #: the number of processes that serve clients
     upstream_tls: UpstreamTls
     peer_tls: UpstreamTls | None  #: toward peer URLs; None: the same as `upstream_tls`
     keeps_cluster_file: bool  #: whether the known members are stored in the data directory

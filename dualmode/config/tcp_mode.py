@@ -41,7 +41,7 @@ REFUSED: Final = {
 _MEANINGFUL: Final = frozenset(
     """
     mode endpoints discovery-srv discovery-srv-name insecure-discovery retry-delay proxy-dial-timeout
-    proxy-write-timeout
+    proxy-write-timeout workers
     listen-client-urls listen-metrics-urls socket-reuse-port config-file name data-dir proxy help version
     log-level log-format log-outputs debug
 """.split()  # noqa: SIM905

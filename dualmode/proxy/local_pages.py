@@ -16,10 +16,11 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.status.answers import JSON, Answer
 from dualmode.status.process_metrics import process_page
 from dualmode.status.prometheus_text import Labels
-from dualmode.status.routes import AwaitedPageRoute, PageRoute
+from dualmode.status.routes import PageRoute
 from dualmode.status.rpc_metrics import Bindings
 
 
@@ -29,6 +30,7 @@ def local_pages(
     cache: RangeCache | None = None,
     registration: RegistrationService | None = None,
     extra_metrics: Bindings | None = None,
+    worker: Worker | None = None,
 ) -> dict[bytes, Route]:
     """Path -> route. `of_listeners` are further numbers for the metrics."""
     metrics = process_page()
@@ -68,7 +70,7 @@ def local_pages(
         )
     return {
         b"/proxy/health": PageRoute(lambda: health(upstreams)),
-        b"/proxy/metrics": AwaitedPageRoute(metrics.awaited_answer, (b"GET", b"HEAD")),
+        b"/proxy/metrics": metrics_route(metrics, worker),
         b"/proxy/endpoints": PageRoute(lambda: endpoints(upstreams)),
     }
 

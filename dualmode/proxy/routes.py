@@ -10,23 +10,16 @@ Listeners for metrics ask nobody who they are, so they have health and metrics a
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass
 from typing import cast
 
 from dualmode import limits
 from dualmode.config.settings import ProxySettings, RateSettings
-from dualmode.edge.mux import NOT_FOUND, MuxBuilder, is_grpc
-from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Mux, PeerIdentity, Route
+from dualmode.edge.mux import NOT_FOUND, MuxBuilder
+from dualmode.http.routing import Mux, Route
+from dualmode.proxy import pipeline
 from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
-from dualmode.proxy.endpoints.connecting import HttpTransports
-from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
-from dualmode.proxy.guards.loop_guard import LoopGuard
-from dualmode.proxy.guards.read_only import ReadOnlyGuard
-from dualmode.proxy.identity.guard import IdentityGuard
 from dualmode.proxy.identity.limit_keys import LimitKeys
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.local_pages import local_pages
@@ -34,59 +27,16 @@ from dualmode.proxy.member_pages import MONITORING, add_member_pages
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.routes import NamespaceRoutes
 from dualmode.proxy.namespace.service import observe_rewriters
-from dualmode.proxy.registration.service import RegistrationService
+from dualmode.proxy.parts import Parts
 from dualmode.proxy.sharing.identities import identity_in
-from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.observe_service import ObserveService
 from dualmode.proxy.sharing.token_users import TokenUsers
-from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.rpc.access_guard import AccessGuard
-from dualmode.rpc.calls import Method
-from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
-from dualmode.rpc.gateway.routes import json_routes, upgraded
+from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.routes import grpc_routes
-from dualmode.rpc.http_access import AccessRules
-from dualmode.rpc.lasting_streams import LastingStreams
 from dualmode.rpc.method_table import MethodTable, Shared
-from dualmode.rpc.resolved_paths import resolved
-from dualmode.rpc.timeouts import Deadlines
 from dualmode.status.browser_page import BrowserPageRoute
-from dualmode.status.rpc_metrics import Bindings
 from dualmode.throttling.clients import Clients
 from dualmode.throttling.guard import ClientLimits
-from dualmode.throttling.paced_watches import paced
-
-
-@dataclass(frozen=True, slots=True)
-class Parts:
-    """What runs in one proxy; None for what it was not asked for."""
-
-    upstreams: Upstreams
-    transports: HttpTransports
-    #: Of calls under way.
-    deadlines: Deadlines
-    #: What this proxy knows itself by.
-    mark: bytes
-    users: TokenUsers
-    watches: SharedWatchService
-    keep_alives: KeepAliveService
-    #: Of clients, served here: who stops the proxy ends them.
-    lasting_streams: LastingStreams
-    departed_clients: DepartedClients
-    logins: Logins | None = None
-    registration: RegistrationService | None = None
-    #: Numbers of the listeners, for the metrics.
-    extra_metrics: Bindings | None = None
-    client_limits: ClientLimits | None = None
-
-    def own_methods(self) -> list[Method]:
-        """What the proxy itself answers."""
-        found = [*self.users.methods(), *self.watches.methods(), *self.keep_alives.methods()]
-        if self.registration is not None:
-            found += self.registration.methods()
-        found = [self.lasting_streams.held(method) for method in found]
-        limits = self.client_limits
-        return found if limits is None else [paced(method, limits) for method in found]
 
 
 def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
@@ -106,14 +56,13 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     kept = None if cached is None else cached.cache
     monitoring = MuxBuilder()
     add_member_pages(monitoring, MONITORING, forward_http)
-    for path, page in local_pages(
-        parts.upstreams, parts.watches, kept, parts.registration, parts.extra_metrics
-    ).items():
+    pages = local_pages(parts.upstreams, parts.watches, kept, parts.registration, parts.extra_metrics, parts.worker)
+    for path, page in pages.items():
         builder.path(path, page)
         monitoring.path(path, page)
     builder.path(b"/", _first_page(settings, forward_http))
-    _add_guards(builder, settings, parts, txn)
-    return builder.build(), monitoring.build()
+    stages = pipeline.client_stages(settings, parts, txn, _receive_limit_bytes(settings))
+    return pipeline.build(builder, stages), pipeline.build(monitoring, pipeline.monitoring_stages(parts))
 
 
 def _first_page(settings: ProxySettings, forward_http: Route) -> Route:
@@ -161,26 +110,6 @@ def _add_methods(builder: MuxBuilder, settings: ProxySettings, parts: Parts) -> 
     if settings.serving.has_json_gateway:
         for path, route in json_routes(table).items():
             builder.path(path, route)
-
-
-def _without_gateway(head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-    """A guard: the members' own gateway is not to be reached through here either, however the path is written."""
-    return NOT_FOUND if not is_grpc(head) and resolved(head.path).startswith(GATEWAY_PREFIXES) else route
-
-
-def _add_guards(builder: MuxBuilder, settings: ProxySettings, parts: Parts, txn: Route) -> None:
-    if not settings.serving.has_json_gateway:
-        builder.guard(_without_gateway)
-    if settings.is_readonly:
-        builder.guard(ReadOnlyGuard(txn, _receive_limit_bytes(settings)))
-    if parts.logins is not None:
-        builder.guard(IdentityGuard(parts.logins, lets_unknown_pass=settings.lets_unknown_users_pass))
-    builder.guard(LoopGuard(parts.mark))
-    if parts.client_limits is not None:
-        builder.guard(parts.client_limits)
-    # WebSockets are forwarded like the rest; the guard looks at the pages that they come from.
-    rules = AccessRules(settings.serving.host_whitelist, settings.serving.cors)
-    builder.guard(AccessGuard(rules, lambda route: upgraded(route) or route))
 
 
 def client_limits(rates: RateSettings, users: TokenUsers, logins: Logins | None) -> ClientLimits | None:

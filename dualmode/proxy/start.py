@@ -19,7 +19,6 @@ from dualmode.edge.flusher import Flusher
 from dualmode.http.engines import ENGINES
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.options import Http2Options
-from dualmode.http.routing import Mux
 from dualmode.peer.client import PeerClient
 from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
 from dualmode.proxy.endpoints.cluster_file import ClusterFile
@@ -32,19 +31,21 @@ from dualmode.proxy.endpoints.member_discovery import MemberDiscovery
 from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
-from dualmode.proxy.forwarding.read_timeout import ReadTimeoutMux
+from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.identity.proxy_user import ProxyUser
 from dualmode.proxy.namespace.key_space import KeySpace
 from dualmode.proxy.namespace.service import NamespacedWatches
 from dualmode.proxy.observability.access_log import write_line
 from dualmode.proxy.observability.call_metrics import CallMetrics
-from dualmode.proxy.observability.observed_calls import ObservedMux, Observer
+from dualmode.proxy.observability.observed_calls import CallObservers, Observer
+from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
-from dualmode.proxy.routes import Parts, client_limits, muxes
+from dualmode.proxy.routes import client_limits, muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.lasting_streams import LastingStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
@@ -63,13 +64,13 @@ PROXY_DEADLINE_TICK_SECONDS: Final = 0.1
 _log = log.get("proxy")
 
 
-async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
+async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: Callable[[], None]) -> None:
     """Runs a proxy until cancelled. `ready` is called once, when clients are served.
 
     Raises StartError with nothing half-started; later, what a listener raises.
     """
     own = settings.serving
-    flusher, mark = Flusher(), secrets.token_hex(8).encode()
+    flusher, mark = Flusher(), secrets.token_hex(8).encode() if worker is None else worker.mark
     rule = EndpointRule(follows_new_cluster=settings.follows_new_cluster)
     connector = EndpointConnector(
         rule,
@@ -82,7 +83,9 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     )
     peer_tls = EndpointTls(settings.peer_tls or settings.upstream_tls, ("http/1.1",), is_nameless=False)
     peers = PeerClient(peer_tls)
-    cluster_file = ClusterFile(settings.proxy_dir, is_enabled=settings.keeps_cluster_file)
+    cluster_file = ClusterFile(
+        settings.proxy_dir, is_enabled=settings.keeps_cluster_file, is_writable=worker is None or worker.is_first
+    )
     discovery = MemberDiscovery(settings, cluster_file, peers, rule=rule, mark=mark)
     if any(url.is_tls for url in settings.member_peer_urls):
         peer_tls.load()
@@ -109,7 +112,7 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
     connector.on_cluster = discovery.remember
     try:
         await until_cancelled(
-            lambda stopping: _live(settings, serving, upstreams, discovery, connector, ready, stopping)
+            lambda stopping: _live(settings, serving, upstreams, discovery, connector, worker, ready, stopping)
         )
     finally:
         await peers.close()
@@ -121,6 +124,7 @@ async def _live(
     upstreams: Upstreams,
     discovery: MemberDiscovery,
     connector: EndpointConnector,
+    worker: Worker | None,
     ready: Callable[[], None],
     stopping: trio.Event,
 ) -> None:
@@ -129,24 +133,22 @@ async def _live(
         EndpointTls(settings.upstream_tls), settings.dial_timeout_seconds, settings.write_timeout_seconds
     )
     async with transports, trio.open_nursery() as nursery:
-        itself = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
-        observers, numbers = _observers(settings)
-        parts = _parts(settings, upstreams, transports, discovery, connector, itself, serving.bindings() | numbers)
+        proxy_user = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
+        parts = _parts(settings, upstreams, transports, discovery, connector, proxy_user, serving.bindings(), worker)
 
         nursery.start_soon(upstreams.run)
         nursery.start_soon(HealthChecker(upstreams, connector.ask).run)
         if settings.refresh_seconds:
-            nursery.start_soon(discovery.run, upstreams, itself)
+            nursery.start_soon(discovery.run, upstreams, proxy_user)
         nursery.start_soon(serving.certificates.run)
         nursery.start_soon(_expire_deadlines, parts.deadlines)
         nursery.start_soon(parts.departed_clients.run)
         for part in (parts.watches, parts.logins, parts.keep_alives):
             if part is not None:
                 await nursery.start(part.run)
-        served = [
-            _with_outer_stages(mux, settings.read_timeout_seconds, observers, nursery) for mux in muxes(settings, parts)
-        ]
-        await nursery.start(serving.run, *served, ())
+        if parts.read_timeouts is not None:
+            nursery.start_soon(parts.read_timeouts.run)
+        await nursery.start(serving.run, *muxes(settings, parts), ())
         if parts.registration is not None:
             nursery.start_soon(parts.registration.run)
         _log.info("ready to serve client requests", endpoints=[str(target) for target in upstreams.order()])
@@ -168,8 +170,9 @@ def _parts(
     transports: HttpTransports,
     discovery: MemberDiscovery,
     connector: EndpointConnector,
-    itself: ProxyUser,
-    numbers: Bindings,
+    proxy_user: ProxyUser,
+    listener_metrics: Bindings,
+    worker: Worker | None,
 ) -> Parts:
     """What answers clients, as the settings have it; nothing runs yet."""
     inside = NamespacedWatches(KeySpace(settings.namespace)) if settings.namespace else None
@@ -177,6 +180,11 @@ def _parts(
     if settings.credentials_file is not None:
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
     limits = client_limits(settings.serving.rates, users, logins)
+    observers, call_metrics = _observers(settings)
+    numbers = listener_metrics | call_metrics
+    registration = None
+    if settings.advertise_client_urls:
+        registration = RegistrationService(settings, proxy_user, announces=worker is None or worker.is_first)
     return Parts(
         upstreams=upstreams,
         transports=transports,
@@ -188,19 +196,13 @@ def _parts(
         lasting_streams=LastingStreams(),
         departed_clients=DepartedClients(),
         logins=logins,
-        registration=RegistrationService(settings, itself) if settings.advertise_client_urls else None,
+        registration=registration,
         extra_metrics=numbers if limits is None else numbers | refusal_bindings(limits.buckets.refusals),
         client_limits=limits,
+        read_timeouts=ReadTimeouts(settings.read_timeout_seconds) if settings.read_timeout_seconds else None,
+        observers=CallObservers(trio.current_time, observers) if observers else None,
+        worker=worker,
     )
-
-
-def _with_outer_stages(mux: Mux, read_timeout_seconds: float, observers: list[Observer], nursery: trio.Nursery) -> Mux:
-    """The same, with a bound on the time of each answer (0: none), and with word of each call that has ended."""
-    if read_timeout_seconds:
-        timely = ReadTimeoutMux(mux, read_timeout_seconds)
-        nursery.start_soon(timely.run)
-        mux = timely
-    return ObservedMux(mux, trio.current_time, observers) if observers else mux
 
 
 async def _expire_deadlines(deadlines: Deadlines) -> None:

@@ -10,7 +10,7 @@ from dualmode.status.catalogue import FAMILIES
 from dualmode.status.prometheus_text import render
 from dualmode.status.rpc_metrics import Bindings
 
-_CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
+CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class MetricsPage:
@@ -43,4 +43,4 @@ class MetricsPage:
         """The whole page, in the catalogue's order."""
         parts = [render(family, self._bindings[name]()) for name, family in FAMILIES.items() if name in self._bindings]
         parts += [text() for text in self._more]
-        return Answer(200, "".join(parts).encode(), _CONTENT_TYPE)
+        return Answer(200, "".join(parts).encode(), CONTENT_TYPE)

@@ -12,8 +12,9 @@ from dualmode.http.routing import Mux, PeerIdentity
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.http_route import HttpForwardRoute
 from dualmode.proxy.member_pages import PlainNamesRoute
+from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
-from dualmode.proxy.routes import Parts, muxes
+from dualmode.proxy.routes import muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Final
 
 from dualmode.config import tcp_mode
@@ -85,6 +86,21 @@ _OF_TCP_MODE: Final = ("mode", *tcp_mode.REFUSED, "listen-client-urls", "listen-
 def _tcp_mode(values: Values) -> Errors:
     if values["mode"] == "tcp":
         yield from tcp_mode.errors(values)
+
+
+_LISTENERS: Final = ("listen-client-urls", "listen-client-http-urls", "listen-metrics-urls")
+_MAX_WORKERS: Final = 256
+
+
+@_checks("workers", *_LISTENERS, modes=PROXY)
+def _workers(values: Values) -> Errors:
+    if not 1 <= values["workers"] <= _MAX_WORKERS:
+        yield f"--workers must be between 1 and {_MAX_WORKERS}"
+    elif values["workers"] > 1:
+        if not sys.platform.startswith("linux"):
+            yield "--workers above 1 requires Linux, whose SO_REUSEPORT distributes connections among processes"
+        for url in (url for name in _LISTENERS for url in values[name] if url.is_unix or not url.port):
+            yield f"--workers above 1 cannot share {url}: listen on a fixed TCP port"
 
 
 @_checks("retry-delay", modes=PROXY)

@@ -23,6 +23,7 @@ from dualmode.urls import Url
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
+DRAINING: Final = "it reports that it is not serving"
 
 
 @dataclass(frozen=True, slots=True)

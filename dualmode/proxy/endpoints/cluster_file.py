@@ -33,11 +33,10 @@ class KnownCluster:
 class ClusterFile:
     """One file. Reading and writing block for a moment: a proxy does it at its start and when members change."""
 
-    def __init__(self, proxy_dir: Path, *, is_enabled: bool = True) -> None:
+    def __init__(self, proxy_dir: Path, *, is_enabled: bool = True, is_writable: bool = True) -> None:
         self.path = proxy_dir / "cluster"
         self._is_readable = is_enabled
-        #: Whether `write` stores anything.
-        self.is_writable = is_enabled
+        self._is_writable = is_enabled and is_writable
         self._written: KnownCluster | None = None
 
     def read(self) -> KnownCluster:
@@ -61,7 +60,7 @@ class ClusterFile:
 
     def write(self, known: KnownCluster) -> None:
         """Remembers, if it is new. Raises StorageError."""
-        if known == self._written or not self.is_writable:
+        if known == self._written or not self._is_writable:
             return
         making = self.path.with_name("cluster.bak")
         fields = {

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ssl
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from types import TracebackType
 from typing import Any, Final, Protocol
@@ -25,9 +25,9 @@ from dualmode.edge.connection_pool import KeptConnections
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.interface import HttpClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule
+from dualmode.proxy.endpoints.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
 from dualmode.proxy.endpoints.extra_connections import limit_cancellations
-from dualmode.proxy.endpoints.probing import probe_endpoint
+from dualmode.proxy.endpoints.probing import is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.runtime import log
 from dualmode.urls import Url
@@ -132,6 +132,8 @@ class EndpointConnector:
         self._refused.pop(target, None)
         if self.rule.accept(info):
             self.on_cluster()
+        if not info.fault and await is_draining(connection):
+            return replace(info, fault=DRAINING)
         return info
 
     def adopt_new_cluster(self) -> bool:

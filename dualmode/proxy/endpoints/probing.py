@@ -10,6 +10,7 @@ that finds its own in the question has found a loop.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Final
 
 import trio
@@ -28,6 +29,9 @@ MARK: Final = b"dualmode-proxy"
 
 
 _STATUS: Final = b"/etcdserverpb.Maintenance/Status"
+_HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"
+#: A serialized HealthCheckResponse with the status NOT_SERVING.
+_NOT_SERVING: Final = b"\x08\x02"
 _WATCH: Final = b"/etcdserverpb.Watch/Watch"
 #: What ends a call without anybody having answered it.
 _SILENCE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL)
@@ -63,6 +67,17 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
     fault = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
     is_leader = bool(status.leader) and status.leader == status.header.member_id
     return EndpointInfo(status.header.cluster_id, fault, False, is_leader, bool(marks(call.fields)))
+
+
+async def is_draining(connection: UpstreamConnection) -> bool:
+    """Return whether the endpoint's gRPC health check says NOT_SERVING, as it does shortly before a shutdown."""
+    if not connection.can_open_stream:
+        return False
+    with trio.move_on_after(limits.PROXY_LOOK_SECONDS), suppress(CallError):
+        call = UnaryCall(connection)
+        call.start(request_head(connection.target, _HEALTH_CHECK), b"")
+        return await call.result() == _NOT_SERVING
+    return False
 
 
 async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointInfo:

@@ -12,22 +12,21 @@ from dualmode import limits
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, ErrorCode, Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, Mux, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.rpc.timeouts import error_when_late
 
 
-class ReadTimeoutMux:
+class ReadTimeouts:
     """A mux whose requests are answered within a time, by the proxy if by nobody else. `run` is its task."""
 
-    def __init__(self, mux: Mux, timeout_seconds: float) -> None:
-        self._mux = mux
+    def __init__(self, timeout_seconds: float) -> None:
         self.timeout_seconds = timeout_seconds
         #: Requests that wait for an answer and until when, the first due first.
         self.waiting: dict[ReadTimeoutCall, float] = {}
 
-    def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route:
-        return _ReadTimeoutRoute(self._mux.resolve(head, peer), self)
+    def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
+        return _ReadTimeoutRoute(route, self)
 
     async def run(self) -> None:
         """Works until cancelled."""
@@ -41,13 +40,13 @@ class ReadTimeoutMux:
 class _ReadTimeoutRoute:
     """The route that was found, with an eye on the clock."""
 
-    def __init__(self, route: Route, mux: ReadTimeoutMux) -> None:
+    def __init__(self, route: Route, timeouts: ReadTimeouts) -> None:
         self._route = route
-        self._mux = mux
+        self._timeouts = timeouts
         self.body_limit = route.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        call = ReadTimeoutCall(link, stream_id, head, self._mux)
+        call = ReadTimeoutCall(link, stream_id, head, self._timeouts)
         if bool(body) if self.body_limit == WHOLE_OR_STREAMED else self.body_limit != STREAMED:
             call.await_answer()
         call.sink = self._route.serve(call, stream_id, head, body)
@@ -60,11 +59,11 @@ class _ReadTimeoutRoute:
 class ReadTimeoutCall(LinkAround):
     """One request: the Link that its route answers on, and the Sink that its connection feeds."""
 
-    def __init__(self, link: Link, stream_id: int, head: RequestHead, mux: ReadTimeoutMux) -> None:
+    def __init__(self, link: Link, stream_id: int, head: RequestHead, timeouts: ReadTimeouts) -> None:
         super().__init__(link)
         self._stream_id = stream_id
         self._head = head
-        self._mux = mux
+        self._timeouts = timeouts
         self.sink: Sink | None = None
         self.is_answered = self._is_expired = False
 
@@ -76,7 +75,7 @@ class ReadTimeoutCall(LinkAround):
     def await_answer(self) -> None:
         """The request is here as a whole."""
         if not self.is_answered:
-            self._mux.waiting[self] = trio.current_time() + self._mux.timeout_seconds
+            self._timeouts.waiting[self] = trio.current_time() + self._timeouts.timeout_seconds
 
     def expire(self) -> None:
         """The time is over: the member hears that nobody waits any more, and the client why."""
@@ -84,13 +83,13 @@ class ReadTimeoutCall(LinkAround):
         self._is_expired = True
         if self.sink is not None:
             self.sink.on_reset(ErrorCode.CANCEL)
-        text = f"dualmode: the endpoint has not answered within {self._mux.timeout_seconds:g} s"
+        text = f"dualmode: the endpoint has not answered within {self._timeouts.timeout_seconds:g} s"
         code = error_when_late(self._head.path).code if is_grpc(self._head) else Code.DEADLINE_EXCEEDED
         refuse(self._link, self._stream_id, self._head, RpcError(code, text))
 
     def _answered(self) -> None:
         self.is_answered = True
-        self._mux.waiting.pop(self, None)
+        self._timeouts.waiting.pop(self, None)
 
     # --- The Link of the route -------------------------------------------------------------------------------
 

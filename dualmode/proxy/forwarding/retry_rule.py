@@ -11,13 +11,15 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api.methods import REPEATABLE
-from dualmode.errors import Code
+from dualmode.errors import Code, RpcError
 from dualmode.rpc.gateway.json_paths import is_reading_post
 
 #: How many members get one request.
 ATTEMPTS: Final = 3
 #: What a member that is going away says, or what its connection makes of it. `UNKNOWN`: etcd's "raft: stopped".
 ENDPOINT_LOSS_CODES: Final = frozenset({Code.UNAVAILABLE, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN})
+#: The election service reports these as UNKNOWN.
+_REFUSAL_MESSAGES: Final = ("permission denied", "user name is empty")
 _STALE_TOKEN_MESSAGES: Final = ("invalid auth token", "revision of auth store is old", "revision in header is old")
 
 
@@ -27,6 +29,12 @@ def is_stale_token(message: str) -> bool:
     The status code does not tell: the lock and election services report these errors as UNKNOWN.
     """
     return any(text in message for text in _STALE_TOKEN_MESSAGES)
+
+
+def is_endpoint_loss(error: RpcError) -> bool:
+    """Return whether `error` means that the endpoint is going away, so that another may accept the same stream."""
+    is_refusal = any(text in error.message for text in _REFUSAL_MESSAGES)
+    return error.code in ENDPOINT_LOSS_CODES and not is_refusal
 
 
 def may_send_again(*, reads: bool, attempts: int, may_have_left: bool) -> bool:

@@ -11,7 +11,7 @@ from contextvars import ContextVar
 from typing import Any, Final
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
-from dualmode.http.routing import Link, LinkAround, Mux, PeerIdentity, Route, Sink
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 
 #: How a call has ended, where it was not with an answer.
 CLIENT_LEFT = "the client gave up or went away"
@@ -42,16 +42,15 @@ def note_endpoint(endpoint: object) -> None:
         asked.endpoint = endpoint
 
 
-class ObservedMux:
+class CallObservers:
     """A mux whose calls are told of when they have ended. `now` is the clock, in seconds."""
 
-    def __init__(self, mux: Mux, now: Callable[[], float], observers: Sequence[Observer]) -> None:
-        self._mux = mux
+    def __init__(self, now: Callable[[], float], observers: Sequence[Observer]) -> None:
         self._now = now
         self._observers = observers
 
-    def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route:
-        return _ObservedRoute(self._mux.resolve(head, peer), self._now, self._observers)
+    def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
+        return _ObservedRoute(route, self._now, self._observers)
 
 
 class _ObservedRoute:

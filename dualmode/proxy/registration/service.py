@@ -67,7 +67,7 @@ class AnnouncementWatcher:
 class RegistrationService:
     """The handler of `etcdserverpb.Cluster/MemberList` in a proxy. `run` is its task."""
 
-    def __init__(self, settings: ProxySettings, calls: Calls) -> None:
+    def __init__(self, settings: ProxySettings, calls: Calls, *, announces: bool = True) -> None:
         self._addresses = settings.advertise_client_urls
         self._hostname = socket.gethostname()
         self._announcer: Announcer | None = None
@@ -76,7 +76,7 @@ class RegistrationService:
             # As with etcd, the announcement lies in the namespace that the proxy's clients see.
             prefix = settings.namespace + settings.resolver_prefix.encode()
             keys = [announcement(prefix, address, self._hostname) for address in self._addresses]
-            self._announcer = Announcer(calls, keys, settings.resolver_ttl_seconds)
+            self._announcer = Announcer(calls, keys, settings.resolver_ttl_seconds) if announces else None
             self._watcher = AnnouncementWatcher(calls, prefix)
 
     def methods(self) -> list[Method]:
@@ -97,11 +97,10 @@ class RegistrationService:
 
     async def run(self) -> None:
         """Works until cancelled."""
-        if self._announcer is None or self._watcher is None:
-            return
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._announcer.run)
-            nursery.start_soon(self._watcher.run)
+            for part in (self._announcer, self._watcher):
+                if part is not None:
+                    nursery.start_soon(part.run)
 
     async def withdraw(self) -> None:
         """At the end, while there is still a way to the members: no client is to find this proxy any more."""

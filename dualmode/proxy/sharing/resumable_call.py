@@ -21,7 +21,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding.grpc_messages import client_error
-from dualmode.proxy.forwarding.retry_rule import ENDPOINT_LOSS_CODES, is_stale_token
+from dualmode.proxy.forwarding.retry_rule import is_endpoint_loss, is_stale_token
 from dualmode.proxy.sharing.identities import Renew, with_token
 from dualmode.runtime.waking import Signal, WakeUp
 
@@ -146,7 +146,7 @@ class ResumableCall:
     def _can_resume(self, error: CallError) -> bool:
         if is_stale_token(error.message):
             return self.renew is not None
-        return error.code in ENDPOINT_LOSS_CODES or self._owner.survives(error)
+        return is_endpoint_loss(error) or self._owner.survives(error)
 
     async def _leave(self, scope: trio.CancelScope) -> None:
         """With the endpoint, also where that could still finish what is open."""

@@ -23,11 +23,12 @@ from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.srv import Remote, by_records
 from dualmode.proxy.tcp.gateway import Gateway
 from dualmode.proxy.tcp.remotes import Remotes
+from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.runtime import log
 from dualmode.serving import until_cancelled
 from dualmode.status.answers import TEXT, Answer
 from dualmode.status.process_metrics import process_page
-from dualmode.status.routes import AwaitedPageRoute, PageRoute
+from dualmode.status.routes import PageRoute
 from dualmode.urls import Url, parse_address
 
 #: `--retry-delay` may be no shorter: below it a member that is down would be dialled without a pause.
@@ -36,7 +37,7 @@ GATEWAY_RETRY_DELAY_SECONDS: Final = 0.1
 _log = log.get("gateway")
 
 
-async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
+async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: Callable[[], None]) -> None:
     """Runs a gateway until cancelled. `ready` is called once, when connections are taken.
 
     Raises StartError with nothing half-started; later, what a listener raises.
@@ -62,7 +63,7 @@ async def run(settings: ProxySettings, *, ready: Callable[[], None]) -> None:
         rediscover=rediscover,
         write_timeout_seconds=settings.write_timeout_seconds,
     )
-    server = Server(metrics_listeners, pages(gateway), options)
+    server = Server(metrics_listeners, pages(gateway, worker), options)
     await until_cancelled(lambda stopping: _live(gateway, server, listeners, ready, stopping))
 
 
@@ -94,7 +95,7 @@ async def find_remotes(settings: ProxySettings, lookup: RecordLookup = look_up_r
     return [Remote(parse_address(str(url))) for url in settings.endpoints]
 
 
-def pages(gateway: Gateway) -> Mux:
+def pages(gateway: Gateway, worker: Worker | None = None) -> Mux:
     """/metrics and /health, in the form of etcd's."""
     metrics = process_page()
     metrics.bind(
@@ -108,7 +109,7 @@ def pages(gateway: Gateway) -> Mux:
             "dualmode_gateway_received_bytes_total": lambda: gateway.bytes_to_clients.value,
         }
     )
-    builder = MuxBuilder().path(b"/metrics", AwaitedPageRoute(metrics.awaited_answer, (b"GET", b"HEAD")))
+    builder = MuxBuilder().path(b"/metrics", metrics_route(metrics, worker))
     return builder.path(b"/health", PageRoute(lambda: health(gateway))).build()
 
 

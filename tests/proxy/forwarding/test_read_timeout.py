@@ -11,7 +11,7 @@ from trio.testing import MockClock
 from dualmode.errors import Code
 from dualmode.http.interface import STREAMED, WHOLE_OR_STREAMED, Fields, RequestHead
 from dualmode.http.routing import PeerIdentity
-from dualmode.proxy.forwarding.read_timeout import ReadTimeoutMux
+from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from tests.edge.toy import Notes
 from tests.rpc.fake_link import FakeLink, grpc_head
@@ -22,14 +22,11 @@ GRPC = grpc_head(b"/etcdserverpb.KV/Put")
 
 
 class Parked:
-    """A mux with one route, which the test answers."""
+    """A route whose requests the test answers."""
 
     def __init__(self, body_limit: int) -> None:
         self.body_limit = body_limit
         self.sinks: list[Notes] = []
-
-    def resolve(self, head: RequestHead, peer: PeerIdentity) -> Any:
-        return self
 
     def serve(self, link: Any, stream_id: int, head: RequestHead, body: bytes) -> Notes:
         self.sinks.append(Notes(link, stream_id))
@@ -44,10 +41,10 @@ async def test_what_is_not_answered_in_time_is_refused(
     head: RequestHead, body_limit: int, autojump_clock: MockClock
 ) -> None:
     parked, link = Parked(body_limit), FakeLink()
-    mux = ReadTimeoutMux(parked, 5.0)
+    timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(mux.run)
-        sink = mux.resolve(head, PEER).serve(link, 1, head, b"" if body_limit == STREAMED else b"body")
+        nursery.start_soon(timeouts.run)
+        sink = timeouts(head, PEER, parked).serve(link, 1, head, b"" if body_limit == STREAMED else b"body")
         assert sink is not None
         if body_limit == STREAMED:
             await trio.sleep(60)  # the client has not said all
@@ -64,16 +61,16 @@ async def test_what_is_not_answered_in_time_is_refused(
         assert any(isinstance(note, tuple) for note in parked.sinks[0].heard)  # the member hears of it
         parked.sinks[0].link.respond(1, HEAD, b"late", OK_TRAILERS)
         assert answer.body != b"late"
-        assert not mux.waiting
+        assert not timeouts.waiting
         nursery.cancel_scope.cancel()
 
 
 async def test_an_answer_that_has_begun_may_take_its_time(autojump_clock: MockClock) -> None:
     parked, link = Parked(STREAMED), FakeLink()
-    mux = ReadTimeoutMux(parked, 5.0)
+    timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(mux.run)
-        sink = mux.resolve(JSON, PEER).serve(link, 1, JSON, b"")
+        nursery.start_soon(timeouts.run)
+        sink = timeouts(JSON, PEER, parked).serve(link, 1, JSON, b"")
         assert sink is not None
         sink.on_end(())
         parked.sinks[0].link.start_response(1, Fields((b":status", b"200")))

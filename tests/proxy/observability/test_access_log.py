@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from dualmode.http.interface import STREAMED, Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.observability.access_log import write_line
-from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, FAULT, RESET, ObservedMux
+from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, FAULT, RESET, CallObservers
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
 from tests.interop.servers import Server, start_proxy
@@ -93,11 +93,7 @@ def lines() -> Iterator[list[Any]]:
 
 
 def route_of(served: Served, head: RequestHead) -> Route:
-    class OneRoute:
-        def resolve(self, head: RequestHead, peer: PeerIdentity) -> Any:
-            return served
-
-    return ObservedMux(OneRoute(), Clock(), (write_line,)).resolve(head, PEER)
+    return CallObservers(Clock(), (write_line,))(head, PEER, served)
 
 
 def grpc(path: bytes = b"/etcdserverpb.KV/Put") -> RequestHead:

@@ -5,9 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from dualmode.http.interface import Fields, RequestHead
-from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.observability.call_metrics import CallMetrics
-from dualmode.proxy.observability.observed_calls import ObservedMux
+from dualmode.proxy.observability.observed_calls import CallObservers
 from dualmode.status.catalogue import FAMILIES
 from dualmode.status.prometheus_text import render
 from tests.proxy.observability.test_access_log import Clock, FakeLink, Served, grpc, http
@@ -17,12 +16,10 @@ def ended(metrics: CallMetrics, head: RequestHead, *fields: tuple[bytes, bytes])
     served = Served()
     served.answer = lambda link: link.respond(1, Fields(*fields), b"")
 
-    class OneRoute:
-        def resolve(self, head: RequestHead, peer: PeerIdentity) -> Any:
-            return served
+    route = served
 
     link: Any = FakeLink()
-    ObservedMux(OneRoute(), Clock(), (metrics.note,)).resolve(head, link.peer).serve(link, 1, head, b"")
+    CallObservers(Clock(), (metrics.note,))(head, link.peer, route).serve(link, 1, head, b"")
 
 
 def page(metrics: CallMetrics) -> str:
@@ -54,11 +51,9 @@ def test_a_call_without_an_answer() -> None:
     metrics = CallMetrics()
     served = Served()
 
-    class OneRoute:
-        def resolve(self, head: RequestHead, peer: PeerIdentity) -> Any:
-            return served
+    route = served
 
     link: Any = FakeLink()
-    ObservedMux(OneRoute(), Clock(), (metrics.note,)).resolve(grpc(), link.peer).serve(link, 1, grpc(), b"")
+    CallObservers(Clock(), (metrics.note,))(grpc(), link.peer, route).serve(link, 1, grpc(), b"")
     served.link.reset_stream(1, 8)
     assert '{code="none",method="/etcdserverpb.KV/Put"} 1' in page(metrics)

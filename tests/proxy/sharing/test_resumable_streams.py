@@ -177,6 +177,16 @@ async def test_a_refused_lease_ends_only_the_client_that_renews_it() -> None:
         assert not any(answer.is_ended for answer in (answers[0], answers[2], idle))
 
 
+@pytest.mark.parametrize("message", ["etcdserver: permission denied", "etcdserver: invalid auth token"])
+async def test_a_refused_observer_is_not_retried(message: str) -> None:
+    async with serving() as case:
+        _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await case.until_asked(OBSERVE, 1)
+        case.member.fail(2, message.encode())
+        await wait_all_tasks_blocked()
+        assert answer.grpc_status == (2, message)
+
+
 async def test_a_refusal_is_the_clients_to_hear() -> None:
     async with serving() as case:
         clients = [case.open(KEEP_ALIVE, keep(number)) for number in range(2)]

@@ -1,0 +1,59 @@
+"""The components of a running proxy, from which its routes and its pipeline are built."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from dualmode.proxy.endpoints.connecting import HttpTransports
+from dualmode.proxy.endpoints.failover import Upstreams
+from dualmode.proxy.forwarding.departed_clients import DepartedClients
+from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
+from dualmode.proxy.identity.logins import Logins
+from dualmode.proxy.observability.observed_calls import CallObservers
+from dualmode.proxy.registration.service import RegistrationService
+from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
+from dualmode.proxy.sharing.token_users import TokenUsers
+from dualmode.proxy.sharing.watch_service import SharedWatchService
+from dualmode.proxy.workers.worker import Worker
+from dualmode.rpc.calls import Method
+from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.timeouts import Deadlines
+from dualmode.status.rpc_metrics import Bindings
+from dualmode.throttling.guard import ClientLimits
+from dualmode.throttling.paced_watches import paced
+
+
+@dataclass(frozen=True, slots=True)
+class Parts:
+    """What runs in one proxy; None for what it was not asked for."""
+
+    upstreams: Upstreams
+    transports: HttpTransports
+    #: Of calls under way.
+    deadlines: Deadlines
+    #: What this proxy knows itself by.
+    mark: bytes
+    users: TokenUsers
+    watches: SharedWatchService
+    keep_alives: KeepAliveService
+    #: Of clients, served here: who stops the proxy ends them.
+    lasting_streams: LastingStreams
+    departed_clients: DepartedClients
+    logins: Logins | None = None
+    registration: RegistrationService | None = None
+    #: Numbers of the listeners, for the metrics.
+    extra_metrics: Bindings | None = None
+    client_limits: ClientLimits | None = None
+    read_timeouts: ReadTimeouts | None = None
+    observers: CallObservers | None = None
+    #: This process, if the proxy has several.
+    worker: Worker | None = None
+
+    def own_methods(self) -> list[Method]:
+        """What the proxy itself answers."""
+        found = [*self.users.methods(), *self.watches.methods(), *self.keep_alives.methods()]
+        if self.registration is not None:
+            found += self.registration.methods()
+        found = [self.lasting_streams.held(method) for method in found]
+        limits = self.client_limits
+        return found if limits is None else [paced(method, limits) for method in found]

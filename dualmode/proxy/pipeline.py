@@ -1,0 +1,63 @@
+"""The stages that every request passes through, in order, whatever its transport and route.
+
+A stage is an `edge.mux.Guard`: given a request head and the route that follows, it returns that route, a wrapper around
+it, or a refusal. A stage that is not configured is absent and costs nothing. Stages share no mutable state: each keeps
+what it knows about a call in its own `Link` wrapper, and values parsed from a head are cached in separate slots of
+`RequestHead`. Namespaces, the cache and shared streams are routes (see `routes.py`), so they come after all stages.
+"""
+
+from __future__ import annotations
+
+from dualmode.config.settings import ProxySettings
+from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder, is_grpc
+from dualmode.http.interface import RequestHead
+from dualmode.http.routing import Mux, PeerIdentity, Route
+from dualmode.proxy.guards.loop_guard import LoopGuard
+from dualmode.proxy.guards.read_only import ReadOnlyGuard
+from dualmode.proxy.identity.guard import IdentityGuard
+from dualmode.proxy.parts import Parts
+from dualmode.rpc.access_guard import AccessGuard
+from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
+from dualmode.rpc.gateway.routes import upgraded
+from dualmode.rpc.http_access import AccessRules
+from dualmode.rpc.resolved_paths import resolved
+
+
+def client_stages(settings: ProxySettings, parts: Parts, txn: Route, limit_bytes: int) -> list[Guard]:
+    """Return the stages of client listeners, outermost first.
+
+    `txn` is the route of read-only transactions, and `limit_bytes` the size of the largest one that is inspected.
+    """
+    stages = monitoring_stages(parts)
+    # A WebSocket that the proxy does not serve itself is forwarded, but its origin is checked here all the same.
+    rules = AccessRules(settings.serving.host_whitelist, settings.serving.cors)
+    stages.append(AccessGuard(rules, lambda route: upgraded(route) or route))
+    # Limits come before logins, so that a refused call never costs a member a password check.
+    if parts.client_limits is not None:
+        stages.append(parts.client_limits)
+    stages.append(LoopGuard(parts.mark))
+    if parts.logins is not None:
+        stages.append(IdentityGuard(parts.logins, lets_unknown_pass=settings.lets_unknown_users_pass))
+    if settings.is_readonly:
+        stages.append(ReadOnlyGuard(txn, limit_bytes))
+    if not settings.serving.has_json_gateway:
+        stages.append(_block_json_gateway)
+    return stages
+
+
+def monitoring_stages(parts: Parts) -> list[Guard]:
+    """Return the stages of metrics listeners, outermost first. Client listeners start with the same ones."""
+    stages: list[Guard | None] = [parts.observers, parts.read_timeouts]
+    return [stage for stage in stages if stage is not None]
+
+
+def build(builder: MuxBuilder, stages: list[Guard]) -> Mux:
+    """Return the mux of `builder` with `stages` in front of all its routes."""
+    for stage in reversed(stages):
+        builder.guard(stage)
+    return builder.build()
+
+
+def _block_json_gateway(head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
+    """Keep clients from reaching the members' JSON gateway, however the path is spelled."""
+    return NOT_FOUND if not is_grpc(head) and resolved(head.path).startswith(GATEWAY_PREFIXES) else route

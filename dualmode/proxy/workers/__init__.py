@@ -1,0 +1,1 @@
+"""A proxy that runs as several processes on the same ports (`--workers`)."""
