@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import subprocess
+import tarfile
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -14,6 +15,7 @@ from dualmode.main import main
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
+from dualmode.storage.bbolt.history_hash import hash_history
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.interop.grpc_client import connect
@@ -31,6 +33,8 @@ from tests.interop.servers import (
 from tests.interop.test_snapshot import NAME, PEER_URL, fill, restore_flags, run, save, seen
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
+
+FORMATS = Path(__file__).parents[1] / "formats"
 
 Buckets = dict[bytes, dict[bytes, object]]
 
@@ -173,3 +177,14 @@ def test_etcd_and_etcdutl_fail_on_a_dualmode_data_dir(
         assert done.returncode, command
         assert "member/snap/db" in done.stderr, done.stderr
     assert contents(data_dir) == before
+
+
+@pytest.mark.parametrize("name", [f"format{number}/{how}" for number in (1, 2, 3) for how in ("closed", "killed")])
+def test_directories_of_every_released_format_are_exported_complete(name: str, tmp_path: Path) -> None:
+    with tarfile.open(FORMATS / f"{name}.tar.xz") as archive:
+        archive.extractall(tmp_path / "data", filter="data")
+    assert main(["snapshot", "export", str(tmp_path / "data"), str(tmp_path / "snapshot.db")], {}) == 0
+    with open_mapped(tmp_path / "snapshot.db") as mapped:
+        found = hash_history(mapped.bbolt)
+    expected = json.loads((FORMATS / f"{name}.json").read_text())
+    assert [found.revision, found.hash, found.compact_revision] == [expected["revision"], *expected["hash"]]
