@@ -21,7 +21,7 @@ from dualmode.edge.admission import Admission
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.http_date import HttpClock
 from dualmode.edge.listener import Listener, bind_all
-from dualmode.edge.mux import PartialMux
+from dualmode.edge.mux import Guard, PartialMux
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
 from dualmode.edge.readiness import Readiness
@@ -32,6 +32,8 @@ from dualmode.http.engines import ENGINES
 from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
+from dualmode.rpc.audit.writer import AuditLog
+from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.loop_turns import TURNS
 from dualmode.runtime import log
 from dualmode.status.rpc_metrics import Bindings
@@ -94,6 +96,7 @@ class Serving:
         self._peer_listeners: list[Listener] = []
         #: Of clients, by what is served there.
         self._client_listeners: dict[str, list[Listener]] = {}
+        self._audit_log = AuditLog(settings.audit_log) if settings.audit_log else None
         try:
             for traffic, client_urls in _by_traffic(settings.client_urls, settings.client_http_urls).items():
                 self._client_listeners[traffic] = self._bind(client_urls)
@@ -113,10 +116,22 @@ class Serving:
         for listeners in (*self._client_listeners.values(), self._metrics_listeners, self._peer_listeners):
             for listener in listeners:
                 listener.close()
+        if self._audit_log is not None:
+            self._audit_log.abandon()
+
+    def audit_guard(self, user_of: Callable[[ClientCall], str]) -> Guard | None:
+        """Return the guard that writes the audit log, or None without --audit-log."""
+        if self._audit_log is None:
+            return None
+        from dualmode.rpc.audit.guard import AuditGuard  # most servers never need it
+
+        limit_bytes = self._settings.max_request_bytes + limits.GRPC_OVERHEAD_BYTES
+        return AuditGuard(self._audit_log.write, user_of, limit_bytes)
 
     def bindings(self) -> Bindings:
         """Numbers for the metrics."""
         return {
+            "dualmode_audit_records_dropped_total": lambda: 0 if self._audit_log is None else self._audit_log.dropped,
             "dualmode_connections": lambda: self._admission.open,
             "dualmode_connections_refused_total": lambda: self._admission.refused,
             "dualmode_certificate_expiry_timestamp_seconds": self.certificates.metric,
@@ -149,14 +164,18 @@ class Serving:
             self._servers.append(
                 Server(self._metrics_listeners, metrics_mux, self._options, self._flusher, self.polling)
             )
-        async with trio.open_nursery() as nursery:
-            for server in self._servers:
-                await nursery.start(server.run)
-            for traffic, listeners in self._client_listeners.items():
-                for listener in listeners:
-                    _announce(listener, traffic)
-            TURNS.begin()
-            task_status.started()
+        async with trio.open_nursery() as background:
+            if self._audit_log is not None:
+                background.start_soon(self._audit_log.run)
+            async with trio.open_nursery() as nursery:
+                for server in self._servers:
+                    await nursery.start(server.run)
+                for traffic, listeners in self._client_listeners.items():
+                    for listener in listeners:
+                        _announce(listener, traffic)
+                TURNS.begin()
+                task_status.started()
+            background.cancel_scope.cancel()
 
     async def run_peers(self, mux: Mux, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Serves other members until cancelled. Raises what a listener raises."""

@@ -507,6 +507,9 @@ GROUPS: Final = (
                    etcd_default="json"),
             Option("log-outputs", LIST, "default",
                    "Log destinations: stderr, stdout or file paths. default means stderr.", BOTH, also=("log-output",)),
+            Option("audit-log", FILE, "",
+                   "Write one JSON line per client request, without values or secrets, to this file or to stdout or "
+                   "stderr.", BOTH, DUALMODE),
             Option("metrics", choice("basic", "extensive", also={"": "basic"}), "basic",
                    "Level of detail of /metrics. extensive adds request latency histograms.", BOTH),
             Option("warning-apply-duration", DURATION, "100ms",

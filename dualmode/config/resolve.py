@@ -285,6 +285,7 @@ def _serving(values: Values) -> ServingSettings:
         enforces_revocation=values["enforce-revocation"],
         max_connection_age_seconds=_seconds(values, "max-connection-age"),
         max_connection_age_grace_seconds=_seconds(values, "max-connection-age-grace"),
+        audit_log=values["audit-log"],
         drain_delay_seconds=_seconds(values, "drain-delay"),
         drain_timeout_seconds=_seconds(values, "drain-timeout"),
         keepalive_interval_seconds=_seconds(values, "grpc-keepalive-interval"),

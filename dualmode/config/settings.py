@@ -88,6 +88,7 @@ class ServingSettings:
     max_connection_age_grace_seconds: float  #: 0 means no limit
     drain_delay_seconds: float
     drain_timeout_seconds: float
+    audit_log: str  #: a path, stdout or stderr; empty if disabled
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ _NO_ANSWERS: Final = "the gateway answers nothing itself"
 REFUSED: Final = {
     "proxy": "changes could not be told from reads, and would not be refused",
     "namespace": _CALLS,
+    "audit-log": _CALLS,
     "resolver-prefix": _CALLS,
     "user-credentials": _CALLS,
     "max-requests-per-second": _CALLS,

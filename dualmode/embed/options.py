@@ -121,6 +121,7 @@ class MemberOptions(TypedDict, total=False):
     log_level: Literal["debug", "info", "warn", "error", "panic", "fatal"]
     log_format: Literal["auto", "json", "console"]
     log_outputs: str | Sequence[str]
+    audit_log: str | PathLike[str]
     metrics: Literal["basic", "extensive"]
     warning_apply_duration: str | float
     debug: bool

@@ -8,7 +8,7 @@ from typing import Any
 
 from dualmode import limits
 from dualmode.config.settings import MemberSettings
-from dualmode.edge.mux import NOT_FOUND, MuxBuilder
+from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux
 from dualmode.member.apply_times import time_effects
 from dualmode.member.auth.share_names import ShareNames
@@ -94,11 +94,13 @@ class MemberRoutes:
         self._serving = serving
         self._guard = AccessGuard(AccessRules(serving.host_whitelist, serving.cors), upgraded)
 
-    def client_mux(self) -> Mux:
+    def client_mux(self, audit: Guard | None = None) -> Mux:
         """Of client listeners."""
         builder = MuxBuilder()
         if self._limits is not None:
             builder.guard(self._limits)
+        if audit is not None:
+            builder.guard(audit)
         builder.guard(self._guard)
         for path, route in grpc_routes(self._table).items():
             builder.grpc(path, route)

@@ -213,5 +213,6 @@ async def _live(
         await peering.announce(settings.name, urls)
         _log.info("ready to serve client requests")
         on_tick, on_reset = (routes.deadlines.tick,), member.replica.pending.note_reset
-        await nursery.start(serving.run, routes.client_mux(), routes.metrics_mux(), on_tick, on_reset)
+        client_mux = routes.client_mux(serving.audit_guard(member.access.name_of))
+        await nursery.start(serving.run, client_mux, routes.metrics_mux(), on_tick, on_reset)
         ready()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from dualmode.edge.mux import Guard
 from dualmode.proxy.endpoints.connecting import HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
@@ -46,6 +47,7 @@ class Parts:
     client_limits: ClientLimits | None = None
     read_timeouts: ReadTimeouts | None = None
     observers: CallObservers | None = None
+    audit: Guard | None = None
     #: This process, if the proxy has several.
     worker: Worker | None = None
 

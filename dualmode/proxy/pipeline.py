@@ -32,6 +32,9 @@ def client_stages(settings: ProxySettings, parts: Parts, txn: Route, limit_bytes
     # A WebSocket that the proxy does not serve itself is forwarded, but its origin is checked here all the same.
     rules = AccessRules(settings.serving.host_whitelist, settings.serving.cors)
     stages.append(AccessGuard(rules, lambda route: upgraded(route) or route))
+    # The audit log comes before every stage that can refuse a call, and after WebSockets have been unwrapped.
+    if parts.audit is not None:
+        stages.append(parts.audit)
     # Limits come before logins, so that a refused call never costs a member a password check.
     if parts.client_limits is not None:
         stages.append(parts.client_limits)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 import trio
@@ -32,6 +33,7 @@ from dualmode.proxy.endpoints.same_address import refuse_loops
 from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.proxy.forwarding.departed_clients import DepartedClients
 from dualmode.proxy.forwarding.read_timeout import ReadTimeouts
+from dualmode.proxy.identity.limit_keys import known_user
 from dualmode.proxy.identity.logins import Logins
 from dualmode.proxy.identity.proxy_user import ProxyUser
 from dualmode.proxy.namespace.key_space import KeySpace
@@ -42,10 +44,12 @@ from dualmode.proxy.observability.observed_calls import CallObservers, Observer
 from dualmode.proxy.parts import Parts
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.routes import client_limits, muxes
+from dualmode.proxy.sharing.identities import identity_in
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
+from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.lasting_streams import LastingStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
@@ -134,7 +138,7 @@ async def _live(
     )
     async with transports, trio.open_nursery() as nursery:
         proxy_user = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
-        parts = _parts(settings, upstreams, transports, discovery, connector, proxy_user, serving.bindings(), worker)
+        parts = _parts(settings, upstreams, transports, discovery, connector, proxy_user, serving, worker)
 
         nursery.start_soon(upstreams.run)
         nursery.start_soon(HealthChecker(upstreams, connector.ask).run)
@@ -171,7 +175,7 @@ def _parts(
     discovery: MemberDiscovery,
     connector: EndpointConnector,
     proxy_user: ProxyUser,
-    listener_metrics: Bindings,
+    serving: Serving,
     worker: Worker | None,
 ) -> Parts:
     """What answers clients, as the settings have it; nothing runs yet."""
@@ -181,7 +185,7 @@ def _parts(
         logins = Logins(EndpointCalls(upstreams), settings.credentials_file, users)
     limits = client_limits(settings.serving.rates, users, logins)
     observers, call_metrics = _observers(settings)
-    numbers = listener_metrics | call_metrics
+    numbers = serving.bindings() | call_metrics
     registration = None
     if settings.advertise_client_urls:
         registration = RegistrationService(settings, proxy_user, announces=worker is None or worker.is_first)
@@ -202,7 +206,12 @@ def _parts(
         read_timeouts=ReadTimeouts(settings.read_timeout_seconds) if settings.read_timeout_seconds else None,
         observers=CallObservers(trio.current_time, observers) if observers else None,
         worker=worker,
+        audit=serving.audit_guard(partial(_audited_user, users, logins)),
     )
+
+
+def _audited_user(users: TokenUsers, logins: Logins | None, call: ClientCall) -> str:
+    return known_user(lambda metadata: users.user_of(identity_in(metadata)), logins, call.metadata, call.peer) or ""
 
 
 async def _expire_deadlines(deadlines: Deadlines) -> None:

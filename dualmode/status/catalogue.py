@@ -161,6 +161,7 @@ _PROXY: Final = (
 _PROCESS: Final = (
     Family("dualmode_connections", GAUGE, "Connections of clients."),
     Family("dualmode_certificate_expiry_timestamp_seconds", GAUGE, "When the certificate in a file ends.", ("file",)),
+    Family("dualmode_audit_records_dropped_total", COUNTER, "Audit records lost to a full backlog or a write error."),
     Family("dualmode_connections_refused_total", COUNTER, "Connections closed because of --max-connections."),
     Family("dualmode_loop_longest_turn_seconds", GAUGE, "The longest time, of late, for which everybody had to wait."),
     Family("os_fd_used", GAUGE, "File descriptors in use."),

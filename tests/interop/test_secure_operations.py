@@ -1,7 +1,9 @@
-"""Revocation and draining on three members with mutual TLS and authentication, at a follower and through a proxy."""
+"""Revocation, auditing and draining with mutual TLS and authentication, at a follower and through a proxy."""
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import signal
 from collections.abc import Iterator
@@ -13,6 +15,7 @@ import pytest
 
 from tests.interop.clusters.cluster import eventually
 from tests.interop.secure_cluster import Caller, Node, SecureCluster, secure_cluster
+from tests.interop.websocket import WebSocketClient
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
@@ -22,7 +25,8 @@ PUT, WATCH = "etcdserverpb.KV/Put", "etcdserverpb.Watch/Watch"
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
     directory = tmp_path_factory.mktemp("secure")
-    with secure_cluster(directory, lambda name: ("--enforce-revocation", "--drain-delay=1h")) as running:
+    flags = "--enforce-revocation", "--drain-delay=1h"
+    with secure_cluster(directory, lambda name: (*flags, f"--audit-log={directory / name}.audit")) as running:
         yield running
 
 
@@ -107,6 +111,99 @@ def test_an_invalid_certificate_loses_its_connections(cluster: SecureCluster, ca
         assert any(line["msg"] == "closed connection" and cause in line["error"] for line in cluster.log_of(node))
     cluster.root(PUT, key=key)
     assert all(next(responses).events for responses in kept)
+
+
+def audit_records(cluster: SecureCluster, node: Node, user: str, count: int) -> list[dict[str, Any]]:
+    """Wait for `count` records of a user, and return them without the fields that all of them share."""
+    path = cluster.directory / f"{node.process.name}.audit"
+
+    def read() -> list[dict[str, Any]]:
+        found = [record for record in map(json.loads, path.read_text().split("\n")[:-1]) if record["user"] == user]
+        return found if len(found) >= count else []
+
+    records: list[dict[str, Any]] = eventually(read, f"{count} audit records")
+    for record in records:
+        assert datetime.fromisoformat(record.pop("ts")) <= datetime.now(UTC)
+        assert record.pop("address").startswith("127.0.0.1:")
+        del record["user"]
+    for secret in ("-password", "secret", base64.b64encode(b"secret").decode(), cluster.root.token):
+        assert secret not in path.read_text()
+    return records
+
+
+def test_grpc_calls_are_audited(cluster: SecureCluster, node: Node) -> None:
+    name = f"audited{node.port}"
+    key = f"{name}/a"
+    cluster.add_user(name, key.encode())
+    caller = cluster.connect(node).log_in(name, f"{name}-password")
+    revision = caller(PUT, key=key.encode(), value=b"secret" * 100_000).header.revision
+    caller("etcdserverpb.KV/Range", key=key.encode(), range_end=f"{key}z".encode())
+    with pytest.raises(grpc.RpcError):
+        caller("etcdserverpb.KV/DeleteRange", key=b"\xff")
+    compare, put = (
+        {"key": key.encode(), "target": "VALUE", "value": b"secret"},
+        {"key": key.encode(), "value": b"secret"},
+    )
+    caller("etcdserverpb.KV/Txn", compare=[compare], failure=[{"request_txn": {"success": [{"request_put": put}]}}])
+    responses = caller.stream(WATCH, {"create_request": {"key": b"other"}}, {"create_request": {"key": key.encode()}})
+    assert [next(responses).canceled for _ in range(2)] == [True, False]
+
+    records = audit_records(cluster, node, name, 6)
+    assert {record.pop("transport") for record in records} == {"grpc"}
+    operations = [{"op": "compare", "key": key}, {"op": "failure.success.put", "key": key}]
+    ok, after = {"result": "OK", "revision": revision}, {"revision": revision + 1}
+    assert records == [
+        {"method": PUT, "key": key, **ok},
+        {"method": "etcdserverpb.KV/Range", "key": key, "range_end": f"{key}z", **ok},
+        {"method": "etcdserverpb.KV/DeleteRange", "key_base64": "/w==", "result": "PERMISSION_DENIED"},
+        {"method": "etcdserverpb.KV/Txn", "operations": operations, "result": "OK", **after, "succeeded": False},
+        {"method": WATCH, "key": "other", "result": "PERMISSION_DENIED", **after},
+        {"method": WATCH, "key": key, "result": "OK", **after},
+    ]
+    logins = [record for record in audit_records(cluster, node, "", 1) if record.get("name") == name]
+    assert [(login["method"], login["result"]) for login in logins] == [("etcdserverpb.Auth/Authenticate", "OK")]
+
+
+def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node) -> None:
+    name = f"browser{node.port}"
+    key = f"{name}/a"
+    cluster.add_user(name, key.encode())
+    token = cluster.connect(node).log_in(name, f"{name}-password").token
+    target, put = f"127.0.0.1:{node.port}", {"key": base64.b64encode(key.encode()).decode(), "value": "c2VjcmV0"}
+
+    def post(path: str, **body: Any) -> Any:
+        return cluster.http.post(f"https://{target}{path}", headers={"authorization": token}, **body)
+
+    def over_websocket(path: str, message: Any) -> None:
+        with WebSocketClient(target, path, subprotocols=("Bearer", token), tls=cluster.context()) as socket:
+            socket.ask(message)
+            socket.next_json()
+
+    revision = int(post("/v3beta/kv/put", json=put).json()["header"]["revision"])
+    post("/v3/kv/put", json={"key": "eA==", "value": "c2VjcmV0"})
+    post("/v3/kv/put", content=b'{"key": secret}')
+    cluster.http.get(f"https://{target}/status/watches?secret", headers={"authorization": token})
+    over_websocket("/v3/kv/put", put)
+    over_websocket("/v3/watch", {"create_request": {"key": put["key"]}})
+    after = {"key": key, "result": "OK", "revision": revision + 1}
+    assert audit_records(cluster, node, name, 6) == [
+        {"transport": "http", "method": PUT, "key": key, "result": "OK", "revision": revision},
+        {"transport": "http", "method": PUT, "key": "x", "result": "PERMISSION_DENIED"},
+        {"transport": "http", "method": PUT, "unreadable": True, "result": "INVALID_ARGUMENT"},
+        {"transport": "http", "method": "GET /status/watches", "result": "HTTP 403"},
+        {"transport": "websocket", "method": PUT, **after},
+        {"transport": "websocket", "method": WATCH, **after},
+    ]
+
+
+def test_a_certificate_user_is_audited(cluster: SecureCluster) -> None:
+    node = cluster.nodes["follower"]
+    cluster.add_user("holder", b"holder")
+    caller = cluster.connect(node, cluster.issue("holder"))
+    cluster.connect(node).log_in("holder", "holder-password")  # the follower has now applied the new user
+    caller(PUT, key=b"holder")
+    (record,) = audit_records(cluster, node, "holder", 1)
+    assert (record["certificate"], record["result"]) == ("holder", "OK")
 
 
 def test_a_draining_node_fails_readiness_and_keeps_serving(cluster: SecureCluster, node: Node) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import socket
+import ssl
 from typing import Any
 
 from wsproto import ConnectionType, WSConnection
@@ -23,9 +24,18 @@ TIMEOUT_SECONDS = 10.0
 class WebSocketClient:
     """One WebSocket. `answer` is what the handshake was answered with."""
 
-    def __init__(self, target: str, path: str, *headers: tuple[str, str], subprotocols: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self,
+        target: str,
+        path: str,
+        *headers: tuple[str, str],
+        subprotocols: tuple[str, ...] = (),
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         host, _, port = target.rpartition(":")
         self._socket = socket.create_connection((host, int(port)), timeout=TIMEOUT_SECONDS)
+        if tls is not None:
+            self._socket = tls.wrap_socket(self._socket, server_hostname=host)
         self._connection = WSConnection(ConnectionType.CLIENT)
         self._events: list[Event] = []
         self._text = ""

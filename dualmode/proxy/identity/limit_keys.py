@@ -23,9 +23,15 @@ class LimitKeys:
         self._logins = logins
 
     def __call__(self, metadata: Metadata, peer: PeerIdentity) -> str | None:
-        if metadata.token is not None:
-            user = self._user_of(metadata)
-        else:
-            named = peer.common_name
-            user = named if named and self._logins is not None and self._logins.knows(named) else None
+        user = known_user(self._user_of, self._logins, metadata, peer)
         return self._clients.address(peer) if user is None else self._clients.user(user)
+
+
+def known_user(
+    user_of: Callable[[Metadata], str | None], logins: Logins | None, metadata: Metadata, peer: PeerIdentity
+) -> str | None:
+    """Return the user of a call if the proxy saw its token issued or has credentials for its certificate."""
+    if metadata.token is not None:
+        return user_of(metadata)
+    name = peer.common_name
+    return name if name and logins is not None and logins.knows(name) else None

@@ -1,0 +1,305 @@
+"""The guard that observes each request and its response, and writes the audit record.
+
+It works on the bytes that pass between a connection and a route, so it covers calls that a proxy forwards without
+decoding, and calls that other guards refuse. It changes nothing that passes.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+from google.protobuf.message import DecodeError
+
+from dualmode import limits
+from dualmode.api.methods import METHODS, ROWS
+from dualmode.edge.mux import is_grpc
+from dualmode.errors import Code, RpcError
+from dualmode.http.interface import Fields, Pairs, RequestHead
+from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
+from dualmode.rpc.audit import records
+from dualmode.rpc.audit.records import Record
+from dualmode.rpc.calls import ClientCall
+from dualmode.rpc.gateway import json_decode
+from dualmode.rpc.gateway.json_paths import with_aliases
+from dualmode.rpc.gateway.json_split import JsonSplitter
+from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
+from dualmode.rpc.grpc.framing import Unframer
+from dualmode.rpc.metadata import metadata_of
+from dualmode.rpc.resolved_paths import resolved
+
+if TYPE_CHECKING:
+    from dualmode.rpc.audit.websocket_tap import WebSocketTap
+
+_WATCH: Final = "etcdserverpb.Watch/Watch"
+_TXN: Final = "etcdserverpb.KV/Txn"
+_JSON_METHODS: Final = {
+    alias.encode(): row.name for row in ROWS for path in row.json_paths for alias in with_aliases(path)
+}
+#: Health checks and metrics are not recorded. They are frequent, anonymous and contain no keys.
+_MONITORING: Final = frozenset({b"/health", b"/metrics", b"/version", b"/proxy/health", b"/proxy/metrics"})
+_MONITORING_PREFIXES: Final = (b"/livez", b"/readyz", b"/grpc.health.v1.health/")
+#: How much of a response is kept. Its header, or the code of a JSON error, is within this.
+_RESPONSE_START_BYTES: Final = 1024
+_PATH_BYTES: Final = 256
+#: Watch creations of one stream that may await their responses. Beyond this, the oldest is recorded without a result.
+_PENDING_WATCHES: Final = 4096
+
+
+class AuditGuard:
+    """An `edge.mux.Guard` that passes a record of each request to `write`."""
+
+    def __init__(
+        self, write: Callable[[Record], None], user_of: Callable[[ClientCall], str], message_limit_bytes: int
+    ) -> None:
+        """`user_of` returns the verified user of a call, or "". Larger messages are recorded as unreadable."""
+        self.write = write
+        self.user_of = user_of
+        self.message_limit_bytes = message_limit_bytes
+
+    def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
+        path = resolved(head.path)
+        if path in _MONITORING or path.startswith(_MONITORING_PREFIXES):
+            return route
+        return _AuditedRoute(self, route, head, path)
+
+
+class _AuditedRoute:
+    """A route, and what the requests with one head have in common."""
+
+    def __init__(self, guard: AuditGuard, route: Route, head: RequestHead, path: bytes) -> None:
+        self.guard = guard
+        self.behind = route
+        self.body_limit = route.body_limit
+        self.is_grpc = is_grpc(head)
+        self.transport = "grpc" if self.is_grpc else "websocket" if wants_websocket(head) else "http"
+        target = head.path.partition(b"?")[0][:_PATH_BYTES].decode("latin-1")
+        if self.is_grpc:
+            self.method = target.removeprefix("/")
+        else:
+            self.method = _JSON_METHODS.get(path) or f"{head.method[:_PATH_BYTES].decode('latin-1')} {target}"
+        #: None for a request that is not a known API call.
+        self.rpc = records.describe_method(self.method) if self.method in METHODS else None
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+        call = (_AuditedWatch if self.method == _WATCH else _AuditedCall)(self, link, stream_id, head)
+        if body:
+            call.read_body(body)
+        try:
+            sink = self.behind.serve(call, stream_id, head, body)
+        except Exception:
+            call.finish(Code.INTERNAL.name)
+            raise
+        if sink is not None:
+            call.sink = sink
+        return None if call.sink is None and call.is_over else call
+
+    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
+        self.behind.refuse_body(_AuditedCall(self, link, stream_id, head), stream_id, head, start)
+
+
+class _AuditedCall(LinkAround):
+    """One call: the Link that its route responds on, and the Sink that its connection feeds.
+
+    A unary call is recorded when it ends. A stream is recorded at its first response, or at its end if it has none.
+    """
+
+    def __init__(self, route: _AuditedRoute, link: Link, stream_id: int, head: RequestHead) -> None:
+        super().__init__(link)
+        self._route = route
+        self._stream_id = stream_id
+        self._tap: WebSocketTap | None = None
+        if route.transport == "websocket" and wants_websocket(head):  # a proxy relays the frames
+            from dualmode.rpc.audit.websocket_tap import WebSocketTap  # wsproto is slow to import
+
+            self._tap, head = WebSocketTap(), as_post(head)
+        self.metadata = metadata_of(head) if route.is_grpc else json_metadata(head)
+        # Looked up now, because the call itself may invalidate its token.
+        self._user = route.guard.user_of(self)
+        self.sink: Sink | None = None
+        self.is_over = False
+        self._is_recorded = False
+        self._wants_requests = route.rpc is not None
+        self._splitter: Unframer | JsonSplitter | None = None
+        self._request: Record = {}
+        self._http_status = self._grpc_status = self._response_start = b""
+
+    # --- Requests ------------------------------------------------------------------------------------------------
+
+    def read_body(self, data: bytes) -> None:
+        """Decode the request messages that `data` completes."""
+        route = self._route
+        if not self._wants_requests or route.rpc is None:
+            return
+        if self._splitter is None:
+            limit_bytes = route.guard.message_limit_bytes
+            if route.is_grpc:
+                self._splitter = Unframer(self.metadata.encoding, limit_bytes)
+            else:
+                self._splitter = JsonSplitter(limit_bytes * limits.JSON_SIZE_FACTOR)
+        self._splitter.feed(data)
+        request = route.rpc.request
+        try:
+            while self._wants_requests and (message := self._splitter.take()) is not None:
+                self._on_request(request.FromString(message) if route.is_grpc else json_decode.decode(request, message))
+        except (RpcError, DecodeError) as error:
+            if isinstance(error, RpcError):
+                error.forget_raising()
+            self._wants_requests = False
+            self._request = {"unreadable": True}
+        if not self._wants_requests:
+            self._splitter = None
+
+    def _on_request(self, request: Any) -> None:
+        self._request = records.describe_request(request)
+        self._wants_requests = False
+
+    # --- Responses -----------------------------------------------------------------------------------------------
+
+    def _read_fields(self, fields: Fields | None) -> None:
+        for name, value in () if fields is None else fields.pairs:
+            if name == b":status":
+                self._http_status = value
+            elif name == b"grpc-status":
+                self._grpc_status = value
+
+    def _on_response(self, data: bytes) -> None:
+        if self._is_recorded or not data:
+            return
+        self._response_start += data[: _RESPONSE_START_BYTES - len(self._response_start)]
+        rpc = self._route.rpc
+        if self._tap is not None or (rpc is not None and rpc.is_streaming):
+            self._record(Code.OK.name if self._route.is_grpc else self._result())
+
+    def _result(self) -> str:
+        if self._route.is_grpc and self._grpc_status:
+            return records.grpc_result(self._grpc_status)
+        if self._route.is_grpc or self._route.rpc is None:
+            return records.http_result(self._http_status)
+        return records.json_result(self._http_status, self._response_start)
+
+    # --- Records -------------------------------------------------------------------------------------------------
+
+    def finish(self, result: str = "") -> None:
+        """End the call. `result` is given if the call ended without a complete response."""
+        if not self.is_over:
+            self.is_over = True
+            self._record(result or self._result())
+
+    def _record(self, result: str) -> None:
+        if self._is_recorded:
+            return
+        self._is_recorded = True
+        route = self._route
+        outcome: Record = {"result": result}
+        if route.rpc is not None and route.rpc.has_header:
+            read = records.read_grpc_header if route.is_grpc else records.read_json_header
+            revision, has_succeeded = read(self._response_start)
+            if revision:
+                outcome["revision"] = revision
+                if route.method == _TXN:
+                    outcome["succeeded"] = has_succeeded
+        self._write(self._request, outcome)
+
+    def _write(self, request: Record, outcome: Record) -> None:
+        route, peer = self._route, self.peer
+        # A follower may have learned of a new token only while it served the call.
+        record: Record = {"user": self._user or route.guard.user_of(self), "address": peer.address}
+        if peer.common_name:
+            record["certificate"] = peer.common_name
+        route.guard.write({**record, "transport": route.transport, "method": route.method, **request, **outcome})
+
+    # --- Link ----------------------------------------------------------------------------------------------------
+
+    def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
+        self._read_fields(head)
+        self._read_fields(trailers)
+        self._response_start = body[:_RESPONSE_START_BYTES]
+        self.finish()
+        self._link.respond(stream_id, head, body, trailers)
+
+    def start_response(self, stream_id: int, head: Fields) -> None:
+        self._read_fields(head)
+        self._link.start_response(stream_id, head)
+
+    def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
+        is_frames = self._tap is not None and self._http_status == b"101"
+        self._on_response(self._tap.from_server(data) if self._tap is not None and is_frames else data)
+        if end:
+            self.finish()
+        self._link.send_data(stream_id, data, end)
+
+    def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
+        self._read_fields(trailers)
+        # A WebSocket that is still unrecorded was closed before any response.
+        self.finish(Code.CANCELLED.name if self._http_status == b"101" else "")
+        self._link.end_stream(stream_id, trailers)
+
+    def reset_stream(self, stream_id: int, error_code: int) -> None:
+        self.finish(Code.UNKNOWN.name)
+        self._link.reset_stream(stream_id, error_code)
+
+    def attach(self, stream_id: int, sink: Sink) -> None:
+        self.sink = sink
+        self._link.attach(stream_id, self)
+
+    # --- Sink ----------------------------------------------------------------------------------------------------
+
+    def on_data(self, data: bytes, flow_bytes: int) -> None:
+        if self._wants_requests:
+            self.read_body(data if self._tap is None else self._tap.from_client(data))
+        if self.sink is None:
+            self._link.acknowledge(self._stream_id, flow_bytes)
+        else:
+            self.sink.on_data(data, flow_bytes)
+
+    def on_end(self, trailers: Pairs) -> None:
+        if self.sink is not None:
+            self.sink.on_end(trailers)
+
+    def on_drained(self) -> None:
+        if self.sink is not None:
+            self.sink.on_drained()
+
+    def on_reset(self, error_code: int) -> None:
+        self.finish(Code.CANCELLED.name)
+        if self.sink is not None:
+            self.sink.on_reset(error_code)
+
+
+class _AuditedWatch(_AuditedCall):
+    """A watch stream, with one record per watch. Servers confirm or refuse watches in the order of the requests."""
+
+    def __init__(self, route: _AuditedRoute, link: Link, stream_id: int, head: RequestHead) -> None:
+        super().__init__(route, link, stream_id, head)
+        self._pending: deque[Record] = deque()
+        #: Responses still to come for creations that overflowed `_pending`.
+        self._skipped = 0
+
+    def _on_request(self, request: Any) -> None:
+        if not request.HasField("create_request"):
+            return
+        self._pending.append(records.describe_request(request.create_request))
+        if len(self._pending) > _PENDING_WATCHES:
+            self._skipped += 1
+            self._write(self._pending.popleft(), {"result": Code.UNKNOWN.name})
+
+    def _on_response(self, data: bytes) -> None:
+        self._response_start = data[:_RESPONSE_START_BYTES]  # a JSON stream reports its error in its last line
+        if not self._pending:
+            return
+        for outcome in records.watch_creations(data, self._route.is_grpc):
+            if self._skipped:
+                self._skipped -= 1
+            elif self._pending:
+                self._is_recorded = True
+                self._write(self._pending.popleft(), outcome)
+
+    def _record(self, result: str) -> None:
+        """Record the unconfirmed watches at the end of the stream, or the stream itself if it had no watch."""
+        if self._request or not (self._is_recorded or self._pending):
+            self._pending.append(self._request)
+        while self._pending:
+            self._write(self._pending.popleft(), {"result": result})

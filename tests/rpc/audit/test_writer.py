@@ -1,0 +1,77 @@
+"""The audit log's destination: rotation, a reader that stalls, and write errors."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+from pathlib import Path
+
+import pytest
+import trio
+from structlog.testing import capture_logs
+
+from dualmode.errors import StartError
+from dualmode.rpc.audit.writer import AuditLog
+from tests.edge.peers import until
+
+
+def numbers(path: Path) -> list[int]:
+    return [json.loads(line)["n"] for line in path.read_text().splitlines()] if path.exists() else []
+
+
+async def test_records_follow_a_rotation_and_are_written_at_shutdown(tmp_path: Path) -> None:
+    path, rotated = tmp_path / "audit.log", tmp_path / "audit.log.1"
+    audit = AuditLog(str(path))
+    with trio.fail_after(30):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(audit.run)
+            audit.write({"n": 1})
+            await until(lambda: numbers(path) == [1])
+            path.rename(rotated)
+            audit.write({"n": 2})
+            nursery.cancel_scope.cancel()
+    assert (numbers(rotated), numbers(path), audit.dropped) == ([1], [2], 0)
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+
+
+async def test_a_stalled_reader_loses_records_and_learns_how_many(tmp_path: Path, nursery: trio.Nursery) -> None:
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    reader = trio.lowlevel.FdStream(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK))
+    audit, written = AuditLog(str(pipe), backlog_bytes=200_000), 0
+    nursery.start_soon(audit.run)
+    with trio.fail_after(30):
+        for written in range(1, 2001):  # far more than the pipe and the backlog hold
+            audit.write({"n": written, "key": "k" * 1000})
+            await trio.lowlevel.checkpoint()
+        assert audit.dropped > 0
+        kept, reported, rest = [], 0, b""
+        while len(kept) + reported < written:
+            *lines, rest = (rest + await reader.receive_some()).split(b"\n")
+            for record in map(json.loads, lines):
+                reported += record.get("dropped", 0)
+                kept += [record["n"]] if "n" in record else []
+    assert (reported, kept) == (audit.dropped, sorted(set(kept)))
+    await reader.aclose()
+
+
+async def test_write_errors_are_counted_and_logged_once(tmp_path: Path, nursery: trio.Nursery) -> None:
+    pipe = tmp_path / "pipe"
+    os.mkfifo(pipe)
+    reader = os.open(pipe, os.O_RDONLY | os.O_NONBLOCK)
+    audit = AuditLog(str(pipe))
+    os.close(reader)
+    with capture_logs() as lines, trio.fail_after(30):
+        nursery.start_soon(audit.run)
+        for count in (1, 2):
+            audit.write({"n": count})
+            await until(lambda: audit.dropped == count)  # noqa: B023
+    assert [line["event"] for line in lines] == ["cannot write the audit log; records are dropped"]
+
+
+def test_a_destination_that_cannot_be_opened_stops_the_start(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "unread")
+    for name in ("unread", "missing/audit.log"):
+        with pytest.raises(StartError, match="cannot open --audit-log"):
+            AuditLog(str(tmp_path / name))
