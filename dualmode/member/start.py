@@ -1,7 +1,7 @@
-"""Does: the life of `dualmode member`: open, elect, publish, serve, and the same backwards.
+"""The life cycle of `dualmode member`: open the data directory, join the cluster, serve clients and shut down.
 
-Ready means that the member has joined its cluster and answers clients. The end has an order: listeners first, so that
-calls in flight can finish; then the replica; then the store.
+A member is ready once it has joined its cluster and serves clients. A graceful shutdown closes the listeners first, so
+that calls in flight can finish, then the replica, then the store.
 """
 
 from __future__ import annotations
@@ -50,18 +50,18 @@ _log = log.get("member")
 
 
 async def run(settings: MemberSettings, *, ready: Callable[[], None]) -> None:
-    """Runs a member until cancelled, or until it is removed from its cluster. `ready` is called once, when clients are
-    served.
+    """Run a member until it is cancelled or removed from its cluster. `ready` is called once it serves clients.
 
-    Raises StartError and StorageError with nothing half-started; later, whatever ended the member first.
+    A failed start raises `StartError` or `StorageError` and leaves nothing running. Later, the first fatal error is
+    raised.
     """
-    with locked_if_there(settings.member_dir) as lock:  # before anything is decided by what is in it
+    with locked_if_there(settings.member_dir) as lock:  # before any decision is based on the directory's contents
         await _run(settings, lock, ready)
 
 
 async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Callable[[], None]) -> None:
     cluster, flusher, wal_dir = settings.cluster, Flusher(), settings.wal_dir
-    # As etcd has it: members that are found by a domain have certificates of that domain.
+    # As in etcd, members found by SRV discovery must have certificates for that domain.
     server_name = cluster.discovery.srv_domain if not cluster.peer_tls.trusted_ca_file else ""
     serving = Serving(settings.serving, settings.data_dir, flusher, cluster.peer_urls, cluster.peer_tls)
     try:
@@ -116,7 +116,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
 
 
 def _calling_address(cluster: ClusterSettings) -> str | None:
-    """Where the others are called from, if anything was said of that."""
+    """Return the source address for connections to peers, if SetMemberLocalAddr is enabled and one is known."""
     if not cluster.calls_from_advertised:
         return None
     address = local_address(cluster.advertise_peer_urls)
@@ -128,7 +128,7 @@ def _calling_address(cluster: ClusterSettings) -> str | None:
 
 
 async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
-    """What a new member begins with; one that has a log already needs nothing."""
+    """Determine the cluster that a new member creates or joins. A member that has a log needs none."""
     cluster = settings.cluster
     if list_segments(settings.wal_dir):
         return Bootstrap("", {}, "")
@@ -141,7 +141,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
             "with --discovery-token (v3), --discovery-srv, or --initial-cluster"
         )
     if discovery.srv_domain:
-        from dualmode.member.cluster.discovery import members_by_srv  # it brings a whole client along
+        from dualmode.member.cluster.discovery import members_by_srv  # deferred: it imports the whole client
 
         members = await members_by_srv(settings.name, cluster.advertise_peer_urls, discovery)
     if discovery.endpoints and not cluster.is_existing:
@@ -161,7 +161,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
 
 
 def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
-    from dualmode.member.cluster.replacing import LostMemberReplacer  # a whole client too
+    from dualmode.member.cluster.replacing import LostMemberReplacer  # deferred: it imports the whole client
 
     tls = settings.serving.tls
     client_tls = ClientTlsOptions(

@@ -1,1 +1,1 @@
-"""Write-ahead log, backend, multi-version store, leases: what is on the disk."""
+"""On-disk state: the write-ahead log, the RocksDB backend, the multi-version store and leases."""

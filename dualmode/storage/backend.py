@@ -1,13 +1,17 @@
-"""Does: rows of bytes in one ordered key space, on disk: RocksDB, through `rocksdict`. Nobody above this knows of it.
+"""The backend: an ordered key space of byte rows on disk, stored in RocksDB.
 
-What the rest of storage relies on:
+The rest of the storage package relies on these guarantees:
 
-- `write` takes a whole batch or nothing, and batches survive in order: after a crash the store holds a prefix of them.
-  RocksDB's own log is off: what a crash takes from its memory is replayed from the write-ahead log, which is synced.
-- Scans see the store as it was when they began.
-- A batch that finds no room is not lost if its writer can name its rows: they are seen here, and written first of all
-  when there is room (`postpone`).
-- RocksDB flushes and compacts in threads of its own, outside the interpreter's lock.
+- `write` is atomic, and after a crash the store holds a prefix of the written batches. RocksDB's own log is
+  disabled, because whatever a crash takes from its memtables is replayed from the member's write-ahead log.
+- A scan sees the store as it was when the scan began.
+- A batch refused by a full disk is not lost if its writer passes the rows to `postpone`. Reads see them, and they
+  are written before anything else once there is space.
+- RocksDB flushes and compacts in its own threads, without the GIL.
+
+The binding's fast iterators (`items`, `keys`, `values`) stop silently at a damaged block, so every read that uses one
+confirms the end with a cursor, which has a status. The binding's lower iteration bound sets the upper bound instead,
+and cursors on its snapshots see later writes, so neither is used.
 """
 
 from __future__ import annotations
@@ -33,30 +37,29 @@ from dualmode.storage.rocksdb import RECORDS_FROM
 from dualmode.storage.view import View, Walk, check_cursor
 from dualmode.storage.wal.files import sync_directory
 
-#: Rows that are read before anybody looks how long they are: a megabyte, where they are longest.
+#: The number of values that are read between two checks of a byte limit.
 _MEASURED_ROWS: Final = 64
-#: From so many rows on a read with a limit is one page of a larger walk, which would push everything else out of the
-#: cache; and what it reads of a file at a time.
+#: A read with at least this limit is taken for one page of a long listing. It bypasses the block cache, which it would
+#: otherwise evict, and reads ahead.
 STORE_PAGE_ROWS: Final = 128
 STORE_READAHEAD_BYTES: Final = 64 * 1024
-#: The same for who reads everything, as a snapshot does.
+#: The read-ahead for scans of all records, such as snapshots.
 STORE_WALK_READAHEAD_BYTES: Final = 256 * 1024
-#: Of fewer rows a cursor gives the first ones sooner than it is seen that they are the last.
+#: Below this limit a cursor is faster than an iterator plus the check of its end.
 _FEW_ROWS: Final = 32
-#: Keys that are counted at a time.
+#: The number of keys that are counted at a time.
 _CHUNK_ROWS: Final = 256
 
 Item = TypeVar("Item")
 
 
 def first(rows: Iterator[Item], limit: int) -> Iterator[Item]:
-    """The first `limit` of them (0: all). A limit may lie above C's largest number: clients say "all" with that, and
-    who wants to know whether there is more asks for one more."""
+    """Return the first `limit` items (0: all). The limit may exceed `sys.maxsize`, which some clients use for "all"."""
     return islice(rows, min(limit or sys.maxsize, sys.maxsize))
 
 
 def _take_values(values: Iterator[bytes], limit_bytes: int) -> tuple[list[bytes], bool]:
-    """(all of them, False), or (those that have so many bytes, True)."""
+    """Return values until they total `limit_bytes`, and whether that limit was reached."""
     if limit_bytes == sys.maxsize:
         return list(values), False
     found: list[bytes] = []
@@ -84,26 +87,26 @@ def _values(rows: Iterator[tuple[bytes, bytes]]) -> Iterator[bytes]:
 
 
 class Reader(Protocol):
-    """Point reads and bounded scans, on the store as it is (`Backend`) or as it was (`View`).
+    """Point reads and bounded scans of the current store (`Backend`) or of an earlier state (`View`).
 
-    All scans give the rows with low <= key < high in key order. All reads raise `StorageError` when the disk does not
-    give back what was written.
+    Scans return the rows in [low, high) in key order. Every read raises `StorageError` if the data is damaged or cannot
+    be read.
     """
 
     @property
     def directory(self) -> Path: ...
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of one row, None when there is none."""
+        """Return the value of one row, or None if it does not exist."""
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows, read as they are asked for."""
+        """Iterate lazily over the rows in [low, high)."""
 
     def rows(self, low: bytes, high: bytes, limit: int = 0) -> list[tuple[bytes, bytes]]:
-        """The first `limit` rows (0: all)."""
+        """Return the first `limit` rows (0: all) in [low, high)."""
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """The keys, read as they are asked for."""
+        """Iterate lazily over the keys in [low, high)."""
 
     def report_corruption(self, detail: str) -> CorruptionError:
         """Record that the store's contents are inconsistent, which stops the member, and return the error to raise."""
@@ -115,26 +118,29 @@ def has_data_files(directory: Path) -> bool:
 
 
 class Backend:
-    """It belongs to one thread, except that `flush`, `compact` and `View` reads may run concurrently."""
+    """An open store. One thread owns it, but `flush`, `compact` and reads of a `View` may run in others.
+
+    Only `scan` accepts bounds on both sides of `RECORDS_FROM`.
+    """
 
     def __init__(self, database: Any, directory: Path, read_only: bool = False) -> None:
         self.directory = directory
         self._failures = FailureLatch(directory, persists=not read_only)
         self._database = database
         self._database_get = database.get
-        #: What is seen and not written yet.
+        #: Rows that reads see but that are still waiting for disk space.
         self._postponed: PostponedRows | None = None
-        #: Whether there is room for what is written, and when it is flushed.
+        #: Decides when memtables are flushed and whether a batch may be written.
         self.flushing = FlushControl(database, directory, self._failures)
-        #: How long `write` took, with etcd's bounds.
+        #: The duration of `write`, in etcd's histogram buckets.
         self.write_seconds = Histogram(exponential_buckets(0.001, 2, 14))
 
     @classmethod
     def open(cls, directory: str | os.PathLike[str], read_only: bool = False) -> Backend:
-        """Opens the store in `directory`, which is made if it is missing (its parent is not).
+        """Open the store in `directory`. Unless `read_only`, create it if there is none, and migrate an older layout.
 
-        Raises `StorageError`, saying what to do, when another process holds it, when it cannot be written, or when
-        files are damaged or missing.
+        The parent directory must exist. Raises `CorruptionError` if files are damaged or missing, `InUseError` if
+        another process has the store open, and `StorageError` for other failures.
         """
         path = Path(directory)
         if not (path / "CURRENT").exists():
@@ -147,9 +153,7 @@ class Backend:
                 path.mkdir(mode=0o700)
             database = Database.open(path, read_only)
             if not read_only:
-                sync_directory(
-                    path.parent
-                )  # RocksDB syncs what is in its directory, and the directory's own name is own_ids
+                sync_directory(path.parent)  # RocksDB syncs the directory's contents, but not its name
         except Exception as error:
             raise classify("open the store in", path, error) from error
         return cls(database, path, read_only)
@@ -161,7 +165,7 @@ class Backend:
     # --- Reading -------------------------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of one row, None when there is none."""
+        """Return the value of one row, or None if it does not exist."""
         postponed = self._postponed
         if postponed is not None and postponed.decides(key):
             return postponed.get(key)
@@ -171,7 +175,7 @@ class Backend:
             raise self._failures.record("read", error) from error
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """The values of several rows, for less than as many single reads."""
+        """Return the values of several rows, faster than separate reads."""
         if self._postponed is not None:
             return [self.get(key) for key in keys]
         try:
@@ -180,7 +184,7 @@ class Backend:
             raise self._failures.record("read", error) from error
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows with low <= key < high, in order, read as they are asked for."""
+        """Iterate lazily over the rows in [low, high)."""
         postponed = self._postponed
         return self._stored(low, high) if postponed is None else postponed.scan(low, high, self._stored)
 
@@ -196,11 +200,11 @@ class Backend:
         check_cursor(cursor, self._failures)
 
     def rows(self, low: bytes, high: bytes, limit: int = 0) -> list[tuple[bytes, bytes]]:
-        """The first `limit` rows (0: all) with low <= key < high."""
+        """Return the first `limit` rows (0: all) in [low, high)."""
         if self._postponed is not None:
             return list(first(self.scan(low, high), limit))
         if not 0 < limit < _FEW_ROWS:
-            # The binding's iterator takes a third of the time, but may end early at a damaged block and say nothing.
+            # The iterator is three times as fast as a cursor, but its end has to be confirmed.
             bounds = ReadOptions()
             bounds.set_iterate_upper_bound(high)
             read: list[tuple[bytes, bytes]] = list(first(self._database.items(low, high, bounds), limit))
@@ -225,11 +229,10 @@ class Backend:
         row_of: Callable[[bytes], bytes] | None = None,
         limit_bytes: int = sys.maxsize,
     ) -> list[bytes]:
-        """The values of the first `limit` rows (0: all) with low <= key < high: the hot path of a Range. With `row_of`
-        there are no more of them once they have `limit_bytes`.
+        """Return the values of the first `limit` rows (0: all) in [low, high). This is the hot path of Range.
 
-        Where a value tells its row key (`row_of`) they are read at half the price, by the binding's own iterator. It
-        may end early at a damaged block and say nothing, so a cursor looks whether there is more behind its last row.
+        `row_of` derives a row's key from its value. With it the read is twice as fast, because the end of the fast
+        iterator can be confirmed, and may stop early once the values total `limit_bytes`.
         """
         if self._postponed is not None:
             return _take_values(_values(first(self.scan(low, high), limit)), limit_bytes)[0]
@@ -237,7 +240,7 @@ class Backend:
             bounds = ReadOptions()
             bounds.set_iterate_upper_bound(high)
             if limit >= STORE_PAGE_ROWS:
-                # Who reads page by page does not come back soon: it is read in larger chunks, and past the cache.
+                # A client that pages through a range does not read the same page again soon.
                 bounds.fill_cache(False)  # type: ignore[call-arg] # the stub is wrong
                 bounds.set_readahead_size(STORE_READAHEAD_BYTES)
             iterator = self._database.values(low, high, bounds)
@@ -251,7 +254,7 @@ class Backend:
         return self._values_by_cursor(low, high, limit)
 
     def _is_last(self, row: bytes | None, low: bytes, high: bytes) -> bool:
-        """Whether nothing follows `row` (None: whether there is nothing at all), as a cursor sees it."""
+        """Return whether `row` is the last row below `high`, or, if `row` is None, whether [low, high) is empty."""
         cursor = self._cursor(low if row is None else row, high)
         if row is not None:
             if not cursor.valid() or cursor.key() != row:
@@ -276,7 +279,7 @@ class Backend:
         return found
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """The keys with low <= key < high; values are not copied."""
+        """Iterate lazily over the keys in [low, high), without copying their values."""
         if self._postponed is not None:
             for row, _ in self.scan(low, high):
                 yield row
@@ -289,11 +292,11 @@ class Backend:
         check_cursor(cursor, self._failures)
 
     def count(self, low: bytes, high: bytes) -> int:
-        """How many rows have low <= key < high."""
+        """Return the number of rows in [low, high)."""
         return self.count_some(low, high, 0)[0]
 
     def some_keys(self, low: bytes, high: bytes, limit: int) -> list[bytes]:
-        """The keys of the first `limit` rows with low <= key < high, at a third of the price of `rows`."""
+        """Return the keys of the first `limit` rows in [low, high), three times as fast as `rows`."""
         if self._postponed is not None:
             return list(islice(self.keys(low, high), limit))
         bounds = ReadOptions()
@@ -304,9 +307,10 @@ class Backend:
         return found
 
     def count_some(self, low: bytes, high: bytes, limit: int) -> tuple[int, bytes | None]:
-        """(how many of the first `limit` rows, 0: of all, have low <= key < high; the last one when there may be more).
+        """Count up to `limit` rows (0: all) in [low, high), bypassing the block cache.
 
-        Read as `values` are; past the cache, since it may be everything."""
+        Returns the count and, if more rows may follow, the last key counted.
+        """
         if self._postponed is not None:
             keys = list(first(self.keys(low, high), limit))
             return len(keys), keys[-1] if len(keys) == limit > 0 else None
@@ -323,10 +327,10 @@ class Backend:
         return number if self._is_last(last, low, high) else sum(1 for _ in self.keys(low, high)), None
 
     def view(self, walked: tuple[bytes, bytes] | None = None, has_twin: bool = False) -> View:
-        """A consistent snapshot of the store as it is now; close it soon, it caches old versions alive.
+        """Return a consistent snapshot of the store. Close it soon, because it keeps old data alive.
 
-        Who will read all rows of an interval (low, high), in order, names it with `walked`: they are read ahead then,
-        and past the cache. Nothing is written between the staging of a view and of its twin.
+        `walked` is an interval that the caller will read completely and in order; it is read ahead and bypasses the
+        block cache. `has_twin` adds a second view of the same state as `View.twin`.
         """
         twin = self.view() if has_twin else None
         if walked is None:
@@ -349,23 +353,28 @@ class Backend:
 
     @property
     def can_write(self) -> bool:
-        """Whether a batch is taken now. Ask before staging one; cheap while there is room."""
+        """Whether a batch would be accepted now. Check this before building one; it is cheap unless space is low."""
         return self.flushing.can_write and (self._postponed is None or self._write_postponed())
 
     @property
     def has_recovered(self) -> bool:
-        """Whether the store goes on after it has met a full disk. It does so by itself, some seconds after there is
-        room; whoever asks has it write what was postponed."""
+        """Whether the store accepts writes, which it does not for a few seconds after running out of disk space.
+
+        Reading this writes any postponed rows. It raises `StorageError` once the store has found corruption or a fatal
+        I/O error, in any thread; the member polls it and exits.
+        """
         return self.flushing.has_recovered and (self._postponed is None or self._write_postponed())
 
     def new_batch(self) -> Batch:
-        """An empty batch: `put(key, value)`, `delete(key)`, `delete_range(low, high)`; `write` consumes it."""
+        """Return an empty batch for `write`."""
         return self._database.new_batch()  # type: ignore[no-any-return]
 
     def write(self, batch: Batch) -> None:
-        """Applies the whole batch, atomically. Raises `NoSpaceError` when the disk is full, which may not have shown
-        before (a quota): nothing has happened then, but the batch is lost. After another `StorageError` the store in
-        memory is not to be trusted."""
+        """Apply the batch atomically, consuming it.
+
+        Raises `NoSpaceError` if the disk is full, which a file system quota can cause without warning; the store is
+        then unchanged. After any other `StorageError` the store must not be used.
+        """
         if self._postponed is not None:
             raise NoSpaceError(
                 f"cannot write to the store in {self.directory}: an earlier write is waiting for disk space"
@@ -383,7 +392,7 @@ class Backend:
         self.write_seconds.observe(perf_counter() - began)
 
     def postpone(self, rows: PostponedRows) -> None:
-        """Takes what a refused batch does all the same. It is seen from now on, and written before anything else."""
+        """Accept the rows of a batch that a full disk refused. Reads see them, and they are written first."""
         assert self._postponed is None, "callers check `can_write` first"
         self._postponed = rows
 
@@ -396,12 +405,14 @@ class Backend:
             self._write(batch)
         except NoSpaceError:
             return False
-        self._postponed = None  # from now on a flush, which may come from another thread, has it too
+        self._postponed = None  # from here on, a flush in another thread includes these rows
         return True
 
     def flush(self) -> None:
-        """Blocks until everything written so far is on the disk and synced. Gives up the interpreter's lock. Raises
-        `NoSpaceError` when there is no room, and nothing has changed then."""
+        """Block, without the GIL, until everything written so far is durable.
+
+        Raises `NoSpaceError`, with the store unchanged, if the disk is full.
+        """
         self._check_for_flush()
         try:
             self._database.flush(True)
@@ -409,16 +420,20 @@ class Backend:
             raise self._failures.record("flush", error) from error
 
     def take_in(self, records: list[Path], others: list[Path]) -> None:
-        """Blocks until these tables (`table_files.py`) are in the store, above its other rows, and on the disk: first
-        those of records. Their files are gone then. Raises `StorageError`."""
+        """Move table files (see `table_files.py`) into the store durably. Their rows override existing ones.
+
+        `records` go to the records family, then `others` to the main family. Raises `StorageError`.
+        """
         try:
             self._database.take_in(list(map(str, records)), list(map(str, others)))
         except Exception as error:
             raise self._failures.record("ingest table files into", error) from error
 
     def compact(self, low: bytes, high: bytes) -> None:
-        """Blocks until RocksDB has dropped what was deleted between the two keys. Gives up the interpreter's lock.
-        Raises `NoSpaceError` as `flush` does; of errors on the way the binding does not tell."""
+        """Block, without the GIL, until the space of deleted rows in [low, high) is reclaimed.
+
+        Raises `NoSpaceError` if the disk is full and `CorruptionError` if a file is damaged.
+        """
         self._check_for_flush()
         try:
             self._database.compact_range(low, high)
@@ -435,12 +450,12 @@ class Backend:
         self.flushing.check_for_flush()
 
     def size_bytes(self) -> int:
-        """What RocksDB holds in files and memory, as it estimates it."""
+        """Return RocksDB's estimate of the bytes in its files and memtables."""
         names = ("total-sst-files-size", "total-blob-file-size", "cur-size-all-mem-tables")
         return sum(self._database.property_int_value(f"rocksdb.{name}") or 0 for name in names)
 
     def close(self) -> None:
-        """Flushes and lets go of the directory."""
+        """Flush the store and release its directory."""
         try:
             self._database.close()
         except Exception as error:

@@ -1,4 +1,4 @@
-"""Decides: rows that are written together, each into the column family that it belongs to."""
+"""Atomic write batches that route each row to its column family."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from dualmode.storage.rocksdb import RECORDS_FROM
 
 
 class RecordFamily:
-    """Names the family of records to the binding, as long as the store is open: who holds `handle` itself keeps RocksDB
-    from being closed."""
+    """A revocable reference to the binding's handle for the records family.
+
+    A direct reference to the handle would keep RocksDB open after the store is closed.
+    """
 
     __slots__ = ("handle",)
 
@@ -20,36 +22,36 @@ class RecordFamily:
 
 
 class Batch:
-    """All of it is written, or nothing."""
+    """A set of changes that is written atomically."""
 
     __slots__ = ("_records", "rows")
 
     def __init__(self, records: RecordFamily) -> None:
         self._records = records
-        #: What the binding takes. Rows of keys, their heads and their history, may be put here without a detour.
+        #: The binding's batch. Hot paths may put rows of the main family into it directly.
         self.rows = WriteBatch(raw_mode=True)
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Writes a row."""
+        """Add or overwrite a row."""
         if key < RECORDS_FROM:
             self.rows.put(key, value)
         else:
             self.rows.put(key, value, self._records.handle)
 
     def delete(self, key: bytes) -> None:
-        """Deletes a row, if it is there."""
+        """Delete a row if it exists."""
         if key < RECORDS_FROM:
             self.rows.delete(key)
         else:
             self.rows.delete(key, self._records.handle)
 
     def delete_range(self, low: bytes, high: bytes) -> None:
-        """Deletes all rows with low <= key < high."""
+        """Delete all rows in [low, high)."""
         if low < RECORDS_FROM:
             self.rows.delete_range(low, min(high, RECORDS_FROM))
         if high > RECORDS_FROM:
             self.rows.delete_range(max(low, RECORDS_FROM), high, self._records.handle)
 
     def size_in_bytes(self) -> int:
-        """All rows together."""
+        """Return the serialized size of the batch."""
         return self.rows.size_in_bytes()

@@ -1,4 +1,4 @@
-"""Decides: the rows of a store with others on top that it does not have yet."""
+"""Overlays of rows that are not yet written on top of the rows of a store."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Protocol
 
 
 class RowWriter(Protocol):
-    """A batch."""
+    """The part of a write batch that `PostponedRows.write_to` uses."""
 
     def put(self, key: bytes, value: bytes, /) -> None: ...
 
@@ -18,9 +18,10 @@ class RowWriter(Protocol):
 
 
 class PostponedRows:
-    """What a batch does that the disk had no room for. Never changed, so it may be read in any thread.
+    """The changes of a batch that a full disk refused. Immutable, so any thread may read it.
 
-    `written` maps a row key to its new value, None for a deletion. All other rows in `gone`, [low, high), are deleted.
+    `written` maps a row key to its new value, or to None for a deletion. All other rows in the half-open interval
+    `gone` are deleted.
     """
 
     def __init__(self, written: Mapping[bytes, bytes | None], gone: tuple[bytes, bytes] | None = None) -> None:
@@ -29,18 +30,18 @@ class PostponedRows:
         self._gone = gone
 
     def decides(self, row: bytes) -> bool:
-        """Whether the store is not to be asked for this row."""
+        """Return whether this overlay writes or deletes `row`, so that the store need not be read."""
         gone = self._gone
         return row in self._written or (gone is not None and gone[0] <= row < gone[1])
 
     def get(self, row: bytes) -> bytes | None:
-        """The value of a row that is decided here."""
+        """Return the value of a row for which `decides` is true, or None if it is deleted."""
         return self._written.get(row)
 
     def scan(
         self, low: bytes, high: bytes, stored: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
     ) -> Iterator[tuple[bytes, bytes]]:
-        """The rows in [low, high) in order; `stored` gives those that the store has."""
+        """Iterate over the rows in [low, high), applying this overlay to those that `stored` yields."""
         changed = self._order[bisect_left(self._order, low) : bisect_left(self._order, high)]
         return merge(self._left(low, high, stored), changed, self._written)
 
@@ -54,7 +55,7 @@ class PostponedRows:
             yield from stored(max(low, gone_high), high)
 
     def write_to(self, batch: RowWriter) -> None:
-        """The same once more."""
+        """Add these changes to `batch`."""
         if self._gone is not None:
             batch.delete_range(*self._gone)
         for row in self._order:
@@ -68,7 +69,7 @@ class PostponedRows:
 def merge(
     rows: Iterator[tuple[bytes, bytes]], changed: list[bytes], written: Mapping[bytes, bytes | None]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """`rows` (in order) with the rows whose keys are in `changed` (in order) replaced, added or left out."""
+    """Yield the sorted `rows` with each of the sorted `changed` keys added, replaced or deleted as in `written`."""
     position, count = 0, len(changed)
     for key, value in rows:
         while position < count and changed[position] < key:

@@ -1,7 +1,7 @@
-"""Does: caches a member's directory to one process, from before its first look at what is in it.
+"""The lock that reserves a member's directory for one process.
 
-The log's segments and the store have locks of their own, as etcd's have; but whoever waits for those has looked around,
-and tidied up, by then.
+The log's segments and the store have their own locks, as in etcd, but those are taken only after a start has inspected
+and tidied the directory.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final
 
 from dualmode.errors import InUseError, StorageError
 
-#: What a file system says that cannot lock a directory: NFS, some in user space. Then the other locks have to do.
+#: Errors from file systems that cannot lock a directory, such as NFS. There the other locks have to suffice.
 _UNSUPPORTED: Final = (
     errno.EBADF,
     errno.EINVAL,
@@ -29,10 +29,10 @@ _UNSUPPORTED: Final = (
 
 
 class DirectoryLock:
-    """Held until `release`, or until the process ends."""
+    """An exclusive lock on a directory, held until `release` or the end of the process."""
 
     def __init__(self, directory: Path) -> None:
-        """Raises `InUseError` when another process has it, `StorageError` when there is no such directory."""
+        """Take the lock. Raises `InUseError` if another process holds it, `StorageError` for other failures."""
         try:
             self._descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
@@ -50,7 +50,7 @@ class DirectoryLock:
             ) from None
 
     def release(self) -> None:
-        """Lets others have it."""
+        """Release the lock. Further calls do nothing."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
@@ -58,7 +58,7 @@ class DirectoryLock:
 
 @contextmanager
 def locked_if_there(directory: Path) -> Iterator[DirectoryLock | None]:
-    """The lock of a directory while the block runs; None of one that is still to be made. Raises `StorageError`."""
+    """Hold the lock on `directory` for the duration of the block, or yield None if it does not exist yet."""
     lock = DirectoryLock(directory) if directory.is_dir() else None
     try:
         yield lock

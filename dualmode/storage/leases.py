@@ -1,6 +1,6 @@
-"""Decides: the rows of leases: the lease itself as in etcd's bucket `lease`, and which keys hang on it.
+"""The stored form of leases, as in etcd's `lease` bucket, and of the keys attached to them.
 
-Who counts the time is the lessor, not this. Everything written here belongs to the running pass of the store.
+Expiry is the lessor's job. All writes here are part of the store's current pass.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ _UINT64 = (1 << 64) - 1
 
 @dataclass(frozen=True, slots=True)
 class LeaseRow:
-    """`leasepb.Lease`: what survives a restart."""
+    """The persistent part of a lease (`leasepb.Lease`)."""
 
     lease_id: int
     ttl_seconds: int
-    remaining_seconds: int = 0  #: 0: no checkpoint
+    remaining_seconds: int = 0  # 0 if the lease has no checkpoint.
 
 
 class Leases:
-    """Lease rows and attachment rows, as the running pass sees them."""
+    """The lease and attachment rows, including the changes of the current pass."""
 
     def __init__(self, pending: PendingRows) -> None:
         self._pending = pending
@@ -39,40 +39,40 @@ class Leases:
         self.on_attach: Callable[[int], None] = lambda lease_id: None
 
     def save(self, lease_id: int, ttl_seconds: int, remaining_seconds: int = 0) -> None:
-        """Makes or updates a lease."""
+        """Create or update a lease."""
         self._pending.put(_row(lease_id), encode_lease(LeaseRow(lease_id, ttl_seconds, remaining_seconds)))
 
     def remove(self, lease_id: int) -> None:
-        """Forgets a lease. Its keys are deleted by the caller first (which detaches them)."""
+        """Delete a lease. The caller must first delete its keys, which detaches them."""
         self._pending.put(_row(lease_id), None)
 
     def get(self, lease_id: int) -> LeaseRow | None:
-        """The lease, None when there is none."""
+        """Return the lease, or None if it does not exist."""
         stored = self._pending.get(_row(lease_id))
         return None if stored is None else decode_lease(stored)
 
     def all(self) -> list[LeaseRow]:
-        """All leases by id."""
+        """Return all leases, ordered by unsigned ID."""
         prefix = rows.bucket_prefix(b"lease")
         return [decode_lease(value) for _, value in self._pending.rows(prefix, prefix_end(prefix))]
 
     def attach(self, key: bytes, lease_id: int) -> None:
-        """`key` hangs on the lease from now on."""
+        """Attach `key` to the lease."""
         self._pending.put(rows.attachment_prefix(lease_id) + key, b"")
         self.on_attach(lease_id)
 
     def detach(self, key: bytes, lease_id: int) -> None:
-        """`key` does not hang on the lease any more."""
+        """Detach `key` from the lease."""
         self._pending.put(rows.attachment_prefix(lease_id) + key, None)
 
     def has_many(self, lease_id: int, count: int) -> bool:
-        """Whether at least so many keys hang on the lease, as the backend has it."""
+        """Return whether at least `count` keys were attached to the lease before the current pass."""
         prefix = rows.attachment_prefix(lease_id)
         attached = self._pending.backend.keys(prefix, prefix_end(prefix))
         return sum(1 for _ in first(attached, count)) >= count
 
     def keys_of(self, lease_id: int) -> list[bytes]:
-        """The keys that hang on the lease, in order."""
+        """Return the keys attached to the lease, sorted."""
         prefix = rows.attachment_prefix(lease_id)
         start = len(prefix)
         return [row[start:] for row, _ in self._pending.rows(prefix, prefix_end(prefix))]
@@ -83,13 +83,13 @@ def _row(lease_id: int) -> bytes:
 
 
 def encode_lease(lease: LeaseRow) -> bytes:
-    """`leasepb.Lease { ID = 1, TTL = 2, RemainingTTL = 3 }`, zero fields left out."""
+    """Serialize `leasepb.Lease { ID = 1, TTL = 2, RemainingTTL = 3 }`, omitting zero fields."""
     numbers = (lease.lease_id, lease.ttl_seconds, lease.remaining_seconds)
     return b"".join(bytes((8 * field,)) + varint(number) for field, number in enumerate(numbers, 1) if number)
 
 
 def decode_lease(data: bytes) -> LeaseRow:
-    """Raises `StorageError` on damaged bytes; unknown number fields of later versions are passed over."""
+    """Parse a `leasepb.Lease`, ignoring unknown integer fields. Raises `StorageError` if it is malformed."""
     numbers = [0, 0, 0, 0]
     position = 0
     try:

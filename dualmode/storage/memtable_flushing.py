@@ -1,9 +1,9 @@
-"""Does: has RocksDB flush its memory when that is large and there is room; tells when nothing may be written.
+"""The decision when to flush RocksDB's memtables, and when writes must wait for disk space.
 
-RocksDB flushes without asking whether there is room, and when there is none it takes no more writes, until five seconds
-after there is. A batch that is refused has to be made again, and all others wait. So nothing gets that far where free
-space shows it: the memory is flushed from here, and grows while there is no room. Where a disk is so small, or so full,
-that somebody could fill it during a flush, no batch is written before the flush has ended.
+RocksDB flushes without checking for free space. If a flush fails, it refuses writes until five seconds after space is
+available again, and every refused batch has to be rebuilt. Flushes are therefore started here, and memtables grow while
+there is no space. If the disk is so nearly full that another process could fill it during a flush, no batch is written
+until the flush has finished.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from dualmode.storage import disk_space
 from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import STORE_HELD_MEMTABLE_BYTES, STORE_MEMTABLE_BYTES
 
-#: Written between two looks at how large the memtable has become.
+#: The bytes written between two checks of the memtable's size.
 STORE_CHECK_BYTES: Final = 1024 * 1024
-#: Free space from which on nobody can fill the disk while one memtable is flushed (half a second at most).
+#: With this much free space, no process can fill the disk during one flush (at most half a second).
 STORE_AMPLE_SPACE_BYTES: Final = 1024 * 1024 * 1024
 
 
 class FlushControl:
-    """Belongs to one open store, whose only writer it is reported of."""
+    """The flush policy of one open store. The store reports every write to it."""
 
     def __init__(
         self,
@@ -39,27 +39,27 @@ class FlushControl:
         self._failures = failures
         self._statvfs = statvfs
         self._unseen_bytes = 0
-        #: Whether a write may fail, or has to wait.
+        #: Whether space is so low that a write may fail or have to wait.
         self._is_low_on_space = False
-        #: Failures of RocksDB's own work after which it was seen to take writes.
+        #: RocksDB's count of background errors when it was last seen to accept a write.
         self._survived_errors = 0
 
     def note_written(self, size_bytes: int) -> None:
-        """A batch of this size was written."""
+        """Account for a written batch, and start a flush if the memtable is large enough."""
         self._unseen_bytes += size_bytes
         if self._unseen_bytes >= STORE_CHECK_BYTES:
             self._unseen_bytes = 0
             self._flush_if_large()
 
     def note_refusal(self) -> None:
-        """A batch was refused: the disk is full, whatever it says of itself. A quota shows to nobody who asks."""
+        """Note that a batch was refused. A file system quota does not show in the free space."""
         self._is_low_on_space = True
 
     def check_for_flush(self) -> None:
-        """Before any flush, and whatever begins with one. Raises `NoSpaceError` when RocksDB would find no room for it.
+        """Raise `NoSpaceError` if a flush would not fit on the disk. Call this before anything that flushes.
 
-        Also while it waits for room after a flush that found none. It goes on when all of its background work has
-        ended, and every flush that is asked for meanwhile is such work.
+        It also raises while RocksDB is recovering from a failed flush: recovery waits for all background work to end,
+        and each requested flush would prolong it.
         """
         if not self.has_recovered:
             raise NoSpaceError(f"cannot flush the store in {self._directory}: an earlier flush ran out of disk space")
@@ -75,7 +75,7 @@ class FlushControl:
 
     @property
     def can_write(self) -> bool:
-        """Whether a batch is taken now. Ask before staging one that must not get lost; cheap while there is room."""
+        """Whether a batch would be accepted now. This is cheap unless space is low."""
         return not self._is_low_on_space or self._can_write_on_low_space()
 
     def _can_write_on_low_space(self) -> bool:
@@ -90,12 +90,15 @@ class FlushControl:
 
     @property
     def has_recovered(self) -> bool:
-        """Whether RocksDB takes writes; it takes none from a flush that found no room until it has found some."""
+        """Whether RocksDB accepts writes; it refuses them from a flush on a full disk until it finds space.
+
+        Raises `StorageError` if the store has failed for any other reason, because waiting would not help.
+        """
         self._failures.check()
         errors = self._number("background-errors")
         if errors != self._survived_errors:
             try:
-                self._database.delete(b"")  # there is no such row
+                self._database.delete(b"")  # a write without effect: no row has the empty key
             except Exception as error:
                 failure = self._failures.record("write to", error)
                 if not isinstance(failure, NoSpaceError):
@@ -110,7 +113,7 @@ class FlushControl:
         if size_bytes < large_bytes:
             return
         if size_bytes < 3 * large_bytes and self._free_bytes() < 4 * large_bytes:
-            return  # somebody may be filling the disk right now: it can wait
+            return  # another process may be filling the disk, and the flush can wait
         try:
             self.check_for_flush()
         except NoSpaceError:

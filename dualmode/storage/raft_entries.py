@@ -1,10 +1,9 @@
-"""Decides: the bytes of Raft entries (`raftpb.Entry`), which are the same in the log and between members.
+"""The encoding of Raft entries (`raftpb.Entry`), shared by the write-ahead log and the peer protocol.
 
-    Entry { Type = 1, Term = 2, Index = 3, Data = 4 }       proto2: numbers are always there, empty data is left out
+    Entry { Type = 1, Term = 2, Index = 3, Data = 4 }       proto2: integers are always present, empty data is not
 
-An entry is encoded once: whoever needs its bytes first leaves them with it (`encoded`), for the log and the peers, and
-a follower keeps those that came. Once the entry is in the log they are let go (`forget_encoded`), since they hold its
-data a second time.
+An entry is encoded once. The first user caches the bytes in `encoded`, and a follower caches the bytes that it
+received. They duplicate the entry's data, so `forget_encoded` drops them once the entry is in the log.
 """
 
 from __future__ import annotations
@@ -16,9 +15,9 @@ from dualmode.runtime.varints import varint
 
 
 class EntryLike(Protocol):
-    """What is needed of a Raft entry."""
+    """The attributes of a Raft entry that encoding needs."""
 
-    #: Its bytes, or b"" while nobody has made them.
+    #: The cached encoding, or b"" if there is none.
     encoded: bytes
 
     @property
@@ -32,15 +31,17 @@ class EntryLike(Protocol):
 
 
 def encode_entry(entry: EntryLike) -> bytes:
-    """One entry, whatever it is."""
+    """Serialize one entry of any type."""
     data = entry.data
     head = b"\x08%b\x10%b\x18%b" % (varint(int(entry.type)), varint(entry.term), varint(entry.index))
     return b'%b"%b%b' % (head, varint(len(data)), data) if data else head
 
 
 def encode_entries(entries: Sequence[EntryLike], keeps: bool = True) -> list[bytes]:
-    """The bytes of each, which it then has with it if it `keeps` them. Hot: entries of one batch have their type and
-    term in common."""
+    """Serialize entries, using their cached encodings and, if `keeps`, caching new ones.
+
+    This is a hot path. It reuses the encoded type and term, which most entries of a batch share.
+    """
     term_of = -1
     head = b""
     found: list[bytes] = []
@@ -62,6 +63,6 @@ def encode_entries(entries: Sequence[EntryLike], keeps: bool = True) -> list[byt
 
 
 def forget_encoded(entries: Sequence[EntryLike]) -> None:
-    """They are in the log: a peer that still lacks them is rare enough to encode them again."""
+    """Drop the cached encodings of logged entries. They are encoded again for the rare peer that still needs them."""
     for entry in entries:
         entry.encoded = b""

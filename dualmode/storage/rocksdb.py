@@ -189,7 +189,7 @@ def compact_fully(family: Any, low: bytes, high: bytes) -> None:
     options = CompactOptions()
     options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
     options.set_exclusive_manual_compaction(False)
-    # One live value caches a whole blob file on disk, so the live values of all files have to be moved.
+    # One live value keeps a whole blob file on disk, so the live values of all files have to be moved.
     family.set_options({"blob_garbage_collection_age_cutoff": "1.0"})
     try:
         family.compact_range(low, high, options)

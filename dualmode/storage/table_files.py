@@ -1,7 +1,7 @@
-"""Does: writes rows that are known beforehand into files that a store takes in as they are.
+"""Bulk loading: sorted rows written to table files that RocksDB ingests unchanged.
 
-Rows that go through RocksDB's memory are put in order there, written out, and merged with others. Who has them in order
-already saves most of that: a third of the CPU time, and as much of the disk's.
+Rows that pass through a memtable are sorted, flushed and compacted. Skipping that for rows that are already sorted
+saves a third of the CPU time and of the disk writes.
 """
 
 from __future__ import annotations
@@ -17,25 +17,25 @@ from dualmode.runtime import platform
 from dualmode.storage.failures import classify
 from dualmode.storage.rocksdb import options_for
 
-#: Of one file, or one chunk of rows more. Merging takes whole files; smaller ones would be more to keep open.
+#: The size after which a new file is started. Compactions rewrite whole files, but smaller ones need more descriptors.
 TABLE_FILE_BYTES: Final = 32 * 1024 * 1024
-#: Rows that are written before anybody looks how large the file is.
+#: The number of rows written between two checks of the file's size.
 _CHUNK_ROWS: Final = 1024
 
 
 class TableFiles:
-    """Rows of one run: each is behind the one before. `finish` ends the last file."""
+    """A writer of one strictly ascending run of rows into table files. `finish` completes the last file."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        """They are named `name`-1.table, `name`-2.table and so on."""
+        """The files are created in `directory` as `name`-1.table, `name`-2.table and so on."""
         self._directory = directory
         self._name = name
         self._writer: Any = None
-        #: In the order of their rows.
+        #: The files written so far, in row order.
         self.paths: list[Path] = []
 
     def put_all(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
-        """Raises `StorageError`; `NoSpaceError` when the disk is full."""
+        """Append rows. Raises `NoSpaceError` if the disk is full and `StorageError` for other failures."""
         rows = iter(rows)
         try:
             while chunk := list(islice(rows, _CHUNK_ROWS)):
@@ -55,11 +55,11 @@ class TableFiles:
         return self._writer
 
     def finish(self) -> None:
-        """Raises as `put_all` does."""
+        """Complete and sync the current file. Raises the same errors as `put_all`."""
         writer, self._writer = self._writer, None
         if writer is not None:
             try:
-                # The binding holds the interpreter's lock while it syncs: so little is left for it.
+                # The binding holds the GIL while it syncs, so most of the file is synced here first.
                 with self.paths[-1].open("rb") as written:
                     platform.sync_data(written.fileno())
                 writer.finish()

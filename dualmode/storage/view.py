@@ -1,4 +1,4 @@
-"""Does: a store as it was at one moment, to be read while others write."""
+"""Consistent snapshots of the store, which can be read while it is being written."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.failures import FailureLatch
 from dualmode.storage.rocksdb import RECORDS_FROM
 
-#: Rows that are read at a time.
+#: The number of rows that a scan reads at a time.
 _CHUNK_ROWS: Final = 256
-#: Of a walk, before anybody looks how long they are: each may have the size of a request.
+#: The number of rows that a walk reads between two checks of its byte limit. Each may be as large as a request.
 _WALKED_ROWS: Final = 16
 
 
@@ -28,19 +28,19 @@ def check_cursor(cursor: Any, failures: FailureLatch) -> None:
 
 
 class Walk:
-    """All rows of an interval as they were at one moment, to be read once, from its beginning: for half the price."""
+    """A single forward pass over an interval, using the binding's iterator, which is twice as fast as a cursor."""
 
     def __init__(self, low: bytes, high: bytes, rows: Iterator[tuple[bytes, bytes]]) -> None:
-        """`rows` may end early at a damaged block and say nothing."""
-        #: Where the next rows begin.
+        """`rows` may stop silently at a damaged block."""
+        #: The lower bound of the rows that have not been returned yet.
         self.position = low
         self.high = high
-        #: Nothing more comes; it may be the end, or damage.
+        #: Whether the iterator has stopped, either at the end or at a damaged block.
         self.is_over = False
         self._rows = rows
 
     def take(self, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """The next `limit` rows, or fewer, once they have `limit_bytes` or it is over."""
+        """Return the next `limit` rows, or fewer once their values total `limit_bytes` or the iterator stops."""
         found: list[tuple[bytes, bytes]] = []
         while len(found) < limit and limit_bytes > 0:
             chunk = list(islice(self._rows, min(_WALKED_ROWS, limit - len(found))))
@@ -55,16 +55,16 @@ class Walk:
 
 
 class _Cursor:
-    """One of the binding's, which is moved about. It sees the store of the moment when it was made."""
+    """A repositionable RocksDB cursor, which sees its column family as it was when the cursor was created."""
 
     def __init__(self, cursor: Any, failures: FailureLatch) -> None:
         self._cursor = cursor
         self._failures = failures
-        #: The row that it stands on, when it was the last of a chunk.
+        #: The key at the cursor, if it was the last one of the previous chunk.
         self._last: bytes | None = None
 
     def rows(self, low: bytes, high: bytes, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
-        """As `View.rows` has it. Those behind the last chunk are had without a search."""
+        """Return rows as `View.rows` does. Continuing after the previous chunk needs no seek."""
         cursor = self._cursor
         last, self._last = self._last, None
         if last is not None and low == last + b"\x00":
@@ -90,11 +90,10 @@ class _Cursor:
 
 
 class View:
-    """The store as it was when `Backend.view` was called.
+    """The store as it was when `Backend.view` was called. It may be read in another thread.
 
-    It is two cursors, one for each family of rows: the snapshots of the binding do not serve, because cursors on them
-    see later writes. Scans take rows in chunks, so that one may be begun while another is under way. It may be read in
-    another thread.
+    A view is one cursor per column family, because cursors on the binding's snapshots see later writes. Scans read in
+    chunks, so they can be interleaved. The bounds of a scan must not lie on both sides of `RECORDS_FROM`.
     """
 
     def __init__(
@@ -107,9 +106,8 @@ class View:
         twin: View | None = None,
         walk: Walk | None = None,
     ) -> None:
-        """The first cursor sees the rows below `boundary`, the second one the others. `postponed` is seen on top of
-        what they have. `walk` is of the same moment."""
-        #: Another one of the same moment, for who reads in two places in turns.
+        """`main` and `records` are cursors, and `walk` is of the same state. `postponed` overlays their rows."""
+        #: A second view of the same state, for a caller that alternates between two positions.
         self.twin = twin
         self.directory = directory
         self._postponed = postponed
@@ -123,13 +121,13 @@ class View:
         return self._failures.report_corruption(detail)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of one row, None when there is none."""
+        """Return the value of one row, or None if it does not exist."""
         for _, value in self.rows(key, key + b"\x00", limit=1):
             return value
         return None
 
     def scan(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows, read in chunks as they are asked for."""
+        """Iterate lazily over the rows in [low, high)."""
         return self._stored(low, high) if self._postponed is None else self._postponed.scan(low, high, self._stored)
 
     def _stored(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
@@ -141,8 +139,10 @@ class View:
             low = chunk[-1][0] + b"\x00"
 
     def rows(self, low: bytes, high: bytes, limit: int = 0, limit_bytes: int = 0) -> list[tuple[bytes, bytes]]:
-        """The first `limit` rows (0: all), and no more once their values have `limit_bytes` (0: no bound). Whoever asks
-        for those behind them next is served from there, without a search."""
+        """Return the first `limit` rows (0: all) in [low, high), stopping once their values total `limit_bytes`.
+
+        A `limit_bytes` of 0 means no limit. A call that continues after the last returned row needs no seek.
+        """
         if self._postponed is None:
             return self._stored_rows(low, high, limit, limit_bytes)
         found: list[tuple[bytes, bytes]] = []
@@ -162,15 +162,15 @@ class View:
             found = walk.take(limit, limit_bytes or sys.maxsize)
             if not walk.is_over and found[-1][0] < high:
                 return found
-            self._walk = None  # the last chunk is read by a cursor, which tells the end from damage
+            self._walk = None  # the cursor reads the last chunk, because it can tell the end from damage
         return cursor.rows(low, high, limit, limit_bytes)
 
     def keys(self, low: bytes, high: bytes) -> Iterator[bytes]:
-        """The keys, read in chunks as they are asked for."""
+        """Iterate lazily over the keys in [low, high)."""
         return (key for key, _ in self.scan(low, high))
 
     def close(self) -> None:
-        """Lets go of the old versions."""
+        """Release the cursors, so that RocksDB can drop old data."""
         self._main = self._records = self._walk = None
         if self.twin is not None:
             self.twin.close()

@@ -1,6 +1,6 @@
-"""Does: what a data dir fills_cache of itself and of the other members' data dirs: `member/identity.json`.
+"""The file `member/identity.json`, which identifies a data directory and those of the other members.
 
-Not in the store, which a snapshot from the leader replaces, and whose rows are the same on every member.
+It is not part of the store, which is identical on all members and is replaced by snapshots from the leader.
 """
 
 from __future__ import annotations
@@ -22,8 +22,11 @@ _ID_BYTES: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class DataDirRecord:
-    """`peers`: the ids of the other members' data dirs, by member. `forced_new_cluster`: the last start had that flag,
-    so it has done what it was for. `is_fresh`: restored, and never started."""
+    """The contents of `identity.json`.
+
+    `peers` maps member IDs to the IDs of their data directories. `forced_new_cluster` is set if the last start had
+    --force-new-cluster. `is_fresh` is set if the directory was restored and has never been started.
+    """
 
     own: DataDir
     peers: Mapping[int, str] = field(default_factory=dict)
@@ -32,12 +35,12 @@ class DataDirRecord:
 
 
 def new_record(begun_at: int | None, is_fresh: bool = False) -> DataDirRecord:
-    """Of a data dir that is being made: see `DataDir`."""
+    """Return the record for a new data directory, with a random ID. `DataDir` explains `begun_at`."""
     return DataDirRecord(DataDir(secrets.token_hex(_ID_BYTES), begun_at), is_fresh=is_fresh)
 
 
 def read_record(member_dir: Path) -> DataDirRecord | None:
-    """None of a data dir that has none yet. Raises `StorageError`."""
+    """Return the directory's record, or None if it has none. Raises `StorageError`."""
     path = member_dir / NAME
     try:
         fields: dict[str, Any] = json.loads(path.read_bytes())
@@ -57,7 +60,7 @@ def read_record(member_dir: Path) -> DataDirRecord | None:
 
 
 def write_record(member_dir: Path, record: DataDirRecord) -> None:
-    """Durable when this returns. Raises `StorageError`."""
+    """Replace the directory's record atomically and durably. Raises `StorageError`."""
     fields = {
         "id": record.own.id,
         "begunAt": record.own.begun_at,

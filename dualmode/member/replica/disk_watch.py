@@ -1,7 +1,7 @@
-"""Does: says in the log that the disk does not answer, while that is so.
+"""A watchdog that logs when the disk stops responding and when it recovers.
 
-In a thread of its own, since the loop may be what waits for the disk: then nobody else could say anything, and the
-other members only see one that is silent.
+It runs in its own thread, because the event loop itself may be blocked on the disk. The other members would then only
+see a silent peer.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Final
 
 from dualmode.runtime import log
 
-#: A busy disk takes a second now and then.
+#: A busy disk occasionally takes a second. After this long, clients time out and another leader has been elected.
 DISK_TIMEOUT_SECONDS: Final = 5.0
 _CHECKS_PER_TIMEOUT: Final = 5
 
@@ -21,7 +21,10 @@ _log = log.get("disk")
 
 
 class DiskWatch:
-    """`busy_since` gives when (time.perf_counter) the work began that the disk is at, 0 while it is at none."""
+    """A thread that logs disk operations that take too long.
+
+    `busy_since` returns the `time.perf_counter` at which the current operation began, or 0 if there is none.
+    """
 
     def __init__(self, busy_since: Callable[[], float], timeout_seconds: float = DISK_TIMEOUT_SECONDS) -> None:
         self._busy_since = busy_since
@@ -31,7 +34,7 @@ class DiskWatch:
         self._thread.start()
 
     def close(self) -> None:
-        """Ends the thread."""
+        """Stop the thread and wait for it."""
         self._stopped.set()
         self._thread.join()
 

@@ -1,7 +1,7 @@
-"""Does: --force-new-cluster on what a member has on its disk: it forgets all others, and goes on with what is there.
+"""--force-new-cluster: turning a member's data directory into that of a single-member cluster.
 
-Also where the end of the log is missing (its files were deleted, or a disk had not written what it said it had): the
-store has everything up to some entry, and a member that is alone owes nobody what came behind it.
+It also recovers from a log whose end is missing, because files were deleted or the disk lost synced data. The store is
+complete up to its applied index, and no other member depends on the entries after it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _log = log.get("member")
 
 
 def continue_after_store(wal: WriteAheadLog, recovered: Recovered, store: Store, applied: LogSnapshot) -> Recovered:
-    """The log goes on behind what the store has applied, if it does not reach so far."""
+    """If the log ends before the store's applied index, record a snapshot there so that the log can continue."""
     if wal.last_index >= applied.index:
         return recovered
     _log.warning(
@@ -44,7 +44,7 @@ def continue_after_store(wal: WriteAheadLog, recovered: Recovered, store: Store,
 def forget_others(
     wal: WriteAheadLog, recovered: Recovered, applied: LogSnapshot, peer_urls: tuple[str, ...]
 ) -> Recovered:
-    """Appends what makes this member the only one. `applied` is how far the store has got."""
+    """Append and commit the configuration changes that remove all other members. `applied` is the store's position."""
     own_id = etcdserverpb.Metadata.FromString(recovered.metadata).NodeID
     term, vote, _ = recovered.hard_state or (applied.term, 0, 0)
     entries = [Entry(EntryType(one.type), one.term, one.index, one.data) for one in recovered.entries]

@@ -1,8 +1,8 @@
-"""Does: asks the file systems of log and store whether there is room to take on more.
+"""Monitoring of the free space on the file systems of the log and the store.
 
-Writes are refused before a disk is full, not when it is: deletions and compactions, which make room, need some
-themselves, and so does what has been acknowledged and is not in the store's files yet. The server recovers by itself
-when there is room again.
+Writes are refused before a disk is completely full. Deletions and compactions need some space in order to free more,
+and so do acknowledged writes that the store has not flushed yet. The member recovers automatically when space is
+available again.
 """
 
 from __future__ import annotations
@@ -26,19 +26,21 @@ StatVfs = Callable[[Path], os.statvfs_result]
 
 
 def reserve_bytes(disk_bytes: int, max_bytes: int) -> int:
-    """What of a disk is kept for whatever makes room: a tenth of a small one."""
+    """Return the space to keep free on a disk: a tenth of its size, but at most `max_bytes`."""
     return min(max_bytes, disk_bytes // _RESERVE_DIVISOR)
 
 
 def reserve_of(directory: Path, max_bytes: int = limits.FREE_SPACE_BYTES, statvfs: StatVfs = os.statvfs) -> int:
-    """The same for the disk that a directory is on."""
+    """Return the space to keep free on the disk that holds `directory`."""
     status = statvfs(directory)
     return reserve_bytes(status.f_blocks * status.f_frsize, max_bytes)
 
 
 def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
-    """How large the log's segments are on the disk of this directory, which may have to be made yet: half a dozen of
-    them are kept, and that must not be what fills a small one."""
+    """Return the size of log segments for the disk that holds, or will hold, `wal_dir`.
+
+    About six segments are kept, so they are smaller on a small disk.
+    """
     while not wal_dir.exists():
         wal_dir = wal_dir.parent
     status = statvfs(wal_dir)
@@ -47,8 +49,10 @@ def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
 
 
 class FreeSpace:
-    """Whether all of these directories have more than a reserve left: `has_space`, as of the last `look`. The reserve
-    is `max_bytes`, or less on a small disk."""
+    """Whether the given directories have more than their reserve free, as of the last `look`.
+
+    The reserve is `max_bytes`, or less on a small disk.
+    """
 
     def __init__(
         self,
@@ -58,18 +62,23 @@ class FreeSpace:
         store_goes_on: Callable[[], bool] = lambda: True,
         on_short: Callable[[], None] = lambda: None,
     ) -> None:
-        """A store that has met the full disk goes on some seconds after there is room: `store_goes_on` tells.
-        `on_short` is called when writes begin to be refused."""
+        """`store_goes_on` returns False while the store is recovering from a full disk, and raises if it has failed.
+
+        `on_short` is called when writes start to be refused.
+        """
         self._directories = {os.stat(one).st_dev: one for one in directories}
         self._max_bytes = max_bytes
         self._statvfs = statvfs
         self._store_is_writable = store_goes_on
-        #: False while writes must be refused.
+        #: False while writes that add data must be refused.
         self.has_space = True
         self._on_short = on_short
 
     def look(self) -> None:
-        """Asks the file systems; the replica does so several times a second."""
+        """Update `has_space`. Raises `StorageError` if the store has found corruption or a fatal I/O error.
+
+        The replica calls this several times a second, so such a failure stops the member promptly.
+        """
         short: dict[str, str | int] | None = None
         for directory in self._directories.values():
             status = self._statvfs(directory)

@@ -1,7 +1,7 @@
-"""Does: prepares requests that delete very many keys, a little at a time, while Raft and everybody else go on.
+"""Incremental preparation of requests that delete very many keys, so that Raft and other clients are not blocked.
 
-Applying stops before such an entry. From then on the replica calls `step` between its turns; when all is prepared the
-entry is applied, in a moment. Entries behind it wait meanwhile, as they do behind any other.
+Applying pauses before such an entry, and the replica calls `step` between its other work. Once prepared, the entry is
+applied quickly. Later entries wait for it, as they do for any other entry.
 """
 
 from __future__ import annotations
@@ -15,28 +15,27 @@ from dualmode.member.state import requests
 from dualmode.member.state.applier import Applier
 from dualmode.raft import Entry
 
-#: Data of the entries that one pass of the store applies: thousands of puts in transactions are 50 ms.
+#: The most entry data applied in one pass. This is about 50 ms of work for transactions of small puts.
 PASS_BYTES: Final = 512 * 1024
 
-#: Keys between two looks at the clock.
+#: The number of keys processed between two checks of the clock.
 _STEP_KEYS: Final = 100
 #: How long one step may hold the event loop.
 _STEP_SECONDS: Final = 0.001
 
 
 class LongRequests:
-    """One at a time. Owned by `Applying`."""
+    """The detection and preparation of large deletions, one at a time."""
 
     def __init__(self, applier: Applier, waiting: WaitingProposals) -> None:
         self._applier = applier
         self._waiting = waiting
-        #: Whether `step` has something to do: no entry is applied meanwhile.
+        #: Whether `step` has work left. No entry is applied meanwhile.
         self.is_preparing = False
         self._prepared_index = 0
 
     def short(self, entries: Sequence[Entry]) -> int:
-        """How many of these may be applied in one pass: nearly always all. 0: the first one needs to be prepared, or
-        is."""
+        """Return how many of `entries` may be applied in one pass, or 0 if the first one is a large deletion."""
         size = 0
         for place, entry in enumerate(entries):
             data = entry.data
@@ -54,7 +53,10 @@ class LongRequests:
         return self._applier.is_long(decoded.kind, decoded.request)
 
     def is_prepared(self, entry: Entry) -> bool:
-        """Whether it may be applied now. Else it has been begun, unless it will be refused."""
+        """Return whether a large deletion may be applied now, and start preparing it if necessary.
+
+        A request that will be refused needs no preparation.
+        """
         if entry.index == self._prepared_index:
             return not self.is_preparing
         decoded = requests.decode(entry.data)
@@ -65,7 +67,7 @@ class LongRequests:
         return False
 
     def step(self) -> bool:
-        """Goes on for a few milliseconds; True when the entry may be applied."""
+        """Continue the preparation for about a millisecond, and return whether it is complete."""
         deletion = self._applier.prepared
         assert deletion is not None, "nothing is being prepared"
         until = time.perf_counter() + _STEP_SECONDS
@@ -76,6 +78,6 @@ class LongRequests:
         return not self.is_preparing
 
     def drop(self) -> None:
-        """The store is another one, which has seen the entry."""
+        """Abandon the preparation, because an installed snapshot already includes the entry."""
         self._applier.prepared = None
         self._prepared_index, self.is_preparing = 0, False

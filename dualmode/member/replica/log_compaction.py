@@ -1,7 +1,7 @@
-"""Does: caches the write-ahead log and Raft's memory of it short: flush the store, record that, let go of the rest.
+"""Raft log compaction: flush the store, record a log snapshot, and discard the entries and segments before it.
 
-A log snapshot is a mark that a pass of the store has left (`Applying.mark`), as of a flush that began behind it and has
-ended. On a full disk it waits for room: the log is longer for as long as that takes, and nothing else comes of it.
+A log snapshot is the position at the end of a pass (`Applying.mark`), recorded once a later flush has finished. On a
+full disk it waits for space, and the log grows in the meantime.
 """
 
 from __future__ import annotations
@@ -30,14 +30,16 @@ _log = log.get("member")
 
 
 class PassRunner(Protocol):
-    """The replica, which owns the store's passes."""
+    """A function that runs `write` in a pass of its own. The replica, which owns all passes, provides it."""
 
     def __call__(self, write: Callable[[Store], None], /) -> None: ...
 
 
 class LogCompactor:
-    """Takes a log snapshot every `snapshot_count` applied entries, or when `snapshot_bytes` were written. `run` is its
-    task; the replica tells it how far apply is."""
+    """A task that takes a log snapshot after every `snapshot_count` applied entries or `snapshot_bytes` of log.
+
+    The replica reports its progress through `note_applied`.
+    """
 
     def __init__(
         self,
@@ -60,10 +62,13 @@ class LogCompactor:
         needed_index: Callable[[], int | None] = lambda: None,
         followed_index: Callable[[], int | None] = lambda: None,
     ) -> None:
-        """`mark` says how far the store has got, between two passes; `has_space` whether the disk has more than its
-        reserve left: else no more of the log is kept than a start needs. `needed_index` is where somebody who is
-        getting a snapshot goes on from, `followed_index` how far the slowest has come of those who follow the log as it
-        is written; None: nobody does."""
+        """Create the compactor from the callbacks of the replica.
+
+        `mark` returns the store's position between two passes. While `has_space` returns False, only the segments that
+        a start needs are kept. `needed_index` returns the index from which a follower that is receiving a snapshot will
+        continue, and `followed_index` that of the slowest replicating follower; both return None if there is no such
+        follower.
+        """
         self._store = store
         self._log_writer = log_writer
         self._storage = storage
@@ -71,9 +76,9 @@ class LogCompactor:
         self._snapshot_count = snapshot_count
         self._snapshot_bytes = snapshot_bytes
         self._disk_full_retry_seconds = disk_full_retry_seconds
-        #: As `--max-wals`: 0 caches all.
+        #: The value of --max-wals; 0 keeps all segments.
         self._wal_segments_kept = wal_segments_kept
-        #: Entries kept in memory behind a snapshot for followers that lag.
+        #: The number of entries kept in memory before a snapshot, for followers that lag.
         self._snapshot_catch_up_entries = snapshot_catch_up_entries
         self._has_space = has_space
         self._mark = mark
@@ -87,31 +92,30 @@ class LogCompactor:
         self._written_bytes = log_writer.written_bytes
         self._wake = WakeUp()
         self._taken = Signal()
-        #: How long log snapshots took.
+        #: The duration of log snapshots.
         self.seconds = Histogram(exponential_buckets(0.001, 2, 14))
 
     def note_applied(self, index: int) -> None:
-        """The store has applied up to here."""
+        """Schedule a log snapshot if one is due now that the store has applied `index`."""
         if self._due is None and self._is_long(index - self.newest.index):
             self._due = self._mark()
             self._written_bytes = self._log_writer.written_bytes
             self._wake.set()
 
     def shorten(self) -> None:
-        """The disk is nearly full: what is not needed of the log is let go of now."""
+        """Schedule a log snapshot immediately, to free space on a nearly full disk."""
         if self._due is None and self._store.applied_index > self.newest.index:
             self._due = self._mark()
             self._written_bytes = self._log_writer.written_bytes
             self._wake.set()
 
     def _is_long(self, entries: int) -> bool:
-        """Whether the log has grown enough since the last snapshot. It is all in memory, so its bytes count too."""
+        """Return whether a log snapshot is due. Bytes count as well as entries, because the log is held in memory."""
         written = self._log_writer.written_bytes - self._written_bytes
         return entries >= self._snapshot_count or (entries > 0 and written >= self._snapshot_bytes)
 
     async def run(self) -> None:
-        """Works until cancelled. Raises `StorageError` when the disk does not take it for another reason than that it
-        is full."""
+        """Take log snapshots until cancelled. Raises `StorageError` for any failure other than a full disk."""
         while True:
             await self._wake.wait()
             due = self._due
@@ -123,12 +127,12 @@ class LogCompactor:
                 self._taken.set()
 
     async def wait_until_taken(self) -> None:
-        """Returns when no snapshot is due."""
+        """Wait until no log snapshot is pending."""
         while self._due is not None:
             await self._taken.wait()
 
     def replaced(self, snapshot: LogSnapshot) -> None:
-        """The store is that of a snapshot from the leader, and the log begins behind it."""
+        """Note that a snapshot from the leader has replaced the store, and that the log continues after it."""
         self.newest = snapshot
         self._written_bytes = self._log_writer.written_bytes
 
@@ -148,13 +152,13 @@ class LogCompactor:
                 is_waiting = True
                 await trio.sleep(self._disk_full_retry_seconds)
         await self._until_writable()
-        # Else the store has been replaced meanwhile by a later one, or is about to be.
+        # Otherwise a newer snapshot from the leader has replaced the store, or is about to.
         if snapshot.index > self._storage.snapshot().metadata.index:
             self._finish(snapshot)
 
     async def _flush_and_mark(self, snapshot: LogSnapshot) -> None:
-        # The flush makes durable every pass up to now, the row of the snapshot before this one with them: a start
-        # will not need the log from before that one any more.
+        # The flush makes all passes durable, including the one that recorded the previous log snapshot. A start
+        # therefore no longer needs the log before that one.
         await self._run_blocking(self._store.backend.flush)
         kept = self._wal_segments_kept or sys.maxsize
         await self._log_writer.release(self.newest.index, kept if self._has_space() else 1)
@@ -170,8 +174,11 @@ class LogCompactor:
         _log.info("saved snapshot", snapshot_index=snapshot.index)
 
     def _last_to_forget(self, snapshot: LogSnapshot) -> int:
-        """Index of the newest entry that is not kept for followers that lag; a member alone has none. Whoever follows
-        is not cut off by a log snapshot, unless so many bytes lie between that a database is quicker."""
+        """Return the index up to which entries are dropped from memory.
+
+        Some are kept for followers that lag. A replicating follower keeps the entries it needs, unless they are so
+        large that sending a snapshot is faster. A single-member cluster keeps none.
+        """
         conf_state, index = snapshot.conf_state, snapshot.index
         is_alone = len(conf_state.voters) == 1 and not (conf_state.learners or conf_state.voters_outgoing)
         followed = self._followed_index()
@@ -185,7 +192,7 @@ class LogCompactor:
 
 
 def last_beyond(entries: list[Entry], budget_bytes: int) -> int:
-    """Of the newest of these entries that fit a budget together: the index of the one before them."""
+    """Return the index just before the newest entries that together fit in `budget_bytes`."""
     size_bytes = 0
     for entry in reversed(entries):
         size_bytes += len(entry.data)

@@ -1,8 +1,7 @@
-"""Decides: from which point of the log a start has to read, as the store fills_cache it.
+"""The store's record of the point from which a start must read the log.
 
-The row is written by a pass only after the log has recorded the snapshot, so a row that is found always has its record
-in the log; and the log is released only up to a row that the backend has flushed. A crash anywhere in between costs
-reading a little more of the log.
+The row is written only after the log has recorded the snapshot, and the log is released only up to a row that has been
+flushed. A crash between those steps just means that the next start reads more of the log.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ _ROW: Final = b"logSnapshot"
 
 @dataclass(frozen=True, slots=True)
 class LogSnapshot:
-    """Everything up to `index` is in the flushed store; `conf_state` is the configuration there."""
+    """A log position up to which everything is in the flushed store, with the Raft configuration at that point."""
 
     index: int = 0
     term: int = 0
@@ -28,7 +27,7 @@ class LogSnapshot:
 
     @classmethod
     def read(cls, rows: BucketRows) -> LogSnapshot:
-        """The newest one the store knows of; index 0 when there is none."""
+        """Return the newest log snapshot recorded in the store, or one at index 0 if there is none."""
         stored = rows.bucket_get(_BUCKET, _ROW)
         if stored is None:
             return cls()
@@ -44,5 +43,5 @@ class LogSnapshot:
         return cls(fields["index"], fields["term"], conf_state)
 
     def write(self, rows: BucketRows) -> None:
-        """Puts it into the running pass."""
+        """Record this log snapshot in the store, as part of the current pass."""
         rows.bucket_put(_BUCKET, _ROW, json.dumps(asdict(self)).encode())

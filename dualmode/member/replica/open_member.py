@@ -1,8 +1,8 @@
-"""Does: opens, or makes, what a member caches on its disk, and brings log, store and Raft node to one point.
+"""Opening or creating a member's data directory, and bringing its log, store and Raft storage to a consistent point.
 
-The write-ahead log is the truth; the store is a consistent prefix of its effects and says how far it got. A start reads
-the log from the newest log snapshot that the store knows of, hands all entries behind it to Raft, and lets the replica
-apply those the store has not seen. What was decided about the others stands: the store says who the members are.
+The write-ahead log is authoritative. The store holds the effects of a prefix of it and records its applied index. A
+start reads the log from the newest log snapshot that the store knows, gives Raft all entries after it, and lets the
+replica apply those that the store has not seen. The membership comes from the store.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _log = log.get("member")
 
 @dataclass(frozen=True, slots=True)
 class JoinedCluster:
-    """A cluster that has let us in."""
+    """An existing cluster that has accepted this member."""
 
     member_id: int
     cluster_id: int
@@ -46,18 +46,18 @@ class JoinedCluster:
 
 @dataclass(frozen=True, slots=True)
 class Bootstrap:
-    """Whom a new cluster starts with: name -> peer URLs, and which of them we are."""
+    """The initial cluster of a new member: its own name, and the peer URLs of all members by name."""
 
     name: str
     members: dict[str, tuple[str, ...]]
     cluster_token: str
-    #: The cluster that lets us in, in place of one that is made: its log comes from its members.
+    #: Set if the member joins an existing cluster, whose leader will supply the log.
     joined: JoinedCluster | None = None
 
 
 @dataclass(slots=True)
 class OpenMember:
-    """Everything that was opened; `close` lets go of it."""
+    """A member's open data directory. `close` releases it."""
 
     member_id: int
     cluster_id: int
@@ -65,19 +65,21 @@ class OpenMember:
     wal: WriteAheadLog
     raft_storage: MemoryStorage
     log_snapshot: LogSnapshot
-    #: As of what the store has applied.
+    #: The configuration as of the store's applied index.
     conf_state: ConfState
     lock: DirectoryLock
     is_new: bool
 
     @property
     def backend(self) -> Backend:
-        """Of the store as it is now: another than was opened, once a snapshot has taken its place."""
+        """The store's current backend, which changes when a snapshot from the leader is installed."""
         return self.store.backend
 
     def close(self) -> None:
-        """Log first, so that nothing can be appended any more; then the store, which flushes. It may stand on another
-        backend by now, that of a snapshot from the leader. On a full disk the store stays behind: the log has all."""
+        """Close the log, so that nothing more is appended, then flush and close the store.
+
+        On a full disk the store is left unflushed; the log has everything that it lacks.
+        """
         try:
             self.wal.close()
         finally:
@@ -98,12 +100,13 @@ def open_member(
     lock: DirectoryLock | None = None,
     disk: DiskCalls = KERNEL,
 ) -> OpenMember:
-    """Opens the member in `member_dir`, made from `bootstrap` when there is none yet. With `alone_at` (its peer URLs)
-    it forgets all other members of its cluster.
+    """Open the member in `member_dir`, creating it from `bootstrap` if it has never run.
 
-    The log is cut into segments of `segment_bytes`: other than by default only where many small ones are wanted.
-    `lock` is that of `member_dir`, if the caller has it already; it is let go of with the member, or when this fails.
-    Raises `StorageError` for what is damaged, locked or not writable; `StartError` when the bootstrap does not fit.
+    `alone_at` forces a new cluster of only this member, with those peer URLs. `lock` is the lock on `member_dir`, if
+    the caller already holds it; it is released on failure and when the member is closed.
+
+    Raises `StorageError` if the data is damaged, locked or not writable, and `StartError` if `bootstrap` does not
+    include this member or the log ends before the store.
     """
     lock = lock or DirectoryLock(member_dir)
     try:
@@ -155,7 +158,7 @@ def _open(
 
 
 def _members(bootstrap: Bootstrap) -> list[Member]:
-    """The members of the bootstrap with their ids, in the order in which they enter the log."""
+    """Return the initial members with their IDs, in the order in which they enter the log."""
     members = [
         Member(identity.member_id(urls, bootstrap.cluster_token), tuple(sorted(urls)), name)
         for name, urls in bootstrap.members.items()
@@ -164,9 +167,11 @@ def _members(bootstrap: Bootstrap) -> list[Member]:
 
 
 def _make_log(wal_dir: Path, bootstrap: Bootstrap) -> None:
-    """A log with what a new member begins with. It gets its name when that is all in it and synced: a log that is found
-    without entries is that of a member which has joined and has heard nothing yet. It has no room: opening makes that,
-    and need not read it back then."""
+    """Create the log of a new member.
+
+    It gets its final name only once its initial entries are synced, so an empty log always belongs to a member that has
+    joined and received nothing yet. Preallocation is left to `WriteAheadLog.open`, which then has no zeros to read.
+    """
     if bootstrap.joined is not None:
         joined = bootstrap.joined
         WriteAheadLog.create(wal_dir, _metadata(joined.member_id, joined.cluster_id), segment_bytes=0).close()
@@ -185,8 +190,7 @@ def _metadata(member_id: int, cluster_id: int) -> bytes:
 
 
 def _write_bootstrap(wal: WriteAheadLog, members: list[Member]) -> None:
-    """The same synthetic log on every first member: one conf change for each, term 1, all committed (reference
-    4.10)."""
+    """Write the entries that all initial members start with: one committed configuration change each, in term 1."""
     try:
         entries = [add_member_entry(index, 1, member) for index, member in enumerate(members, 1)]
         wal.append(entries, HardState(term=1, vote=0, commit=len(entries)))

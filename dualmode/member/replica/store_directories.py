@@ -1,11 +1,11 @@
-"""Does: the folders of a member's store, and which of them is the one in use.
+"""The store directories of a member, and which of them is current.
 
-    store                   of a member that never took a snapshot
-    store-<index>           taken from a snapshot of that index: in use, the newest of them
-    store.incoming-<index>  complete; to be taken if the log has recorded a snapshot of that index, else dropped
-    store.loading           being filled; of no use to anyone
+    store                   the store of a member that has never installed a snapshot
+    store-<index>           installed from the snapshot at that index; the newest one is current
+    store.incoming-<index>  complete; installed if the log records a snapshot at that index, otherwise deleted
+    store.loading           being filled; deleted at start-up
 
-No directory that is open is ever renamed, since RocksDB finds its files by their path.
+An open store is never renamed, because RocksDB finds its files by path.
 """
 
 from __future__ import annotations
@@ -31,18 +31,20 @@ _INDEX: Final = re.compile("[0-9a-f]{16}")
 
 
 def loading(member_dir: Path) -> Path:
-    """Where a store is filled."""
+    """Return the directory in which a received snapshot is turned into a store."""
     return member_dir / "store.loading"
 
 
 def incoming(member_dir: Path, index: int) -> Path:
-    """Where a complete store waits for Raft's word."""
+    """Return the directory in which a complete store waits for Raft to accept its snapshot."""
     return member_dir / f"{_INCOMING}{index:016x}"
 
 
 def take(member_dir: Path, index: int) -> Path:
-    """The log has recorded the snapshot of this index: gives the directory that is in use from now on. Raises
-    `StorageError`; when it says that there is no room, this may be called again."""
+    """Make the incoming store at `index` current, once the log has recorded its snapshot, and return its path.
+
+    Raises `StorageError`. After a `NoSpaceError` the call can be repeated.
+    """
     taken = member_dir / f"{_TAKEN}{index:016x}"
     try:
         if not taken.exists():
@@ -55,20 +57,20 @@ def take(member_dir: Path, index: int) -> Path:
 
 
 def drop_older(member_dir: Path, index: int) -> None:
-    """Snapshots that came before the one of this index will not be taken any more."""
+    """Delete the incoming stores at or below `index`, which can no longer be installed."""
     for path in _named(member_dir, _INCOMING):
         if _index_of(path) <= index:
             shutil.rmtree(path, ignore_errors=True)
 
 
 def current(member_dir: Path) -> Path:
-    """The directory in use."""
+    """Return the directory of the current store."""
     taken = _named(member_dir, _TAKEN)
     return taken[-1] if taken else member_dir / _FIRST
 
 
 def in_use_or_waiting(member_dir: Path) -> list[Path]:
-    """All that a start may need: the directory in use, and stores that the log may have recorded. For a copy."""
+    """Return the directories that a start may need: the current store and all incoming ones."""
     return [path for path in (current(member_dir), *_named(member_dir, _INCOMING)) if path.is_dir()]
 
 
@@ -101,7 +103,7 @@ def snapshot_index(directory: Path) -> int:
 
 
 def _named(member_dir: Path, prefix: str) -> list[Path]:
-    """By index. Folders of other names are somebody else's and are left alone."""
+    """Return the directories named `prefix` plus an index, sorted by index. Other names are ignored."""
     names = os.listdir(member_dir) if member_dir.is_dir() else []
     found = (name for name in names if name.startswith(prefix) and _INDEX.fullmatch(name.removeprefix(prefix)))
     return sorted((member_dir / name for name in found), key=_index_of)

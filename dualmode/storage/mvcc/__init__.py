@@ -1,4 +1,4 @@
-"""The multi-version store: keys, their history, and what a pass of apply writes."""
+"""The multi-version (MVCC) store: keys, their history and compaction."""
 
 from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.interval import interval

@@ -1,4 +1,4 @@
-"""Decides: what changed, revision by revision, for watches: handed over by each pass, or read back from history."""
+"""The changes of each revision, which watches receive from a pass or read back from history."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from dualmode.storage.mvcc.interval import contains, interval
 
 
 class Change:
-    """One key written or deleted at one revision."""
+    """A put or deletion of one key at one revision."""
 
     __slots__ = ("is_delete", "key", "kv", "previous")
 
     def __init__(self, key: bytes, kv: bytes, is_delete: bool, previous: bytes | None) -> None:
         self.key = key
-        self.kv = kv  #: serialised KeyValue; of a deletion only key and mod_revision
+        self.kv = kv  # The serialized KeyValue. A deletion has only key and mod_revision.
         self.is_delete = is_delete
-        self.previous = previous  #: serialised KeyValue before, None when there was none (or it is compacted)
+        self.previous = previous  # The previous KeyValue, or None if there was none or it is compacted.
 
     def __repr__(self) -> str:
         return f"Change({'DELETE' if self.is_delete else 'PUT'} {self.key!r} {self.kv!r})"
 
 
 class Commit:
-    """All changes of one main revision, in the order they were made."""
+    """All changes of one revision, in the order in which they were made."""
 
     __slots__ = ("changes", "revision")
 
@@ -41,8 +41,10 @@ class Commit:
 
 
 class LongCommit(Commit):
-    """A revision with so many changes that they are not handed over: whoever wants them reads them from the store, some
-    at a time. All are of keys in [low, high)."""
+    """A revision with too many changes to pass around. Consumers read them from the store in chunks.
+
+    All changed keys are in [low, high).
+    """
 
     __slots__ = ("high", "low")
 
@@ -62,8 +64,10 @@ def read_changes(
     with_previous: bool,
     most_changes: int = sys.maxsize,
 ) -> Iterator[Commit]:
-    """The commits with low_revision <= revision <= high_revision that touch the interval, from the revision rows. One
-    with more than `most_changes` is given as a `LongCommit`, and is the last."""
+    """Yield the commits from `low_revision` to `high_revision`, inclusive, that touch the interval.
+
+    A commit with more than `most_changes` changes is yielded as a `LongCommit` and ends the iteration.
+    """
     low, high = interval(key, range_end)
     commit: Commit | None = None
     start, end = rows.revision_row(low_revision, 0), rows.revision_row(high_revision + 1, 0)
@@ -74,8 +78,8 @@ def read_changes(
         main, _, is_delete = rows.revision_of(row)
         kv = keyvalue.encode_deleted(changed_key, varint(main)) if is_delete else record
         previous = None
-        # What was there at main - 1 must still be readable; and a put that creates its key has nothing before it, even
-        # where its transaction deleted one.
+        # Revision main - 1 must still be readable. A put that creates its key has no previous value, even if the same
+        # transaction deleted one.
         if with_previous and main > compacted and (is_delete or keyvalue.fields(record).create_revision != main):
             previous = record_before(reader, changed_key, main)
         if commit is not None and commit.revision != main:
@@ -92,7 +96,7 @@ def read_changes(
 
 
 def read_some(reader: Reader, revision: int, start: int, count: int) -> list[Change]:
-    """The changes of one revision from the place `start` on, `count` at most; without what was there before."""
+    """Return up to `count` changes of one revision from sub-revision `start` on, without previous values."""
     found: list[Change] = []
     number = varint(revision)
     for row, record in reader.rows(rows.revision_row(revision, start), rows.revision_row(revision + 1, 0), count):

@@ -1,20 +1,18 @@
-"""Decides: which rows a compaction removes, a few at a time, so that nobody waits for it.
+"""Incremental removal of compacted history, in steps short enough not to delay requests.
 
-Compacting at revision C caches, of every key, the newest version that is not newer than C; when that one is a deletion
-it goes too, unless it was made at C itself (etcd 3.4.34, 3.5.16 and later keep it, so that a watch from C sees it).
+Compacting at revision C keeps each key's newest version at or below C. If that is a deletion it is removed too, unless
+it was made at C itself: etcd 3.4.34, 3.5.16 and later keep that one so that a watch from C sees it.
 
-The rows to walk are only those written since the last compaction: each of them makes the version of its key before it
-unreachable, and that one is the last of its older versions still there, because whatever came before it went when it
-was walked, or in an earlier compaction. Removals are written together with the place up to which they are complete:
-after a crash the next step walks on from there.
+Only the records written since the last compaction are walked. Each makes its key's previous version unreachable, and
+that is the only older version left, because earlier ones were removed when it was walked. Removals are written together
+with the position reached, so a compaction resumes there after a crash.
 
-Two things make a row cheap. The last version of each key that was walked is remembered (`survivors.py`), so that mostly
-neither the history nor the record need be read to remove it. And where many neighbours go at once, a range is deleted:
-a mark for each row would fill RocksDB's memory with marks, and each flush of them rewrites the files they are about.
-A range has a price of its own, though: the first read after a new one costs a tenth of a microsecond for each of those
-in RocksDB's memory, and a flush of them rewrites files too. So short runs go row by row; what several steps have found
-is written together as long as it comes to ranges (`_Walked.marks`), which makes them few and long; and `wants_flush`
-says when the memory holds too many of them all the same.
+Two things keep the cost per record low. The last walked version of each key is cached (`survivors.py`), so removing it
+rarely needs a read. And long runs of adjacent rows are removed with one range deletion, because a tombstone per row
+would fill the memtables, and flushing tombstones rewrites the files they cover. Range deletions have their own cost:
+each one in a memtable slows down the first read after a new one, and flushing them also rewrites files. Short runs are
+therefore deleted row by row, several steps are gathered into one batch while they mostly yield ranges
+(`_Walked.marks`), and `wants_flush` signals when the memtables hold too many ranges anyway.
 """
 
 from __future__ import annotations
@@ -31,37 +29,37 @@ from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.rows import State
 from dualmode.storage.mvcc.survivors import UNKNOWN, Survivor, Survivors
 
-#: And bytes of their records, which are read for the key that is in them.
+#: The most record bytes that one step reads. Records are read for the keys in them.
 COMPACTION_STEP_BYTES: Final = 1024 * 1024
-#: Rows walked before what they remove is written at the latest: 2 to 3 MB of memory, and 2 ms to write.
+#: The most records walked before their removals are written. They take 2 to 3 MB of memory and 2 ms to write.
 COMPACTION_GATHERED_ROWS: Final = 10_000
-#: And the bytes of their records, whose keys are held.
+#: The same limit in record bytes, because the keys are held in memory.
 COMPACTION_GATHERED_BYTES: Final = 8 * 1024 * 1024
-#: What a compaction fills_cache of the keys it has walked over.
+#: The memory for the cache of walked keys.
 COMPACTION_MEMORY_BYTES: Final = 8 * 1024 * 1024
-#: From so many neighbours on a range is deleted, not a row each: it costs a read as much as they cost the writing.
+#: A run of at least this many adjacent rows is removed with one range deletion. Here the two costs are equal.
 COMPACTION_RANGE_ROWS: Final = 128
-#: So many ranges make the first read after a new one 100 us slower; then RocksDB's memory goes into a file, and merging
-#: that with what it deletes from writes tens of megabytes.
+#: This many range deletions slow the first read after a new one by 100 us, so the memtables are flushed. A lower number
+#: would be costly too: each such flush rewrites tens of megabytes.
 COMPACTION_RANGES_IN_MEMORY: Final = 1000
 
 _ANY_SUB: Final = (1 << 64) - 1
-#: The size of a record that was found by the history, which has its place only.
+#: The size of a version that was found through a history row, which does not record sizes.
 _UNMEASURED: Final = -1
-#: Records that are read at a time to measure them: each may have the size of a request.
+#: The number of records read at a time to measure them. Each may be as large as a request.
 _MEASURED_ROWS: Final = 16
 
 
 @dataclass(frozen=True, slots=True)
 class CompactionBounds:
-    """How much a compaction holds and does at a time; the defaults are the program's own."""
+    """Limits on the work and memory of a compaction."""
 
-    #: Bytes of records walked in one step, and before what they remove is written.
+    #: The record bytes walked in one step, and before removals are written.
     step_bytes: int = COMPACTION_STEP_BYTES
     gathered_bytes: int = COMPACTION_GATHERED_BYTES
-    #: What is remembered of keys.
+    #: The memory for the cache of walked keys.
     memory_bytes: int = COMPACTION_MEMORY_BYTES
-    #: So many neighbours are deleted as a range, and so many ranges may be in RocksDB's memory.
+    #: The shortest run that is deleted as a range, and the number of ranges that triggers a flush.
     range_rows: int = COMPACTION_RANGE_ROWS
     ranges_in_memory: int = COMPACTION_RANGES_IN_MEMORY
 
@@ -70,22 +68,22 @@ DEFAULT_BOUNDS: Final = CompactionBounds()
 
 
 class _Walked:
-    """What was walked since removals were last written, and what it makes unreachable."""
+    """The records walked since removals were last written, and the versions they make unreachable."""
 
     def __init__(self, target: int, bounds: CompactionBounds) -> None:
         self._bounds = bounds
-        self.target = target  #: the revision that is compacted
-        self.rows: list[bytes] = []  #: revision rows, in order
-        self.left: dict[bytes, Survivor | None] = {}  #: the version of each key that is left; None: it has none
-        self.removed: dict[bytes, list[bytes]] = {}  #: revision rows that go, by key, oldest first
-        self.removed_bytes = 0  #: of them, as the store counts them
+        self.target = target  # The revision being compacted.
+        self.rows: list[bytes] = []  # The walked revision rows, in order.
+        self.left: dict[bytes, Survivor | None] = {}  # Each key's remaining version, or None.
+        self.removed: dict[bytes, list[bytes]] = {}  # The revision rows to remove, by key, oldest first.
+        self.removed_bytes = 0  # Their size, as `State.record_bytes` counts it.
         self.removed_count = 0
-        self.unmeasured: list[bytes] = []  #: rows among them whose records are not in `removed_bytes` yet
-        self.marks = 0  #: history rows among them that would go one by one
-        self.walked_bytes = 0  #: of the records: more than their keys, which are what this holds
+        self.unmeasured: list[bytes] = []  # Those whose records are not in `removed_bytes` yet.
+        self.marks = 0  # The number of history rows that would be deleted one by one.
+        self.walked_bytes = 0  # The size of the walked records, an upper bound for the keys held here.
 
     def is_due(self, budget_rows: int) -> bool:
-        """Whether it is to be written: as much as a step may do goes one by one, or it takes too much memory."""
+        """Return whether the removals must be written: they fill a step's budget or use too much memory."""
         return (
             self.marks >= budget_rows
             or len(self.rows) >= COMPACTION_GATHERED_ROWS
@@ -93,7 +91,7 @@ class _Walked:
         )
 
     def remove(self, key: bytes, version: Survivor) -> None:
-        """This version goes."""
+        """Schedule a version of `key` for removal."""
         row, record_bytes = version
         versions = self.removed.get(key)
         if versions is None:
@@ -109,36 +107,37 @@ class _Walked:
         if length < self._bounds.range_rows:
             self.marks += 1
         elif length == self._bounds.range_rows:
-            self.marks -= length - 1  # from now on one range takes them all
+            self.marks -= length - 1  # one range deletion now covers them all
 
 
 class Compaction:
-    """Belongs to one open store, which calls `step` until it says True. Remembers nothing that it cannot find again."""
+    """The compaction of one open store. Call `step` until it returns True. Its memory is only a cache."""
 
     def __init__(self, backend: Backend, state: State, bounds: CompactionBounds = DEFAULT_BOUNDS) -> None:
         self._bounds = bounds
         self._backend = backend
         self._state = state
         self._survivors = Survivors(bounds.memory_bytes)
-        #: Up to where the survivors are known; what is walked anew (the revision of the last compaction) is not.
+        #: The position up to which the survivors are valid. Walking a revision again invalidates them.
         self._known_to = (0, 0)
         self._walked = _Walked(state.compacted, bounds)
-        #: Deleted since the last flush that was reported of.
+        #: The number of range deletions since `flushed` was last called.
         self.ranges_in_memory = 0
 
     @property
     def wants_flush(self) -> bool:
-        """Whether RocksDB's memory has so many deleted ranges that reads suffer."""
+        """Whether the memtables hold enough range deletions to slow down reads."""
         return self.ranges_in_memory >= self._bounds.ranges_in_memory
 
     def flushed(self) -> None:
-        """It was flushed."""
+        """Note that the backend has been flushed."""
         self.ranges_in_memory = 0
 
     def step(self, budget_rows: int) -> bool:
-        """Walks the next `budget_rows` revision rows (fewer, if they are large) and writes what that removes, unless
-        it is better written with what the next steps remove; True when nothing is left to do. Raises `NoSpaceError`
-        when the disk is full: what was walked goes with the next step."""
+        """Walk up to `budget_rows` records, write their removals if due, and return whether the compaction is done.
+
+        Raises `NoSpaceError` if the disk is full; the removals are then written by a later step.
+        """
         state = self._state
         target = state.compacted
         if state.compaction_finished >= target:
@@ -146,7 +145,7 @@ class Compaction:
         if self._known_to != (state.compaction_main, state.compaction_sub):
             self._survivors.forget_all()
         if self._walked.target != target:
-            self._walked = _Walked(target, self._bounds)  # overtaken by a later compaction: walked again, for that one
+            self._walked = _Walked(target, self._bounds)  # a newer compaction has superseded this one
         walked = self._walked
         is_end = self._walk(walked, budget_rows)
         if is_end or walked.is_due(budget_rows):
@@ -154,10 +153,10 @@ class Compaction:
             self._walked = _Walked(target, self._bounds)
         return is_end
 
-    # --- What goes -------------------------------------------------------------------------------------------
+    # --- Finding obsolete versions ---------------------------------------------------------------------------
 
     def _walk(self, walked: _Walked, budget_rows: int) -> bool:
-        """True when nothing is left to walk."""
+        """Walk the next records, and return whether the target revision has been reached."""
         state, target = self._state, walked.target
         passed, left = walked.rows, walked.left
         start = passed[-1] + b"\x00" if passed else rows.revision_row(state.compaction_main, state.compaction_sub)
@@ -184,30 +183,30 @@ class Compaction:
         return True
 
     def _before(self, key: bytes, row: bytes, record: bytes, is_below_target: bool) -> Survivor | None:
-        """The next older version of `key` that is still there."""
+        """Return the newest stored version of `key` that is older than `row`, if any."""
         known = self._survivors.get(key)
         if known is not UNKNOWN:
             return known
         main, sub, _ = rows.revision_of(row)
         if (is_below_target or sub == 0) and _creates(record):
-            return None  # a deletion before it has been walked, and went
+            return None  # any earlier deletion has been walked and removed
         start = rows.history_row(key, main, sub)
         for older, mark in self._backend.rows(start + b"\x00", prefix_end(start[:-16]), limit=1):
             _, main, sub = rows.history_of(older)
             return Survivor(rows.revision_row(main, sub) + mark, _UNMEASURED)
         return None
 
-    # --- How it goes -----------------------------------------------------------------------------------------
+    # --- Removing them ---------------------------------------------------------------------------------------
 
     def _write(self, walked: _Walked, is_end: bool) -> None:
-        """The removals, and the place that is reached by them."""
+        """Write the removals and the new position in one batch."""
         batch = self._backend.new_batch()
         self._remove(batch, walked)
         after = State.decode(self._state.encode())
         after.record_bytes -= walked.removed_bytes + self._measure(walked.unmeasured)
         after.record_count -= walked.removed_count
         if is_end:
-            # The next compaction begins at `target` again: a deletion made at `target` is due then.
+            # The next compaction starts at `target` again, to remove the deletions made at that revision.
             after.compaction_main, after.compaction_sub = walked.target, 0
             after.compaction_finished = walked.target
         else:
@@ -223,7 +222,7 @@ class Compaction:
         self._known_to = (after.compaction_main, after.compaction_sub)
 
     def _measure(self, found: list[bytes]) -> int:
-        """The bytes of these records."""
+        """Return the total size of the records in these revision rows."""
         size_bytes = 0
         for start in range(0, len(found), _MEASURED_ROWS):
             chunk = found[start : start + _MEASURED_ROWS]
@@ -239,7 +238,7 @@ class Compaction:
         gone: set[bytes] = set()
         for key, versions in walked.removed.items():
             gone.update(versions)
-            # All versions up to the newest of these go: nothing else lies between them.
+            # These are all of the key's versions up to the newest of them, so their history rows are adjacent.
             history = [rows.history_row(key, *rows.revision_of(row)[:2]) for row in self._ends_or_all(versions)]
             self._delete_run(batch, history, len(versions))
         for run in _runs(walked.rows, gone):
@@ -248,7 +247,7 @@ class Compaction:
             batch.delete(row)
 
     def _delete_run(self, batch: Batch, run: list[bytes], count: int) -> None:
-        """`run` has all rows that go, or the first and the last of `count` neighbours."""
+        """Delete `count` adjacent rows. `run` lists all of them, or just both ends if a range deletion is used."""
         if count >= self._bounds.range_rows:
             low, high = min(run[0], run[-1]), max(run[0], run[-1])
             batch.delete_range(low, high + b"\x00")
@@ -258,19 +257,19 @@ class Compaction:
             batch.delete(row)
 
     def _ends_or_all(self, versions: list[bytes]) -> list[bytes]:
-        """Their rows; of so many that a range will be deleted, the first and the last."""
+        """Return `versions`, or only the first and last if there are enough for a range deletion."""
         if len(versions) >= self._bounds.range_rows:
             return [versions[0], versions[-1]]
         return versions
 
 
 def _creates(record: bytes) -> bool:
-    """Whether this KeyValue is the first version of its key. A deletion has none."""
+    """Return whether a record is the first version of its key. A deletion is not."""
     return keyvalue.number_of(record, keyvalue.VERSION_TAG) == 1
 
 
 def _runs(walked: list[bytes], gone: set[bytes]) -> Iterator[list[bytes]]:
-    """The rows of `walked` that are in `gone`, neighbours together."""
+    """Yield the runs of consecutive `walked` rows that are in `gone`."""
     for is_gone, run in groupby(walked, gone.__contains__):
         if is_gone:
             yield list(run)

@@ -1,11 +1,12 @@
-"""Decides: etcd's HashKV: one number for everything up to a revision, by which members find out that they differ.
+"""etcd's HashKV: a checksum of the history up to a revision, which members compare to detect divergence.
 
-CRC-32C over the bucket name "key", then every record (revision key, then KeyValue) with main revision <= the one asked
-for. What lies at or below the compacted revision only counts when it is still the newest version of its key at the
-revision asked for and no deletion: so it does not matter how far a member's compaction has come. etcd has two special
-cases, and so have we: when no key is alive at that revision nothing is left out (since 3.5.16 one that was deleted in
-that very revision and put again is not alive); and a deletion made exactly at the compacted revision, which old ones
-remove and new ones keep, never counts.
+The hash is a CRC-32C of the bucket name "key" followed by the revision key and KeyValue of every record up to that
+revision. A record at or below the compacted revision counts only if it is a put and is still its key's newest version
+at the hashed revision, so the progress of a member's compaction does not matter.
+
+Two special cases follow etcd. If no key is alive at the hashed revision, the newest versions at the compacted revision
+count instead (since 3.5.16, a key deleted and put again in the hashed revision is not alive). A deletion exactly at the
+compacted revision, which older releases remove and newer ones keep, never counts.
 """
 
 from __future__ import annotations
@@ -19,20 +20,20 @@ from dualmode.storage.view import View
 
 _BUCKET_NAME: Final = b"key"
 
-#: What a step reads at most, and one record more: however long records are, it takes a millisecond or less.
+#: A step stops after reading this many bytes, which keeps it under a millisecond whatever the record size.
 HASH_STEP_BYTES: Final = 1024 * 1024
 
 
 class StoreHash(NamedTuple):
-    """The answer of HashKV."""
+    """The result of HashKV."""
 
     hash: int
-    compact_revision: int  #: -1: never compacted
+    compact_revision: int  # -1 if the store was never compacted.
     current_revision: int
 
 
 class HashRun:
-    """A hash being computed on a view of the store: `step` until it says True, then `result`."""
+    """An incremental HashKV over a view of the store. Call `step` until it returns True, then `result`."""
 
     def __init__(self, view: View, revision: int, compacted: int, current: int) -> None:
         self._view = view
@@ -43,7 +44,7 @@ class HashRun:
         self._next_row = rows.REVISION
         self._end_row = rows.revision_row(revision + 1, 0)
         self.has_live_keys = self._has_alive()
-        #: At which revision a record at or below `compacted` must be the newest of its key to count.
+        #: A record at or below `compacted` counts only if it is its key's newest version at this revision.
         self._newest_at = revision if self.has_live_keys else compacted
 
     def _has_alive(self) -> bool:
@@ -53,8 +54,10 @@ class HashRun:
         return False
 
     def step(self, budget_rows: int) -> bool:
-        """Takes up to `budget_rows` records in, or as many as have `HASH_STEP_BYTES` (0: all there are); True when all
-        are."""
+        """Hash up to `budget_rows` records or `HASH_STEP_BYTES`, and return whether the hash is complete.
+
+        A budget of 0 hashes everything at once.
+        """
         crc = self._crc
         taken = self._view.rows(self._next_row, self._end_row, budget_rows, HASH_STEP_BYTES if budget_rows else 0)
         for row, record in taken:
@@ -70,7 +73,7 @@ class HashRun:
         return False
 
     def result(self) -> StoreHash:
-        """The hash, once `step` has said True."""
+        """Return the hash. It is valid once `step` has returned True."""
         return StoreHash(self._crc, self._compacted, self._current)
 
     def _counts(self, record: bytes, main: int, sub: int, is_delete: bool) -> bool:

@@ -1,7 +1,8 @@
-"""Decides: the newest versions of hot keys, kept as bytes in a bounded memory, so that a put or get reads no backend.
+"""A bounded cache of the newest versions of hot keys, so that a put or get need not read the backend.
 
-Two generations instead of a list of uses: what is touched is in the recent one; when that has taken half the budget it
-becomes the old one, and what was old and untouched is forgotten. Every operation is one or two dictionary look-ups.
+It approximates LRU with two generations. A used entry moves to the recent generation. When that has filled half the
+budget, it becomes the old generation, and the previous old one is dropped. Every operation takes one or two dictionary
+lookups.
 """
 
 from __future__ import annotations
@@ -11,12 +12,12 @@ from typing import Final
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.interval import interval
 
-#: What CPython takes for an entry beside the bytes themselves: two bytes objects and a place in the dictionary.
+#: CPython's overhead per entry: two bytes objects and a dictionary slot.
 ENTRY_OVERHEAD_BYTES: Final = 200
 
 
 class HeadCache:
-    """Row key of a head row -> serialised KeyValue, true to the backend at all times. Owned by the store."""
+    """A cache from head row keys to serialized KeyValues. The store keeps it consistent with the backend."""
 
     def __init__(self, budget_bytes: int) -> None:
         self._generation_bytes = budget_bytes // 2
@@ -25,14 +26,14 @@ class HeadCache:
         self._recent_bytes = 0
 
     def get(self, row: bytes) -> bytes | None:
-        """The KeyValue if it is remembered."""
+        """Return the cached KeyValue, or None."""
         kv = self._recent.get(row)
         if kv is None and (kv := self._old.get(row)) is not None:
             self.remember(row, kv)
         return kv
 
     def remember(self, row: bytes, kv: bytes) -> None:
-        """`kv` is the newest version now."""
+        """Cache `kv` as the newest version in `row`."""
         recent = self._recent
         before = recent.get(row)
         if before is not None:
@@ -53,21 +54,21 @@ class HeadCache:
         self._recent_bytes += size
 
     def forget_all(self) -> None:
-        """Very many keys were deleted."""
+        """Empty the cache."""
         self._recent, self._old, self._recent_bytes = {}, {}, 0
 
     def forget(self, row: bytes) -> None:
-        """The key was deleted."""
+        """Remove `row` from the cache."""
         self._recent.pop(row, None)
         self._old.pop(row, None)
 
 
 def head_rows(key: bytes, range_end: bytes) -> tuple[bytes, bytes]:
-    """[low, high) of the rows that hold the newest versions of the interval's keys."""
+    """Return the bounds [low, high) of the head rows for a request's key and range end."""
     low, high = interval(key, range_end)
     return rows.HEAD + low, rows.HEAD_END if high is None else rows.HEAD + high
 
 
 def head_row_of(head: bytes) -> bytes:
-    """The key of the row that holds this."""
+    """Return the key of the head row that has the value `head`."""
     return b"K" + (large_records.key_of(head) if large_records.is_reference(head) else keyvalue.key_of(head))

@@ -1,4 +1,4 @@
-"""Decides: the store at an older revision, read from the history rows (key, newest revision first)."""
+"""Reads at past revisions, using the history rows, which are sorted by key and then newest revision first."""
 
 from __future__ import annotations
 
@@ -10,34 +10,34 @@ from dualmode.storage.backend import Backend, Reader
 from dualmode.storage.mvcc import keyvalue, rows
 
 _ANY_SUB: Final = (1 << 63) - 1
-#: A key with more versions than this is left by a seek instead of being walked through.
+#: After this many versions of one key, a seek skips the rest.
 _WALK_VERSIONS: Final = 16
-#: (main, sub, the prefix of its history rows, whether the key has no newer one)
+#: Main revision, sub-revision, the key's history prefix, and whether this is the key's newest version.
 Version = tuple[int, int, bytes, bool]
-#: No version.
+#: A placeholder that lets an incremental reader yield to the event loop.
 PAUSE: Final[Version] = (0, 0, b"", False)
-#: Records fetched from the backend in one go.
+#: The number of records fetched from the backend at a time.
 _FETCH_RECORDS: Final = 512
-#: What a history row ends with.
+#: The length of the revision at the end of a history row's key.
 _REVISION_BYTES: Final = 16
-#: History rows read at a time: those of a page of 500 keys.
+#: The number of history rows read at a time, enough for a page of 500 keys.
 _CHUNK_ROWS: Final = 512
-#: Records fetched before anybody looks how long they are.
+#: The number of records fetched between two checks of a byte limit.
 _MEASURED_RECORDS: Final = 64
-#: To fetch a record costs as much as so many history rows.
+#: Fetching one record costs as much as reading this many history rows.
 _RECORD_ROWS: Final = 8
 
 
 def versions_at(
     reader: Reader, low: bytes, high: bytes | None, revision: int, pause_rows: int = 0
 ) -> Iterator[Version]:
-    """The newest version not newer than `revision` of every key in [low, high) that lived then.
+    """Yield the version at `revision` of every key in [low, high) that existed then.
 
-    Many may not have. For who works in steps there is a `PAUSE` among them after every `pause_rows` rows (0: none).
+    Long stretches may yield nothing, so `PAUSE` is yielded after every `pause_rows` rows (0: never).
     """
     position = rows.history_prefix(low)
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
-    done_prefix = b""  # the key whose version at `revision` is already known
+    done_prefix = b""  # the last key whose version at `revision` was found
     walking_prefix, walked = b"", 0
     seen = 0
     while position < end:
@@ -64,12 +64,12 @@ def versions_at(
 
 
 def row_tail(revision: int) -> bytes:
-    """What follows a history prefix in the row where versions not newer than `revision` begin."""
+    """Return the suffix that, after a history prefix, sorts just before the versions at or below `revision`."""
     return rows.history_row(b"", revision, _ANY_SUB)[len(rows.history_prefix(b"")) :]
 
 
 def version_at(reader: Reader, key: bytes, revision: int) -> tuple[int, int, bool] | None:
-    """(main, sub, is deletion) of the newest version of `key` not newer than `revision`, None when it has none."""
+    """Return (main, sub, is deletion) for the newest version of `key` at or below `revision`, or None."""
     prefix = rows.history_prefix(key)
     for row, mark in reader.rows(prefix + row_tail(revision), prefix_end(prefix), limit=1):
         _, main, sub = rows.history_of(row)
@@ -78,7 +78,7 @@ def version_at(reader: Reader, key: bytes, revision: int) -> tuple[int, int, boo
 
 
 def is_put_again(reader: Reader, main: int, sub: int) -> bool:
-    """Whether the key that was put at (main, sub) had been deleted in the same revision."""
+    """Return whether the key put at (main, sub) was deleted earlier in the same revision."""
     record = reader.get(rows.revision_row(main, sub))
     if record is None:
         return False
@@ -88,7 +88,7 @@ def is_put_again(reader: Reader, main: int, sub: int) -> bool:
 
 
 def record_before(reader: Reader, key: bytes, main: int) -> bytes | None:
-    """The KeyValue of `key` as it was just before revision `main`, None when it did not exist then."""
+    """Return the KeyValue of `key` just before revision `main`, or None if it did not exist then."""
     version = version_at(reader, key, main - 1)
     if version is None or version[2]:
         return None
@@ -98,15 +98,17 @@ def record_before(reader: Reader, key: bytes, main: int) -> bytes | None:
 def changed_since(
     backend: Backend, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int
 ) -> tuple[dict[bytes, bytes], int] | None:
-    """What the keys in [low, high) that were written or deleted behind `revision` were at it: their KeyValues in the
-    order of keys, empty where there was none; and what was looked at for that, as a number of rows. None: it would be
-    more than `max_rows`, or records of more than `max_bytes`."""
+    """Return the values at `revision` of the keys in [low, high) that have changed since, and the cost in rows.
+
+    The result maps each key, in order, to its KeyValue, or to b"" if it did not exist. Returns None if the cost would
+    exceed `max_rows` or the records would exceed `max_bytes`.
+    """
     tail = row_tail(revision)
     position = rows.history_prefix(low)
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
     was: dict[bytes, bytes] = {}
     found: list[tuple[bytes, bytes]] = []
-    newer = settled = b""  # prefixes of the last key with a version behind `revision`, and of the last with another
+    newer = settled = b""  # the last keys seen with a version above, and at or below, `revision`
     looked_at = 0
     while position < end:
         chunk = backend.rows(position, end, _CHUNK_ROWS)
@@ -127,7 +129,7 @@ def changed_since(
             return None
         if len(chunk) < _CHUNK_ROWS:
             break
-        # What is left of the last key is passed over: its other versions, or those that are newer still.
+        # Skip the last key's older versions if it is settled, or else its remaining newer ones.
         position = prefix_end(settled) if prefix == settled else prefix + tail
     for first in range(0, len(found), _MEASURED_RECORDS):
         some = found[first : first + _MEASURED_RECORDS]
@@ -140,12 +142,14 @@ def changed_since(
 
 
 def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision: int, max_rows: int) -> bool:
-    """Whether any key in [low, high) was written or deleted behind `revision`; also True when more than `max_rows`
-    would have to be looked at for that."""
+    """Return whether any key in [low, high) has changed since `revision`.
+
+    Also returns True if finding out would take more than `max_rows` rows.
+    """
     tail = row_tail(revision)
     position = rows.history_prefix(low)
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
-    settled = b""  # the last key whose newest version was seen
+    settled = b""  # the last key whose newest version was checked
     while position < end:
         chunk = backend.some_keys(position, end, _CHUNK_ROWS)
         for row in chunk:
@@ -163,7 +167,7 @@ def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision
 
 
 def records_at(backend: Backend, low: bytes, high: bytes | None, revision: int, limit: int = 0) -> list[bytes]:
-    """The KeyValues of the keys in [low, high) at `revision`, in key order, the first `limit` of them (0: all)."""
+    """Return the first `limit` KeyValues (0: all) in [low, high) at `revision`, in key order."""
     found: list[bytes] = []
     wanted: list[bytes] = []
     for main, sub, _, _ in versions_at(backend, low, high, revision):

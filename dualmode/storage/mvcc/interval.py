@@ -1,4 +1,4 @@
-"""Decides: which keys a (key, range_end) pair of the API means, wherever one is taken."""
+"""The interval of keys that a request's key and range end denote."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ FROM_KEY: Final = b"\x00"
 
 
 def interval(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
-    """The half-open interval [low, high) of keys, high None when it has no end.
+    """Return the half-open interval [low, high) of keys, with None as `high` if it is unbounded.
 
-    No range_end means the key alone; the single byte 0x00 means everything from the key on (and so, with the key 0x00,
-    everything); otherwise [key, range_end), which is empty when range_end is not above key.
+    An empty `range_end` denotes the key alone, and the single byte 0x00 all keys from `key` on. Any other value denotes
+    [key, range_end), which is empty unless `range_end` is above `key`.
     """
     if not range_end:
         return key, key + b"\x00"
@@ -21,5 +21,5 @@ def interval(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None]:
 
 
 def contains(low: bytes, high: bytes | None, key: bytes) -> bool:
-    """Whether `key` lies in an interval that `interval` gave."""
+    """Return whether `key` is in an interval returned by `interval`."""
     return low <= key and (high is None or key < high)

@@ -1,12 +1,12 @@
-"""Decides: the bytes of one `mvccpb.KeyValue`, written and read without protobuf: the hot path handles millions.
+"""Encoding and decoding of `mvccpb.KeyValue` without protobuf, for the hot path.
 
-The store holds these bytes and every answer is put together from them, so they must be exactly what protobuf's
-serialiser gives: fields in number order, fields with the zero value left out.
+The store holds these bytes and responses are concatenated from them, so they must match protobuf's output exactly:
+fields in number order, and zero values omitted.
 
     key = 1 (bytes), create_revision = 2, mod_revision = 3, version = 4 (int64), value = 5 (bytes), lease = 6 (int64)
 
-The bytes are our own or were checked on the way in, so reading trusts their order; `fields` still refuses what cannot
-be a KeyValue, because a damaged row must not become an answer.
+Stored bytes were either written here or validated on import, so most functions trust the field order. `fields`
+validates its input.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ LEASE_TAG: Final = 0x30
 
 
 class Fields(NamedTuple):
-    """A KeyValue taken apart."""
+    """The decoded fields of a KeyValue."""
 
     key: bytes
     create_revision: int
@@ -37,7 +37,7 @@ class Fields(NamedTuple):
 
 
 def encode(key: bytes, create_revision: int, mod_revision: int, version: int, value: bytes, lease: int) -> bytes:
-    """The serialised KeyValue of these fields."""
+    """Serialize a KeyValue."""
     parts: list[bytes] = []
     if key:
         parts += (b"\x0a", varint(len(key)), key)
@@ -55,25 +55,25 @@ def encode(key: bytes, create_revision: int, mod_revision: int, version: int, va
 
 
 def encode_first(key: bytes, revision_varint: bytes, value: bytes, lease: int) -> bytes:
-    """The KeyValue of a key that is created at this revision: version 1. `key` is not empty."""
+    """Serialize version 1 of a key that is created at this revision. `key` must not be empty."""
     parts = [b"\x0a", varint(len(key)), key, b"\x10", revision_varint, b"\x18", revision_varint, b"\x20\x01"]
     return _joined(parts, value, lease)
 
 
 def encode_next(previous: bytes, key: bytes, revision_varint: bytes, value: bytes, lease: int) -> tuple[bytes, int]:
-    """(the KeyValue that follows `previous`, the lease of `previous`): same key and creation, version one up.
+    """Serialize the version that follows `previous`, and return it with the lease of `previous`.
 
-    `previous` is of the same key, which is not empty. Key and create_revision are taken over as bytes.
+    `previous` must have the same, non-empty key. Its key and create_revision are copied without decoding.
     """
     length = len(key)
     create_end = length + (3 if length < 128 else 2 + len(varint(length)))
     while previous[create_end] > 0x7F:
         create_end += 1
-    create_end += 1  # behind create_revision: the next byte is the tag of mod_revision
+    create_end += 1  # now at the tag of mod_revision
     position = create_end + 1
     while previous[position] > 0x7F:
         position += 1
-    position += 2  # behind mod_revision and the tag of version
+    position += 2  # now at the value of version
     version = previous[position]
     position += 1
     if version > 0x7F:
@@ -83,7 +83,7 @@ def encode_next(previous: bytes, key: bytes, revision_varint: bytes, value: byte
 
 
 def _joined(parts: list[bytes], value: bytes, lease: int) -> bytes:
-    """A KeyValue from what stands in front of its value. The value, which may be long, is copied once."""
+    """Complete a KeyValue from the parts before its value, copying the possibly large value only once."""
     if value:
         parts += (b"\x2a", varint(len(value)), value)
     if lease:
@@ -92,7 +92,7 @@ def _joined(parts: list[bytes], value: bytes, lease: int) -> bytes:
 
 
 def _lease_from(kv: bytes, position: int) -> int:
-    """The lease of `kv`, in which value or lease begin at `position` (or nothing does)."""
+    """Return the lease of `kv`, given the position after its version field."""
     size = len(kv)
     if position < size and kv[position] == VALUE_TAG:
         length, position = read_varint(kv, position + 1)
@@ -104,18 +104,17 @@ def _lease_from(kv: bytes, position: int) -> int:
 
 
 def encode_tombstone(key: bytes) -> bytes:
-    """What etcd stores for a deletion: a KeyValue with the key alone."""
+    """Serialize what etcd stores for a deletion: a KeyValue with only the key."""
     return b"\x0a" + varint(len(key)) + key
 
 
 def encode_deleted(key: bytes, revision_varint: bytes) -> bytes:
-    """What a watcher gets for a deletion: the key and, as mod_revision, when it went."""
+    """Serialize what a watcher receives for a deletion: the key, with the deletion's revision as mod_revision."""
     return b"\x0a" + varint(len(key)) + key + b"\x18" + revision_varint
 
 
 def key_of(kv: bytes) -> bytes:
-    """The key of a serialised KeyValue (which is its first field). One record has none: `--bump-revision` of a restore
-    puts an empty one at the revision it leads to."""
+    """Return the key of a serialized KeyValue, or b"" for the empty record that `--bump-revision` stores."""
     if not kv:
         return b""
     length = kv[1]
@@ -126,7 +125,7 @@ def key_of(kv: bytes) -> bytes:
 
 
 def without_value(kv: bytes) -> bytes:
-    """The same record with an empty value, cut out of the bytes."""
+    """Return the KeyValue with its value removed."""
     length, position = read_varint(kv, 1)
     position += length
     size = len(kv)
@@ -142,7 +141,7 @@ def without_value(kv: bytes) -> bytes:
 
 
 def number_of(kv: bytes, wanted_tag: int) -> int:
-    """One of the numbers of a KeyValue that the store wrote, by its tag; 0 when it is left out, as protobuf has it."""
+    """Return the integer field with `wanted_tag` from a stored KeyValue, or 0 if it is omitted."""
     if not kv:
         return 0
     length, position = read_varint(kv, 1)
@@ -154,7 +153,7 @@ def number_of(kv: bytes, wanted_tag: int) -> int:
             position += length
             continue
         position += 1
-        while kv[position] > 0x7F:  # passed over, not read
+        while kv[position] > 0x7F:  # skip the varint
             position += 1
         position += 1
     if position == size or kv[position] != wanted_tag:
@@ -164,12 +163,12 @@ def number_of(kv: bytes, wanted_tag: int) -> int:
 
 
 def lease_of(kv: bytes) -> int:
-    """The lease of a KeyValue that the store wrote, 0 when it has none."""
+    """Return the lease of a stored KeyValue, or 0 if it has none."""
     return number_of(kv, LEASE_TAG)
 
 
 def value_of(kv: bytes) -> bytes:
-    """The value of a key that exists. Its record has all three numbers in front of the value: they are passed over."""
+    """Return the value of a stored put. It relies on all three integers before the value being present."""
     length, position = kv[1], kv[1] + 3
     if length > 0x7F:
         length, position = read_varint(kv, 1)
@@ -189,15 +188,17 @@ def value_of(kv: bytes) -> bytes:
     return kv[position : position + length]
 
 
-#: The numbers of a record that stand behind its key, as everybody writes them; the second is its revision.
+#: The three integers that follow the key in a put's record. The group captures mod_revision.
 _NUMBERS: Final = re.compile(
     rb"\x10[\x80-\xff]{0,9}[\0-\x7f]\x18([\x80-\xff]{0,9}[\0-\x7f])\x20[\x80-\xff]{0,9}[\0-\x7f]"
 )
 
 
 def key_revision_and_lease(kv: bytes) -> tuple[bytes, bytes, int]:
-    """The same as in `fields`, the revision as a varint. Raises `StorageError` likewise, and takes a fifth of the time
-    for a record of the usual form that hangs on no lease: a restore asks for millions."""
+    """Return a KeyValue's key, its mod_revision as a varint, and its lease. Raises `StorageError` as `fields` does.
+
+    For a typical record without a lease this is five times as fast as `fields`; a restore calls it for every record.
+    """
     try:
         end = 2 + kv[1]
         numbers = _NUMBERS.match(kv, end) if kv[0] == KEY_TAG and end < 0x82 else None
@@ -209,13 +210,13 @@ def key_revision_and_lease(kv: bytes) -> tuple[bytes, bytes, int]:
             if position == size:
                 return kv[2:end], numbers[1], 0
     except IndexError:
-        pass  # too short: `fields` knows what for
+        pass  # truncated; `fields` raises the appropriate error
     found = fields(kv)
     return found.key, varint(found.mod_revision), found.lease
 
 
 def fields(kv: bytes) -> Fields:
-    """Takes a KeyValue apart. Raises `StorageError` on bytes that are none (order, unknown fields, cut short)."""
+    """Decode a KeyValue. Raises `StorageError` if it is truncated or has unknown or misordered fields."""
     key = value = b""
     numbers = {CREATE_REVISION_TAG: 0, MOD_REVISION_TAG: 0, VERSION_TAG: 0, LEASE_TAG: 0}
     position, last_tag, size = 0, 0, len(kv)

@@ -1,9 +1,8 @@
-"""Decides: the head rows of large records: they say where the record is, at its revision, instead of holding it again.
+"""Head rows that refer to a large record instead of holding a second copy of it.
 
     0x00, main (8), sub (8), user key
 
-No KeyValue begins with 0x00. A record that is the newest of its key outlives every compaction, so what a head refers to
-is there as long as the head is.
+No KeyValue starts with 0x00. A key's newest record survives every compaction, so a reference never dangles.
 """
 
 from __future__ import annotations
@@ -19,28 +18,28 @@ _REVISION_END: Final = 17
 
 
 class ManyLargeError(Exception):
-    """More large records than whoever asked wants to have at once."""
+    """A read would load more large records at once than its caller allows."""
 
 
 def head_of(kv: bytes, main: int, sub: int, key: bytes) -> bytes:
-    """What the head row of this record holds."""
+    """Return the value of the head row for a record: the record itself, or a reference if it is large."""
     if len(kv) < limits.STORE_ONCE_BYTES:
         return kv
     return b"\x00%b%b%b" % (main.to_bytes(8, "big"), sub.to_bytes(8, "big"), key)
 
 
 def is_reference(head: bytes) -> bool:
-    """Whether it only says where the record is."""
+    """Return whether a head row's value is a reference rather than a KeyValue."""
     return head[0] == _MARK
 
 
 def key_of(reference: bytes) -> bytes:
-    """Whose head it is."""
+    """Return the user key in a reference."""
     return reference[_REVISION_END:]
 
 
 def record_of(backend: Reader, head: bytes) -> bytes:
-    """The KeyValue of a head row. Raises `StorageError` when it is not where it should be."""
+    """Return the KeyValue for a head row's value. Raises `CorruptionError` if a referenced record is missing."""
     if head[0] != _MARK:
         return head
     main, sub = int.from_bytes(head[1:9], "big"), int.from_bytes(head[9:_REVISION_END], "big")
@@ -51,19 +50,19 @@ def record_of(backend: Reader, head: bytes) -> bytes:
 
 
 def _has_references(heads: list[bytes]) -> bool:
-    """Whether there is one among them; it would be the smallest, since no record begins with so low a byte."""
+    """Return whether any head is a reference. References sort before all KeyValues."""
     return bool(heads) and min(heads)[0] == _MARK
 
 
 def records_of(backend: Reader, heads: list[bytes]) -> list[bytes]:
-    """The same for many."""
+    """Return the KeyValues for several head rows."""
     if not _has_references(heads):
         return heads
     return [head if head[0] != _MARK else record_of(backend, head) for head in heads]
 
 
 def some_records_of(backend: Reader, heads: list[bytes], limit_bytes: int) -> list[bytes]:
-    """The same, and no more once they have `limit_bytes`, as the heads themselves have no more."""
+    """Return the KeyValues for head rows, but stop resolving references once the result totals `limit_bytes`."""
     if not _has_references(heads):
         return heads
     found: list[bytes] = []

@@ -1,12 +1,12 @@
-"""Decides: a deletion of many keys in steps, which everybody sees at once.
+"""Deletions of many keys, which are prepared in steps and take effect atomically.
 
-Deleting a hundred thousand keys takes as long as a leader may be silent. So the records that say "deleted at revision
-R" are written ahead, some at a time, while the store still is at revision R - 1: whoever reads asks for what is not
-newer than the store's revision, so nobody sees them. Then one pass takes the keys away and makes R the revision. What
-goes there is one range of rows, or for keys that hang on a lease a batch that has been gathered meanwhile.
+Deleting a hundred thousand keys at once would take as long as an election timeout. The tombstone records of revision R
+are therefore written in chunks while the store is still at revision R - 1. No read looks above the store's revision, so
+they are invisible. One pass then removes the head rows and advances the revision to R. It deletes one range of rows or,
+for the keys of a lease, applies a batch gathered during the steps.
 
-Nothing else is written to keys between the first step and that pass. After a crash before it, the same log entry is
-applied again to the same keys, and writes the same records over these.
+No other key is written between the first step and that pass. After a crash before the pass, the same log entry is
+applied again to the same keys and overwrites the same records.
 """
 
 from __future__ import annotations
@@ -24,23 +24,26 @@ _RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES + rows.RECORD_OVERHEAD_BY
 
 
 class LongDeletion:
-    """`step` until it says True, then `Store.delete_prepared`. With `keeps_previous` the KeyValues that go are kept in
-    `previous`. Made by `of_interval` or `of_lease`."""
+    """A deletion in preparation, created by `of_interval` or `of_lease`.
+
+    Call `step` until it returns True, then `Store.delete_prepared`. With `keeps_previous`, the deleted KeyValues are
+    collected in `previous`.
+    """
 
     def __init__(self, backend: Backend, revision: int, low: bytes, high: bytes, keeps_previous: bool) -> None:
         self.revision = revision
         self.count = 0
-        #: As the store counts records.
+        #: The size of the tombstones, as `State.record_bytes` counts it.
         self.record_bytes = 0
         self.previous: list[bytes] = []
-        #: What the pass writes that makes the deletion seen.
+        #: The changes that the final pass writes.
         self.batch: Batch = backend.new_batch()
         self._backend = backend
         self._keeps_previous = keeps_previous
-        #: The rows that are walked: those of the keys themselves, or those that say what hangs on a lease.
+        #: The rows to walk: head rows for an interval, attachment rows for a lease.
         self._low, self._high = self._interval = low, high
         self._is_of_lease = low[:1] == rows.ATTACHMENT
-        #: Whether the keys alone do: nobody wants what they held, and no key hangs on any lease.
+        #: Whether values can be skipped: the caller does not want them, and no key is attached to a lease.
         self._needs_keys_only = not keeps_previous and not backend.rows(rows.ATTACHMENT, rows.BUCKET, limit=1)
         self._first, self._last = b"", b""
 
@@ -48,7 +51,7 @@ class LongDeletion:
     def of_interval(
         backend: Backend, revision: int, key: bytes, range_end: bytes, keeps_previous: bool
     ) -> LongDeletion:
-        """All keys that a request means."""
+        """Start deleting the keys that `key` and `range_end` denote."""
         low, high = head_rows(key, range_end)
         deletion = LongDeletion(backend, revision, low, high, keeps_previous)
         deletion.batch.delete_range(low, high)
@@ -56,23 +59,25 @@ class LongDeletion:
 
     @staticmethod
     def of_lease(backend: Backend, revision: int, lease_id: int) -> LongDeletion:
-        """All keys that hang on a lease."""
+        """Start deleting the keys attached to a lease."""
         prefix = rows.attachment_prefix(lease_id)
         return LongDeletion(backend, revision, prefix, prefix_end(prefix), False)
 
     @property
     def head_rows(self) -> tuple[bytes, bytes] | None:
-        """[low, high) of the rows that go as one range; None: they go one by one."""
+        """The bounds of the head rows that are deleted as one range, or None if they are deleted one by one."""
         return None if self._is_of_lease else self._interval
 
     @property
     def interval(self) -> tuple[bytes, bytes]:
-        """[low, high) of all the keys that go."""
+        """A half-open interval that contains all deleted keys."""
         return self._first, self._last + b"\x00"
 
     def step(self, budget_rows: int) -> bool:
-        """Writes the records of the next `budget_rows` keys; True when there are no more. Raises `NoSpaceError` when
-        the disk is full: nothing has happened then, and it is to be called again."""
+        """Write the tombstones of the next `budget_rows` keys, and return whether that was all.
+
+        Raises `NoSpaceError` if the disk is full; the step had no effect and can be repeated.
+        """
         backend, low, high = self._backend, self._low, self._high
         records: list[bytes] = []
         if self._needs_keys_only:
@@ -93,7 +98,7 @@ class LongDeletion:
         return len(walked) < budget_rows
 
     def _dependent_rows(self, walked: list[bytes], records: list[bytes]) -> Iterator[bytes]:
-        """The rows that go one by one since these do. `records` are those of the keys, where keys are walked."""
+        """Yield the rows that must be deleted one by one for `walked`. `records` is empty when walking a lease."""
         if self._is_of_lease:
             start = len(rows.attachment_prefix(0))
             for row in walked:
@@ -105,7 +110,10 @@ class LongDeletion:
                 yield rows.attachment_prefix(lease) + row[1:]
 
     def single_rows(self) -> Iterator[bytes]:
-        """All of them once more, found anew: a batch cannot be read. To be asked before it is written."""
+        """Yield again all rows that `batch` deletes one by one, since a batch cannot be read.
+
+        This must be called before the batch is written.
+        """
         low, high = self._interval
         if self._needs_keys_only:
             return
@@ -114,8 +122,10 @@ class LongDeletion:
             yield from self._dependent_rows([row], records)
 
     def _write(self, keys: list[bytes]) -> None:
-        """A million times in a row. RocksDB finds the place of a row at a third of the price where it follows the one
-        before it: so first all rows of one kind, then all of the other."""
+        """Write the tombstones and history rows for `keys`.
+
+        Rows of one kind are put together, because RocksDB inserts ascending keys three times as fast.
+        """
         ahead, mark = self._backend.new_batch(), rows.TOMBSTONE_MARK
         put = ahead.put
         records = [keyvalue.encode_tombstone(key) for key in keys]

@@ -1,7 +1,7 @@
-"""Decides: the keys of an interval as they were at an older revision.
+"""Range reads at a past revision.
 
-Called by the store, which has checked that the revision is neither compacted nor still to come. `written` is the newest
-revision that the backend has; above it are the `commits` of the pass that runs.
+The store has already checked that the revision is neither compacted nor in the future. `written` is the newest revision
+in the backend, and `commits` are the later ones of the current pass.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dualmode.storage.mvcc.pending_writes import values_of
 def select_at(
     backend: Backend, commits: list[Commit], written: int, key: bytes, range_end: bytes, revision: int, limit: int
 ) -> list[bytes]:
-    """The KeyValues of the interval at `revision` in key order, at most `limit` of them (0: all)."""
+    """Return the first `limit` KeyValues (0: all) of the interval at `revision`, in key order."""
     if revision > written:
         return _select_within_pass(backend, commits, key, range_end, revision, limit)
     low, high = interval(key, range_end)
@@ -26,7 +26,7 @@ def select_at(
 
 
 def count_at(backend: Backend, commits: list[Commit], written: int, key: bytes, range_end: bytes, revision: int) -> int:
-    """How many keys the interval had at `revision`."""
+    """Return the number of keys in the interval at `revision`."""
     if revision > written:
         return len(_select_within_pass(backend, commits, key, range_end, revision, 0))
     low, high = interval(key, range_end)
@@ -36,7 +36,7 @@ def count_at(backend: Backend, commits: list[Commit], written: int, key: bytes, 
 def _select_within_pass(
     backend: Backend, commits: list[Commit], key: bytes, range_end: bytes, revision: int, limit: int
 ) -> list[bytes]:
-    """A revision that this pass has made but not written: what the backend has, and the commits up to there."""
+    """Read at a revision of the current pass, by overlaying its commits up to there on the backend."""
     low, high = head_rows(key, range_end or key + b"\x00")
     until: dict[bytes, bytes | None] = {}
     for commit in commits:

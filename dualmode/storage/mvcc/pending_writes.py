@@ -1,4 +1,4 @@
-"""Decides: what a pass has written and the backend does not have yet, seen together with what the backend has."""
+"""The rows written by the current pass, overlaid on the backend."""
 
 from __future__ import annotations
 
@@ -10,37 +10,36 @@ from dualmode.storage.changed_rows import merge
 
 
 class PendingRows:
-    """The rows of a backend as the running pass sees them: its own writes first.
+    """The backend's rows as the current pass sees them.
 
-    Owned by the store. `written` maps a row key to its new value, None for a deletion; the store's hot path reads it
-    directly and must call `wrote` for keys it adds once `order` exists.
+    `written` maps a row key to its new value, or to None for a deletion. The store's hot path reads it directly.
     """
 
     def __init__(self, backend: Backend) -> None:
         self.backend = backend
         self.written: dict[bytes, bytes | None] = {}
-        #: The keys of `written` in order, made by the first scan of a pass and kept up from then on.
+        #: The sorted keys of `written`. The first scan of a pass builds the list, and `put` maintains it.
         self.order: list[bytes] | None = None
 
     def clear(self) -> None:
-        """A new pass begins, or the old one has been written."""
+        """Forget the writes of the finished pass."""
         self.written = {}
         self.order = None
 
     def put(self, row: bytes, value: bytes | None) -> None:
-        """Writes a row; None deletes it."""
+        """Write a row, or delete it if `value` is None."""
         if self.order is not None and row not in self.written:
             insort(self.order, row)
         self.written[row] = value
 
     def get(self, row: bytes) -> bytes | None:
-        """The row as the pass sees it."""
+        """Return the value of a row, or None if it does not exist."""
         if row in self.written:
             return self.written[row]
         return self.backend.get(row)
 
     def between(self, low: bytes, high: bytes) -> list[bytes]:
-        """The row keys written in [low, high), in order."""
+        """Return the sorted row keys in [low, high) that this pass has written or deleted."""
         if not self.written:
             return []
         if self.order is None:
@@ -48,7 +47,7 @@ class PendingRows:
         return self.order[bisect_left(self.order, low) : bisect_left(self.order, high)]
 
     def rows(self, low: bytes, high: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The rows in [low, high) in order, as the pass sees them."""
+        """Iterate over the rows in [low, high) in key order."""
         changed = self.between(low, high)
         if not changed:
             return self.backend.scan(low, high)
@@ -56,5 +55,5 @@ class PendingRows:
 
 
 def values_of(rows: Iterator[tuple[bytes, bytes]], limit: int) -> list[bytes]:
-    """The values of the first `limit` rows (0: of all)."""
+    """Return the values of the first `limit` rows (0: all)."""
     return [value for _, value in first(rows, limit)]

@@ -1,19 +1,20 @@
-"""Decides: the schema: every kind of row in the backend's one ordered key space, in one table.
+"""The store's schema: every kind of row in the backend's key space.
 
-    prefix  row              key behind the prefix                          value
+    prefix  row              key after the prefix                           value
     ------  ---------------  ---------------------------------------------  -------------------------------------------
-    K       head             user key                                       newest KeyValue or its place, live keys only
-    R       revision         main (8) "_" sub (8), "t" behind a deletion    KeyValue as in etcd's bucket `key`
+    K       head             user key (live keys only)                      the newest KeyValue, or a reference to it
+    R       revision         main (8) "_" sub (8), "t" for a deletion       KeyValue as in etcd's bucket `key`
     H       history          escaped user key, inverted main (8), sub (8)   empty, or "t" for a deletion
-    A       lease attachment lease id (8), user key                         empty
+    A       lease attachment lease ID (8), user key                         empty
     B       bucket           bucket name, 0x00, key in the bucket           as in etcd's bucket of that name
-    M       state            (nothing)                                      what `State` holds, written by every pass
+    M       state            (nothing)                                      `State`, written by every pass
 
-Numbers are big-endian. Revision rows are etcd's records byte for byte, so hashes and snapshots need no translation.
+Integers are big-endian. Revision rows, also called records, equal etcd's byte for byte, so hashes and snapshots need no
+translation.
 
-History rows must sort by (key, newest revision first) for keys of any bytes: a 0x00 in the key becomes 0x00 0xFF and
-the key ends with 0x00 0x01, which sorts below every continuation; revisions are inverted, so that a forward seek to
-(key, revision) lands on the newest version that is not newer: RocksDB walks forwards faster than backwards.
+History rows must sort by key and then newest revision first, for arbitrary key bytes. A 0x00 in the key is escaped as
+0x00 0xFF, and the key is terminated by 0x00 0x01, which sorts below every continuation. Revisions are inverted so that
+a forward seek, which RocksDB does faster than a backward one, finds the newest version at or below a revision.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from dualmode.errors import CorruptionError, StorageError
 from dualmode.storage.failures import REPLACE_OR_RESTORE
 from dualmode.storage.migration import FORMAT, STATE_ROW
 
-#: All buckets that etcd 3.5 makes at its start, by name: the order in which it writes and hashes them.
+#: The buckets that etcd 3.5 creates at start-up, in the order in which it writes and hashes them.
 ETCD_BUCKETS: Final = (
     b"alarm",
     b"auth",
@@ -50,36 +51,36 @@ HISTORY_END: Final = b"I"
 ATTACHMENT: Final = b"A"
 BUCKET: Final = b"B"
 STATE: Final = STATE_ROW
-#: All records, in the order in which they were written.
+#: The bounds of all records.
 RECORDS: Final = (REVISION, REVISION_END)
-#: What grows with keys and their history, as intervals of rows.
+#: The bounds of the rows that grow with the number of keys and revisions.
 GROWING: Final = ((HEAD, HEAD_END), RECORDS, (HISTORY, HISTORY_END), (ATTACHMENT, HISTORY))
 
 TOMBSTONE_MARK: Final = b"t"
-#: Length of a revision row's key for a put: prefix, main, "_", sub. A deletion has one byte more.
+#: The length of a put's revision row key: prefix, main, "_" and sub. A deletion's is one byte longer.
 PUT_REVISION_ROW_BYTES: Final = 18
 
 _KEY_END: Final = b"\x00\x01"
 _REVISION: Final = struct.Struct(">cQcQ")
 _pack_revision: Final[Callable[[bytes, int, bytes, int], bytes]] = _REVISION.pack
 _HISTORY_REVISION: Final = struct.Struct(">QQ")
-#: Of numbers as `~` inverts them: below zero, whose eight bytes are those of 2**64 - 1 - number.
+#: Packs `~main` and `~sub`: the two's complement of `~n` has the same bytes as 2**64 - 1 - n.
 _pack_inverted: Final[Callable[[int, int], bytes]] = struct.Struct(">qq").pack
 _UINT64: Final = (1 << 64) - 1
-#: A byte with all its bits inverted, by its number.
+#: A translation table that inverts every bit.
 _INVERTED: Final = bytes(range(255, -1, -1))
 
-#: What one etcd record costs besides key and value: bbolt's leaf element. Counted so that a quota means the same.
+#: The size of bbolt's leaf element. It is counted per record so that a quota means the same as in etcd.
 RECORD_OVERHEAD_BYTES: Final = 16
 
 
 def revision_row(main: int, sub: int) -> bytes:
-    """The key of the revision row of a put; a deletion's ends with `TOMBSTONE_MARK` on top."""
+    """Return the key of a put's revision row. A deletion's key has `TOMBSTONE_MARK` appended."""
     return _pack_revision(b"R", main, b"_", sub)
 
 
 def revision_of(row: bytes) -> tuple[int, int, bool]:
-    """(main, sub, is deletion) of a revision row's key."""
+    """Return (main, sub, is deletion) for the key of a revision row."""
     try:
         _, main, _, sub = _REVISION.unpack_from(row)
     except struct.error:
@@ -88,33 +89,33 @@ def revision_of(row: bytes) -> tuple[int, int, bool]:
 
 
 def history_prefix(key: bytes) -> bytes:
-    """All history rows of `key` begin with this, and no others do."""
+    """Return the prefix shared by exactly the history rows of `key`."""
     if 0 in key:
         key = key.replace(b"\x00", b"\x00\xff")
     return b"H" + key + _KEY_END
 
 
 def key_of_history(prefix: bytes) -> bytes:
-    """Whose history rows begin with this."""
+    """Return the user key for a history prefix."""
     key = prefix[1 : -len(_KEY_END)]
     return key.replace(b"\x00\xff", b"\x00") if 0 in key else key
 
 
 def history_row(key: bytes, main: int, sub: int) -> bytes:
-    """The key of the history row of one version."""
+    """Return the key of the history row of one version."""
     if 0 in key:
         key = key.replace(b"\x00", b"\x00\xff")
     return b"H" + key + _KEY_END + _pack_inverted(~main, ~sub)
 
 
 def history_row_of(key: bytes, record_name: bytes) -> bytes:
-    """The same, for less, for who has the revision as etcd names a record: the key of its row without the prefix."""
+    """Return the key of a history row from a revision as etcd encodes it, faster than `history_row`."""
     inverted = record_name.translate(_INVERTED)
     return history_prefix(key) + inverted[:8] + inverted[9:17]
 
 
 def deletion_rows(keys: list[bytes], main: int, first_sub: int) -> tuple[list[bytes], list[bytes]]:
-    """(revision rows, history rows) of the deletion of these keys at one revision, for less than one by one."""
+    """Return the revision row keys and history row keys for deleting `keys` at one revision."""
     lead, tail = b"R%b_" % main.to_bytes(8, "big"), _KEY_END + (_UINT64 - main).to_bytes(8, "big")
     subs = range(first_sub, first_sub + len(keys))
     escaped = [key.replace(b"\x00", b"\x00\xff") if 0 in key else key for key in keys]
@@ -125,37 +126,37 @@ def deletion_rows(keys: list[bytes], main: int, first_sub: int) -> tuple[list[by
 
 
 def history_of(row: bytes) -> tuple[bytes, int, int]:
-    """(history prefix, main, sub) of a history row's key."""
+    """Return (history prefix, main, sub) for the key of a history row."""
     inverted_main, inverted_sub = _HISTORY_REVISION.unpack_from(row, len(row) - 16)
     return row[:-16], _UINT64 - inverted_main, _UINT64 - inverted_sub
 
 
 def attachment_prefix(lease: int) -> bytes:
-    """All attachment rows of a lease begin with this."""
+    """Return the prefix of a lease's attachment rows."""
     return b"A" + (lease & _UINT64).to_bytes(8, "big")
 
 
 def bucket_prefix(bucket: bytes) -> bytes:
-    """All rows of one of etcd's small buckets (lease, alarm, auth, authUsers, members ...) begin with this."""
+    """Return the prefix of the rows of one of etcd's small buckets, such as `lease`, `auth` or `members`."""
     return b"B" + bucket + b"\x00"
 
 
 @dataclass(slots=True)
 class State:
-    """What every pass writes beside its data, so that after a crash data and numbers fit together."""
+    """The counters that every batch writes along with its rows, so that they agree after a crash."""
 
     applied_index: int = 0
     applied_term: int = 0
     revision: int = 1
-    compacted: int = -1  #: the revision asked for; -1: never
-    compaction_main: int = 0  #: where the removal of rows goes on ...
+    compacted: int = -1  # The last revision requested for compaction, or -1.
+    compaction_main: int = 0  # With `compaction_sub`, the position at which the removal of rows resumes.
     compaction_sub: int = 0
-    compaction_finished: int = -1  #: ... and the revision it has finished
-    record_bytes: int = 0  #: sum over all revision rows, see `RECORD_OVERHEAD_BYTES`
+    compaction_finished: int = -1  # The last revision whose compaction has finished, or -1.
+    record_bytes: int = 0  # The size of all records, including `RECORD_OVERHEAD_BYTES` for each.
     record_count: int = 0
 
     def encode(self) -> bytes:
-        """The value of the state row."""
+        """Return the value of the state row."""
         return _STATE.pack(
             FORMAT,
             self.applied_index,
@@ -171,7 +172,7 @@ class State:
 
     @classmethod
     def decode(cls, row: bytes) -> State:
-        """Raises `StorageError` when a later program wrote this store, or nobody did."""
+        """Parse the state row. Raises `StorageError` if its format is unknown."""
         if len(row) != _STATE.size or not 1 <= row[0] <= FORMAT:
             raise StorageError(
                 f"the store's state row has format {row[:1].hex()}, and this release reads up to format {FORMAT:02x}; "
@@ -180,7 +181,7 @@ class State:
         return cls(*_STATE.unpack(row)[1:])
 
     def take_compaction(self, after: State) -> None:
-        """What a compaction has changed is in the store."""
+        """Adopt the fields that a compaction step has written."""
         self.compaction_main, self.compaction_sub = after.compaction_main, after.compaction_sub
         self.compaction_finished = after.compaction_finished
         self.record_bytes, self.record_count = after.record_bytes, after.record_count

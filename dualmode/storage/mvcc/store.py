@@ -1,17 +1,17 @@
-"""Decides: the multi-version store: puts and deletions of keys, on the rows of one backend; `reading.py` has the reads.
+"""The multi-version store: reads and writes of keys and their history, on top of a backend.
 
-How it is driven. One task (apply) writes; it and the services on the same loop read.
+One task writes, in passes. A pass applies a group of committed log entries as one atomic batch:
 
-    begin_pass()                                   a batch is opened
-        put / delete_range / compact ...           alone: each is one revision
-        begin_transaction() .. commit_transaction()   together: one revision, sub-revisions 0, 1, 2 ...
-        bucket_put / leases.save ...               rows beside the keys
-    end_pass(index, term) -> commits               the batch is written with the applied index: all of it or nothing
+    begin_pass()                                      opens the batch
+        put / delete_range / compact ...              each put or deletion is one revision
+        begin_transaction() .. commit_transaction()   one revision with sub-revisions 0, 1, 2 ...
+        bucket_put / leases.save ...                  rows other than keys
+    end_pass(index, term) -> commits                  writes the batch together with the applied index
 
-A deletion of very many keys is prepared in steps between passes (`long_deletion.py`), then done in a pass of its own.
+That task and the services on the same event loop read. Reads during a pass see its writes so far. A deletion of very
+many keys is prepared between passes (`long_deletion.py`) and takes effect in a pass of its own.
 
-Reads between begin and end see what the pass has written so far. After a crash the backend holds the state at the end
-of some pass, with the applied index of that pass, and the log replays the rest.
+After a crash the backend holds the state at the end of some pass, with its applied index, and the log replays the rest.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ from dualmode.storage.mvcc.long_deletion import LongDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
 from dualmode.storage.view import View
 
-#: What etcd's file has before there is anything in it: five pages. Clients are reported so, and take 0 for no answer.
+#: The size of etcd's empty database: five pages. Some clients treat a size of 0 as a missing response.
 EMPTY_STORE_BYTES: Final = 5 * 4 * 1024
 
 
@@ -48,7 +48,7 @@ _RECORD_KEY_BYTES: Final = 17 + rows.RECORD_OVERHEAD_BYTES
 
 
 class Store:
-    """Keys with their history. See the module's text for how it is driven."""
+    """Keys and their history. The module docstring describes how writes are grouped into passes."""
 
     def __init__(
         self,
@@ -56,18 +56,18 @@ class Store:
         head_cache_bytes: int = HEAD_CACHE_BYTES,
         compaction_bounds: CompactionBounds = DEFAULT_BOUNDS,
     ) -> None:
-        """Raises `StorageError` when the backend holds something else or is damaged."""
+        """Raises `StorageError` if the backend is damaged or has an unknown format."""
         self._compaction_bounds = compaction_bounds
         self._head_cache_bytes = head_cache_bytes
         self._pending = PendingRows(backend)
         self._open(backend)
         self.leases = Leases(self._pending)
-        #: The head rows of large records that the running pass has written.
+        #: The head row values for the large records written in the current pass.
         self._large: dict[bytes, bytes] = {}
-        #: The deletion that it has made seen.
+        #: The prepared deletion that the current pass applies, if any.
         self._prepared: LongDeletion | None = None
-        #: Hears the commits of every pass once it is written, and None when too much has changed to be reported, or the
-        #: backend is another one: whoever fills_cache answers.
+        #: Called with the commits of each written pass, so that caches can follow. None means that anything may have
+        #: changed: the deletion was too large to list, or the backend was replaced.
         self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
 
     def _open(self, backend: Backend) -> None:
@@ -76,65 +76,66 @@ class Store:
             raise backend.report_corruption("the store has rows but no state row")
         self.backend = backend
         self.state = rows.State() if stored is None else rows.State.decode(stored)
-        #: Newest revision: what the next write goes above.
+        #: The newest revision, not counting an open transaction.
         self.revision = self.state.revision
         self._heads = HeadCache(self._head_cache_bytes)
-        #: Of the running pass: what is written at its end, what it has committed, and the transaction open in it.
+        #: The current pass: its batch, its commits so far, and the changes of its open transaction.
         self._batch: Batch | None = None
         self._commits: list[Commit] = []
         self._transaction: list[Change] | None = None
-        #: Drops what is compacted; says when the backend should be flushed.
+        #: Removes compacted rows, and signals when the backend should be flushed.
         self.compaction = Compaction(backend, self.state, self._compaction_bounds)
         self._next_varint = varint(self.revision + 1)
 
     def replace_backend(self, backend: Backend) -> None:
-        """Goes on with another backend, whose content is that of a later point of the same history. Between passes;
-        whoever fills_cache something of the store must read it anew. Raises `StorageError` as at the start."""
+        """Switch, between passes, to a backend that holds a later state of the same history.
+
+        Anything cached from the store must be reloaded. Raises `StorageError` as the constructor does.
+        """
         assert self._batch is None, "a backend is replaced between passes"
         self._pending.backend = backend
         self._open(backend)
         self.on_change(None)
 
-    # --- Numbers ---------------------------------------------------------------------------------------------
+    # --- Counters --------------------------------------------------------------------------------------------
 
     @property
     def compacted(self) -> int:
-        """The last revision asked to be compacted, -1 when there was none."""
+        """The last revision requested for compaction, or -1 if there was none."""
         return self.state.compacted
 
     @property
     def applied_index(self) -> int:
-        """Index of the last log entry whose effects are in the backend (as of the last finished pass)."""
+        """The index of the last log entry applied by a finished pass."""
         return self.state.applied_index
 
     @property
     def applied_term(self) -> int:
-        """Term of that entry."""
+        """The term of the entry at `applied_index`."""
         return self.state.applied_term
 
     @property
     def total_size(self) -> int:
-        """What clients are told: bytes of all records with their history, counted as etcd's file would, and what such a
-        file has while it is empty. The quota is held against the records alone (`state.record_bytes`).
+        """The database size reported to clients: all records as etcd's file would count them, plus its empty size.
 
-        The sum is exact and falls as compaction removes records; there is nothing to defragment.
+        The sum is exact and falls as compaction removes records. The quota applies to `state.record_bytes` alone.
         """
         return EMPTY_STORE_BYTES + self.state.record_bytes
 
     @property
     def in_use_size(self) -> int:
-        """The same number: no space is held that is not in use."""
+        """The size in use, which always equals `total_size`."""
         return self.total_size
 
     @property
     def current_revision(self) -> int:
-        """The revision that reads see: inside a transaction that has written, the one being written."""
+        """The revision that reads see. In a transaction that has written, this is the revision being created."""
         return self.revision + 1 if self._transaction else self.revision
 
     # --- Reading ---------------------------------------------------------------------------------------------
 
     def get(self, key: bytes) -> bytes | None:
-        """The newest KeyValue of `key`, None when it does not exist."""
+        """Return the newest KeyValue of `key`, or None if it does not exist."""
         row = b"K" + key
         written = self._pending.written
         if written and row in written:
@@ -148,8 +149,11 @@ class Store:
         return kv
 
     def get_all(self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
-        """The same for many keys; the backend is asked once. Who is about to overwrite them need not remember them.
-        Raises `ManyLargeError` before it reads more than `most_large` records that are stored once."""
+        """Return the newest KeyValues of several keys, with one backend read for those that are not cached.
+
+        Pass `fills_cache=False` for keys that are about to be overwritten. Raises `ManyLargeError` rather than load
+        more than `most_large` large records.
+        """
         written, heads = self._pending.written, self._heads
         found: list[bytes | None] = []
         unknown: list[bytes] = []
@@ -176,7 +180,7 @@ class Store:
         return found
 
     def select(self, key: bytes, range_end: bytes = b"", revision: int = 0, limit: int = 0) -> list[bytes]:
-        """The KeyValues of the interval at `revision` (0: now) in key order, at most `limit` of them (0: all).
+        """Return the first `limit` KeyValues (0: all) of the interval at `revision` (0: current), in key order.
 
         Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
@@ -200,8 +204,10 @@ class Store:
         return large_records.records_of(self.backend, found)
 
     def select_some(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
-        """(the first KeyValues that the interval has now, `limit` at most and no more once they have `limit_bytes`;
-        whether there may be others). Only between passes."""
+        """Return the interval's first current KeyValues, and whether more may follow. Only valid between passes.
+
+        Reading stops after `limit` KeyValues, or soon after they total `limit_bytes`.
+        """
         low, high = head_rows(key, range_end)
         heads = self.backend.values(low, high, limit, head_row_of, limit_bytes)
         found = large_records.some_records_of(self.backend, heads, limit_bytes)
@@ -211,15 +217,15 @@ class Store:
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, max_rows: int, max_bytes: int
     ) -> tuple[dict[bytes, bytes], int] | None:
-        """See `history.changed_since`. Only between passes, for a revision that is not compacted."""
+        """Call `history.changed_since`. Only valid between passes, for a revision that is not compacted."""
         return history.changed_since(self.backend, low, high, revision, max_rows, max_bytes)
 
     def has_changed_since(self, low: bytes, high: bytes | None, revision: int, max_rows: int) -> bool:
-        """The same."""
+        """Call `history.has_changed_since`. Only valid between passes, for a revision that is not compacted."""
         return history.has_changed_since(self.backend, low, high, revision, max_rows)
 
     def count(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> int:
-        """How many keys the interval has at `revision` (0: now). Raises as `select` does."""
+        """Return the number of keys in the interval at `revision` (0: current). Raises the same errors as `select`."""
         if revision > 0 and revision != self.current_revision:
             self._check_revision(revision)
             return past_ranges.count_at(self.backend, self._commits, self.state.revision, key, range_end, revision)
@@ -231,13 +237,15 @@ class Store:
         return sum(1 for _ in self._pending.rows(low, bound))
 
     def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
-        """(how many keys the interval has now, `limit` at most; where others begin if there may be any). Only between
-        passes, for who counts in steps."""
+        """Count up to `limit` current keys of the interval. Only valid between passes.
+
+        Returns the count and, if more keys may follow, the key at which to continue.
+        """
         number, last = self.backend.count_some(*head_rows(key, range_end), limit)
         return number, None if last is None else last[1:] + b"\0"
 
     def keys(self, key: bytes, range_end: bytes) -> list[bytes]:
-        """The keys that the interval has now. Only between passes, and for few of them."""
+        """Return the current keys of a small interval. Only valid between passes."""
         return [row[1:] for row in self.backend.keys(*head_rows(key, range_end))]
 
     def _check_revision(self, revision: int) -> None:
@@ -255,10 +263,10 @@ class Store:
         with_previous: bool = False,
         most_changes: int = sys.maxsize,
     ) -> Iterator[Commit]:
-        """The commits of these revisions (both inclusive) that touch the interval, each with those changes only. One
-        that has more than `most_changes` of them comes without any, as a `LongCommit`, and is the last.
+        """Iterate over the written commits in the inclusive revision range, limited to their changes in the interval.
 
-        Reads what finished passes have written. Raises `errors.COMPACTED` when low_revision is below `compacted`.
+        A commit with more than `most_changes` such changes is yielded as a `LongCommit` and ends the iteration. Raises
+        `errors.COMPACTED` if `low_revision` is below `compacted`.
         """
         if low_revision < self.state.compacted:
             raise errors.COMPACTED
@@ -268,8 +276,10 @@ class Store:
         )
 
     def some_changes(self, revision: int, start: int, count: int) -> list[Change]:
-        """The changes of one revision from the place `start` on, `count` at most: for who reads very many. Without the
-        records before them. A compaction may have taken some."""
+        """Return up to `count` changes of one revision from sub-revision `start` on, without previous values.
+
+        Changes that a compaction has removed are missing.
+        """
         return changes.read_some(self.backend, revision, start, count)
 
     def pending_changes(self, key: bytes, range_end: bytes, revision: int = 0) -> list[tuple[bytes, bytes | None]]:
@@ -288,9 +298,9 @@ class Store:
         return sorted(changed.items())
 
     def view_at(self, revision: int) -> View:
-        """The store as it is now, for who reads its keys at `revision` (0: now) step by step while others write.
+        """Return a view for reading the keys at `revision` (0: current) incrementally while writes continue.
 
-        Between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
+        Only valid between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
         assert self._batch is None, "views are created between passes"
         if revision > 0:
@@ -300,9 +310,9 @@ class Store:
     # --- Hashes ----------------------------------------------------------------------------------------------
 
     def start_hash(self, revision: int = 0) -> HashRun:
-        """Begins to compute the hash of everything up to `revision` (0: now), of the store as it is now.
+        """Start computing HashKV for `revision` (0: current) on a view of the store.
 
-        Between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
+        Only valid between passes. Raises `errors.COMPACTED` and `errors.FUTURE_REVISION`.
         """
         assert self._batch is None, "hashes are started between passes"
         if revision <= 0:
@@ -311,7 +321,7 @@ class Store:
         return HashRun(self.backend.view(rows.RECORDS), revision, self.state.compacted, self.revision)
 
     def hash_by_revision(self, revision: int = 0) -> StoreHash:
-        """(hash, compact_revision, current_revision) in one go; a large store takes seconds: see `start_hash`."""
+        """Compute HashKV in one call. That takes seconds for a large store; `start_hash` works incrementally."""
         run = self.start_hash(revision)
         run.step(0)
         return run.result()
@@ -335,11 +345,11 @@ class Store:
     # --- Reading etcd buckets --------------------------------------------------------------------------------
 
     def bucket_get(self, bucket: bytes, key: bytes) -> bytes | None:
-        """Such a row, None when there is none."""
+        """Return a value from one of etcd's small buckets, or None if the key does not exist."""
         return self._pending.get(rows.bucket_prefix(bucket) + key)
 
     def bucket_rows(self, bucket: bytes) -> list[tuple[bytes, bytes]]:
-        """All (key, value) of a bucket, in key order."""
+        """Return all keys and values of a bucket, in key order."""
         prefix = rows.bucket_prefix(bucket)
         start = len(prefix)
         return [(row[start:], value) for row, value in self._pending.rows(prefix, prefix_end(prefix))]
@@ -347,14 +357,15 @@ class Store:
     # --- Passes and transactions -----------------------------------------------------------------------------
 
     def begin_pass(self) -> None:
-        """Opens the batch of one apply pass."""
+        """Start a pass."""
         assert self._batch is None, "the last pass has not ended"
         self._batch = self.backend.new_batch()
 
     def end_pass(self, applied_index: int, applied_term: int) -> list[Commit]:
-        """Writes the pass with its applied index, atomically; returns its commits in order, for watches.
+        """Write the pass and its applied index atomically, and return its commits in order.
 
-        Raises `StorageError` when the backend cannot take it: then the process must stop and replay.
+        On a full disk the rows are postponed: reads see them, and they are written first once there is space. After any
+        other `StorageError` the member must stop.
         """
         batch = self._batch
         assert batch is not None, "no pass was begun"
@@ -365,7 +376,7 @@ class Store:
                 batch.delete(row)
                 heads.forget(row)
             elif row[0] == 0x4B:
-                heads.remember(row, value)  # only head rows are read through the cache
+                heads.remember(row, value)  # only head rows are cached
                 put(row, value if len(value) < limits.STORE_ONCE_BYTES else self._large[row])
             else:
                 put(row, value)
@@ -389,13 +400,13 @@ class Store:
         return commits
 
     def begin_transaction(self) -> None:
-        """From here to `commit_transaction` all writes share one revision."""
+        """Start a transaction. All writes until `commit_transaction` share one revision."""
         assert self._batch is not None, "a transaction belongs to a pass"
         assert self._transaction is None, "transactions do not nest"
         self._transaction = []
 
     def commit_transaction(self) -> None:
-        """Ends the transaction. Without a write the revision stays what it was."""
+        """End the transaction. The revision advances only if it has written something."""
         written = self._transaction
         assert written is not None, "no transaction is open"
         self._transaction = None
@@ -411,9 +422,9 @@ class Store:
     # --- Writing ---------------------------------------------------------------------------------------------
 
     def put(self, key: bytes, value: bytes, lease: int = 0) -> bytes | None:
-        """Writes `key` and hangs it on `lease` (0: on none). Returns the KeyValue that was there before.
+        """Write `key`, attached to `lease` (0: none), and return its previous KeyValue, if any.
 
-        The caller has checked that the key is not empty and that the lease exists.
+        The caller must have checked that the key is not empty and that the lease exists.
         """
         previous, transaction = self.get(key), self._transaction
         written: list[Change] = [] if transaction is None else transaction
@@ -425,8 +436,7 @@ class Store:
         return previous
 
     def put_all(self, puts: list[tuple[bytes, bytes]]) -> None:
-        """Writes these keys with these values, on no lease, at one revision: a transaction of such puts, for less. All
-        keys are different, and there is one at least."""
+        """Write one or more distinct keys without leases at one revision, faster than a transaction of puts."""
         assert self._transaction is None, "a transaction is open"
         if len(puts) == 1:
             self.put(*puts[0])
@@ -437,7 +447,7 @@ class Store:
         self._advance(written)
 
     def _change(self, key: bytes, value: bytes, lease: int, previous: bytes | None) -> Change:
-        """What a put makes of a key, at the revision that is being made; and its lease hears of it."""
+        """Return the change for a put at the next revision, and update the key's lease attachment."""
         if previous is None:
             kv, old_lease = keyvalue.encode_first(key, self._next_varint, value, lease), 0
         else:
@@ -450,8 +460,7 @@ class Store:
         return Change(key, kv, False, previous)
 
     def _write(self, puts: list[Change], first_sub: int) -> None:
-        """The rows of these puts. RocksDB finds the place of a row sooner where it follows the one before it, so those
-        of one kind come together."""
+        """Write the rows for `puts`, grouped by kind, because RocksDB inserts ascending keys faster."""
         batch, pending, main = self._batch, self._pending, self.revision + 1
         assert batch is not None, "a put belongs to a pass"
         size_bytes = 0
@@ -470,7 +479,10 @@ class Store:
         state.record_bytes += size_bytes
 
     def delete_range(self, key: bytes, range_end: bytes = b"") -> list[bytes]:
-        """Deletes the keys of the interval; returns their KeyValues in key order. None there: nothing happens."""
+        """Delete the keys of the interval and return their KeyValues in key order.
+
+        If the interval is empty, the revision does not advance.
+        """
         batch = self._batch
         assert batch is not None, "a deletion belongs to a pass"
         removed = self.select(key, range_end)
@@ -498,18 +510,20 @@ class Store:
         return removed
 
     def prepare_deletion(self, key: bytes, range_end: bytes, keeps_previous: bool = False) -> LongDeletion:
-        """Begins the deletion of very many keys. Nothing else is written to keys before `delete_prepared`."""
+        """Start deleting a large interval. No other key may be written until `delete_prepared`."""
         assert self._batch is None, "a deletion is prepared between passes"
         return LongDeletion.of_interval(self.backend, self.revision + 1, key, range_end, keeps_previous)
 
     def prepare_lease_deletion(self, lease_id: int) -> LongDeletion:
-        """The same for all keys that hang on a lease."""
+        """Start deleting the keys of a lease. No other key may be written until `delete_prepared`."""
         assert self._batch is None, "a deletion is prepared between passes"
         return LongDeletion.of_lease(self.backend, self.revision + 1, lease_id)
 
     def delete_prepared(self, deletion: LongDeletion) -> None:
-        """The keys are gone, at one revision. First and last thing that a pass does to keys; nobody is told of single
-        changes."""
+        """Make a prepared deletion take effect at one revision. It must be the only change to keys in its pass.
+
+        The resulting `LongCommit` does not list the individual changes.
+        """
         assert self._batch is not None, "a deletion belongs to a pass"
         assert deletion.revision == self.revision + 1, "something was written since the deletion was begun"
         assert not self._pending.written, "a prepared deletion comes first in its pass"
@@ -525,9 +539,9 @@ class Store:
     # --- Compaction ------------------------------------------------------------------------------------------
 
     def compact(self, revision: int) -> None:
-        """Makes what only revisions below `revision` can see unreadable, from now on; `compaction_step` removes it.
+        """Make revisions below `revision` unreadable, as part of a pass. `compaction_step` removes their rows.
 
-        Belongs to a pass. Raises `errors.COMPACTED` (not above the last one) and `errors.FUTURE_REVISION`.
+        Raises `errors.COMPACTED` unless `revision` is above the last compaction, and `errors.FUTURE_REVISION`.
         """
         assert self._batch is not None, "a compaction belongs to a pass"
         if revision <= self.state.compacted:
@@ -536,36 +550,38 @@ class Store:
             raise errors.FUTURE_REVISION
         state = self.state
         if state.compaction_main == state.compacted:
-            # Overtaken among the records of its own revision: deletions made there were kept, and are due now.
+            # The previous compaction is still inside its target revision. The deletions it kept there are now due.
             state.compaction_sub = 0
         state.compacted = revision
 
     def compaction_step(self, budget_rows: int) -> bool:
-        """Removes some of what is compacted, looking at `budget_rows` records; True when there is nothing left to do.
+        """Remove compacted rows, walking up to `budget_rows` records, and return whether the compaction is done.
 
-        Between passes; goes on after a restart where it stopped. Raises `NoSpaceError` when the disk is full: nothing
-        has happened then, and it is to be called again.
+        Only valid between passes. Progress survives a restart. Raises `NoSpaceError` if the disk is full; the step can
+        then be repeated.
         """
         assert self._batch is None, "compaction steps come between passes"
         return self.compaction.step(budget_rows)
 
-    # --- Rows beside the keys --------------------------------------------------------------------------------
+    # --- Writing etcd buckets --------------------------------------------------------------------------------
 
     def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None:
-        """Writes a row of one of etcd's small buckets (alarm, auth, authUsers, members, cluster, meta ...)."""
+        """Write a row of one of etcd's small buckets, such as `alarm`, `auth` or `members`, as part of a pass."""
         assert self._batch is not None, "a row is written in a pass"
         self._pending.put(rows.bucket_prefix(bucket) + key, value)
 
     def bucket_delete(self, bucket: bytes, key: bytes) -> None:
-        """Deletes such a row."""
+        """Delete a row of one of etcd's small buckets, as part of a pass."""
         assert self._batch is not None, "a row is deleted in a pass"
         self._pending.put(rows.bucket_prefix(bucket) + key, None)
 
 
 def _set_previous_values(written: list[Change]) -> None:
-    """Watchers hear of the record before the transaction: what it overwrites of its own was never there for anybody.
-    A put whose key was created by the transaction, though it may have deleted it first, has none before it, as in etcd
-    (create_revision = mod_revision)."""
+    """Set each change's previous value to the one before the transaction, which is what watchers receive.
+
+    Values that the transaction itself overwrote were never visible. As in etcd, a put of a key that the transaction
+    created, even after deleting it, has no previous value.
+    """
     if len(written) == 1:
         return
     before: dict[bytes, bytes | None] = {}
@@ -581,8 +597,11 @@ def _set_previous_values(written: list[Change]) -> None:
 def _rows_of_pass(
     commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LongDeletion | None
 ) -> PostponedRows:
-    """`other_rows` are rows beside the records (heads of keys, leases, buckets; None where one goes), `prepared` the
-    deletion of very many keys that the pass has made seen."""
+    """Rebuild the rows of a pass whose batch a full disk refused, since a batch is consumed and cannot be read.
+
+    `other_rows` are its head, lease and bucket rows, with None for a deletion. `prepared` is the large deletion that it
+    applied, if any.
+    """
     written = dict(other_rows)
     written[rows.STATE] = state
     if prepared is not None:

@@ -1,7 +1,6 @@
-"""Decides: which version of each key a compaction has left, remembered in a bounded memory.
+"""A bounded cache of the version of each key that a running compaction has kept so far.
 
-Two generations, as in `hot_records.py`: what is touched is young; when the young have taken half the budget they become
-the old, and what was old and untouched is forgotten, which costs a look into the history later and nothing else.
+It has two generations, like the one in `head_cache.py`. A miss only costs a lookup in the history rows.
 """
 
 from __future__ import annotations
@@ -9,29 +8,29 @@ from __future__ import annotations
 from enum import Enum
 from typing import Final, NamedTuple
 
-#: What CPython takes for an entry beside the key itself: bytes objects, a tuple, and a place in the dictionary.
+#: CPython's overhead per entry: two bytes objects, a tuple and a dictionary slot.
 ENTRY_OVERHEAD_BYTES: Final = 300
 
 
 class Unknown(Enum):
-    """A type of one value, so that it can be reported from None."""
+    """The type of `UNKNOWN`, a sentinel that is distinct from None."""
 
     UNKNOWN = "unknown"
 
 
-#: Of a key that is not remembered; of a key of which nothing is left it is None.
+#: The result for a key that is not cached. None means that no version of the key remains.
 UNKNOWN: Final = Unknown.UNKNOWN
 
 
 class Survivor(NamedTuple):
     """A version that is still in the store."""
 
-    row: bytes  #: its revision row
+    row: bytes  # The key of its revision row.
     record_bytes: int
 
 
 class Survivors:
-    """User key -> its newest version that was walked, None when no version is left."""
+    """A cache from user keys to their newest walked version, or to None if no version remains."""
 
     def __init__(self, budget_bytes: int) -> None:
         self._generation_bytes = budget_bytes // 2
@@ -40,13 +39,13 @@ class Survivors:
         self._recent_bytes = 0
 
     def get(self, key: bytes) -> Survivor | Unknown | None:
-        """What is left of `key`; UNKNOWN when that is not remembered."""
+        """Return the remaining version of `key`, None if there is none, or `UNKNOWN` if it is not cached."""
         if key in self._recent:
             return self._recent[key]
         return self._old.get(key, UNKNOWN)
 
     def remember(self, left: dict[bytes, Survivor | None]) -> None:
-        """These were walked last."""
+        """Cache the remaining versions of the keys that were just walked."""
         for key, version in left.items():
             if key not in self._recent:
                 self._recent_bytes += len(key) + ENTRY_OVERHEAD_BYTES
@@ -56,6 +55,6 @@ class Survivors:
             self._recent[key] = version
 
     def forget_all(self) -> None:
-        """What was walked is not known any more."""
+        """Empty the cache."""
         self._recent, self._old = {}, {}
         self._recent_bytes = 0

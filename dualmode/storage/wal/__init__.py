@@ -1,4 +1,4 @@
-"""The write-ahead log in etcd's format: the durable truth, from which the store is brought up to date after a crash."""
+"""The write-ahead log (WAL), in etcd's format. After a crash the store is brought up to date from it."""
 
 from dualmode.storage.wal.log import Recovered, WriteAheadLog
 from dualmode.storage.wal.records import LogEntry

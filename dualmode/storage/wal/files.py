@@ -1,4 +1,4 @@
-"""Does: what the write-ahead log needs of the file system: segments found, locked, preallocated, written, synced."""
+"""File system operations on the segments of the write-ahead log: listing, locking, preallocating and writing."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ from dualmode.storage.wal.records import parse_segment_name
 
 @dataclass(slots=True)
 class Segment:
-    """One open segment file."""
+    """An open segment file."""
 
     sequence: int
-    index: int  #: the first log index that may be in it
+    index: int  # The first log index that the segment may contain.
     path: Path
     descriptor: int
 
 
 def list_segments(directory: Path) -> list[tuple[int, int, Path]]:
-    """(sequence, first index, path) of the segments in a directory, in order."""
+    """Return (sequence number, first index, path) for each segment in a directory, in order."""
     try:
         names = sorted(os.listdir(directory))
     except FileNotFoundError:
@@ -41,7 +41,7 @@ def list_segments(directory: Path) -> list[tuple[int, int, Path]]:
 
 
 def segments_from(directory: Path, snapshot_index: int) -> list[tuple[int, int, Path]]:
-    """The segments to read for a snapshot: from the last one that begins at or before it."""
+    """Return the segments needed after a snapshot, starting with the last one that begins at or before it."""
     found = list_segments(directory)
     if not found:
         raise StorageError(f"there is no write-ahead log in {directory}")
@@ -55,7 +55,7 @@ def segments_from(directory: Path, snapshot_index: int) -> list[tuple[int, int, 
 
 
 def consecutive(found: list[tuple[int, int, Path]]) -> list[tuple[int, int, Path]]:
-    """The same segments. Raises `StorageError` when one in the middle is missing."""
+    """Return `found` unchanged. Raises `CorruptionError` if its sequence numbers have a gap."""
     for (sequence, _, _), (following, _, path) in itertools.pairwise(found):
         if following != sequence + 1:
             raise corruption(path.parent, f"the segment before {path.name} is missing")
@@ -63,7 +63,7 @@ def consecutive(found: list[tuple[int, int, Path]]) -> list[tuple[int, int, Path
 
 
 def newest_run(found: list[tuple[int, int, Path]]) -> list[tuple[int, int, Path]]:
-    """The segments behind the last hole: what is before it was released and left over, so nothing reads it."""
+    """Return the segments after the last gap. Earlier ones were released and are never read."""
     start = 0
     for number, ((sequence, _, _), (following, _, _)) in enumerate(itertools.pairwise(found), 1):
         if following != sequence + 1:
@@ -72,7 +72,7 @@ def newest_run(found: list[tuple[int, int, Path]]) -> list[tuple[int, int, Path]
 
 
 def new_segment(path: Path, size: int) -> int:
-    """Descriptor of a new file, locked, with room for `size` bytes. Raises `OSError`."""
+    """Create, lock and preallocate a segment file, and return its descriptor. Raises `OSError`."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
     try:
         _lock(descriptor, path)
@@ -84,7 +84,7 @@ def new_segment(path: Path, size: int) -> int:
 
 
 def open_locked(path: Path) -> int:
-    """Descriptor of an existing segment, locked. Raises `StorageError` when another process has it."""
+    """Open and lock an existing segment, and return its descriptor. Raises `StorageError` if it is in use."""
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
     except OSError as error:
@@ -98,7 +98,7 @@ def open_locked(path: Path) -> int:
 
 
 def _lock(descriptor: int, path: Path) -> None:
-    """The lock etcd takes too (of the open file, not of the process), so that neither opens what the other one has."""
+    """Take the lock that etcd takes too, so that neither program opens a segment that the other is using."""
     try:
         platform.lock_file(descriptor)
     except OSError as error:
@@ -108,10 +108,11 @@ def _lock(descriptor: int, path: Path) -> None:
 
 
 def preallocate(descriptor: int, size: int) -> None:
-    """Room on the disk beforehand, so that appending neither moves the file's end nor runs out of space half-way.
+    """Reserve disk space, so that appends neither change the file's size nor run out of space halfway.
 
-    Where there is not enough nothing is taken: file systems take what is left before they say no, and the store may be
-    writing then."""
+    If there is not enough, nothing is reserved. A file system would take all remaining space before failing, and the
+    store may be writing at that moment.
+    """
     missing_bytes = size - os.fstat(descriptor).st_size
     if missing_bytes <= 0:
         return
@@ -121,7 +122,7 @@ def preallocate(descriptor: int, size: int) -> None:
 
 
 def write_all(descriptor: int, data: bytes, offset: int) -> None:
-    """Writes all of `data` at `offset`. Raises `OSError`, possibly after a part was written."""
+    """Write all of `data` at `offset`. Raises `OSError`, possibly after a partial write."""
     view = memoryview(data)
     while view:
         written = os.pwrite(descriptor, view, offset)
@@ -131,14 +132,16 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
 
 @contextmanager
 def made_aside(directory: Path, suffix: str) -> Iterator[Path]:
-    """A directory of another name beside it, which gets the log's own name once the block has ended, so
-    that a half-made log is never opened. Raises `StorageError` for what the disk refuses."""
+    """Yield a staging path for a new log, and rename it to `directory` when the block ends.
+
+    A half-created log is thus never opened. Raises `StorageError` for any `OSError`.
+    """
     staging = directory.with_name(directory.name + suffix)
     try:
         shutil.rmtree(staging, ignore_errors=True)
         yield staging
         if directory.exists():
-            directory.rmdir()  # an empty one, made by whoever prepared the data directory
+            directory.rmdir()  # an empty directory that the operator has prepared
         staging.rename(directory)
         sync_directory(directory.parent)
     except OSError as error:
@@ -146,7 +149,7 @@ def made_aside(directory: Path, suffix: str) -> Iterator[Path]:
 
 
 def sync_directory(directory: Path) -> None:
-    """Makes names in a directory last. Raises `OSError`."""
+    """Make the entries of a directory durable. Raises `OSError`."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         platform.sync_file(descriptor)

@@ -1,11 +1,11 @@
-"""Does: the write-ahead log's files: segments that are locked, preallocated, appended to, synced, cut and released.
+"""The write-ahead log: appending to its segments, syncing them, starting new ones and deleting old ones.
 
-The order that makes it durable: `append` writes, `sync` makes it last, and only then may anything that was appended
-be acknowledged to a client or a peer, or anything else be appended. One thing is done at a time: whoever comes
-meanwhile, from another thread, waits. So its owner (`member.replica.log_writer`) lets nobody come meanwhile.
+`append` writes and `sync` makes the write durable. Only after that may it be acknowledged to a client or peer, or
+anything else be appended. Calls from different threads are serialized by a lock, but the log's owner
+(`member.replica.log_writer`) avoids making them concurrently.
 
-After a sync that failed for any other reason than that the disk is full every call raises, and the process has to stop:
-what is on the disk is unknown.
+After a write or sync fails for any reason other than a full disk, the state on disk is unknown. Every later call
+raises, and the process must stop.
 """
 
 from __future__ import annotations
@@ -53,19 +53,19 @@ from dualmode.storage.wal.tail import make_durable
 
 @dataclass(slots=True)
 class Recovered:
-    """What a log held when it was opened."""
+    """The contents of a log when it was opened."""
 
     metadata: bytes
-    hard_state: HardState | None  #: term, vote, commit
-    entries: list[LogEntry] = field(default_factory=list)  #: behind the snapshot, consecutive
-    snapshot_term: int = 0  #: of the entry that the snapshot ends with, as the log has it
-    repaired: str | None = None  #: what was cut off because a crash tore it, for the log
+    hard_state: HardState | None  # Term, vote and commit index.
+    entries: list[LogEntry] = field(default_factory=list)  # The consecutive entries after the snapshot.
+    snapshot_term: int = 0  # The term of the snapshot's last entry, according to the log.
+    repaired: str | None = None  # A description of the torn write that was cut off, if there was one.
     last_index: int = 0  #: The index of the last entry or snapshot.
     stored_index: int = 0  #: An index that the store is known to have reached; see `Replay.stored_index`.
 
 
 class WriteAheadLog:
-    """One open log. Made by `create` or `open`."""
+    """An open write-ahead log, obtained from `create` or `open`."""
 
     def __init__(
         self,
@@ -78,10 +78,10 @@ class WriteAheadLog:
     ) -> None:
         self.directory = directory
         self.metadata = metadata
-        self.last_index = 0  #: of the last entry appended
-        self.written_bytes = 0  #: since it was opened
+        self.last_index = 0  # The index of the last entry or snapshot.
+        self.written_bytes = 0  # The bytes appended since the log was opened.
         self._segments = segments
-        #: Older ones that the start did not read, and that nobody has released yet.
+        #: Older segments that are closed and no longer needed, but not yet deleted.
         self._released: list[Path] = []
         self._encoder = encoder
         self._segment_bytes = segment_bytes
@@ -98,9 +98,9 @@ class WriteAheadLog:
     def create(
         cls, directory: str | os.PathLike[str], metadata: bytes, segment_bytes: int = limits.WAL_SEGMENT_BYTES
     ) -> WriteAheadLog:
-        """A new log with its first segment, made under another name first, so that a half-made one is never opened.
+        """Create a log with one segment. It is staged under another name, so a half-created log is never opened.
 
-        Raises `StorageError` when there is one already, or the disk does not take it.
+        Raises `StorageError` if a log already exists or cannot be written.
         """
         path = Path(directory)
         if list_segments(path):
@@ -128,12 +128,13 @@ class WriteAheadLog:
         disk: DiskCalls = KERNEL,
         check: Callable[[Recovered], None] | None = None,
     ) -> tuple[WriteAheadLog, Recovered]:
-        """Opens the log for appending and gives what it holds behind the snapshot.
+        """Open the log for appending, and return it with its contents after the snapshot.
 
-        A torn tail is copied to `<segment>.broken` and cut off. When this returns all of the log is on the disk, also
-        what a crash, or a sync that failed, had left in the kernel's memory. A log may end before the snapshot: see
-        `last_index`. Raises `StorageError`, naming file and offset, when anything else is not as it was written, when
-        segments are missing, or when another process holds it.
+        `check` sees the contents before any file is changed, and may raise to refuse them. A torn tail is then cut off,
+        and the original kept as `<segment>.broken`. On return the whole log is durable, including what a crash or a
+        failed sync left in the page cache. The log may end before the snapshot; see `last_index`.
+
+        Raises `CorruptionError` for any other damage or a missing segment, and `StorageError` if the log is in use.
         """
         path = Path(directory)
         names = segments_from(path, snapshot_index)
@@ -176,10 +177,10 @@ class WriteAheadLog:
     # --- Writing ---------------------------------------------------------------------------------------------
 
     def append(self, entries: Sequence[EntryLike], hard_state: HardState | None = None) -> bool:
-        """Writes entries, then the hard state, without syncing. Returns whether `sync` is needed before going on.
+        """Write the entries and then the hard state, and return whether `sync` must be called before continuing.
 
-        A hard state of which only the commit index moved needs none. Raises `StorageError`; when the disk is full the
-        log is as it was before the call and the caller may try again later.
+        A hard state that only advances the commit index needs no sync. After a `NoSpaceError` the log is unchanged and
+        the call can be repeated; any other `StorageError` is fatal.
         """
         with self._lock:
             self._check()
@@ -201,7 +202,7 @@ class WriteAheadLog:
             return must_sync
 
     def save_snapshot(self, index: int, term: int, conf_state: bytes | None = None) -> None:
-        """Records that a snapshot was saved, and syncs. Raises as `append` and `sync` do."""
+        """Append a snapshot record and sync it. Raises the same errors as `append` and `sync`."""
         with self._lock:
             self._check()
             crc_before = self._encoder.crc
@@ -210,12 +211,15 @@ class WriteAheadLog:
         self.sync()
 
     def do_without_sync(self) -> None:
-        """`sync` will not be called for what is appended."""
+        """Declare that appends will not be followed by `sync` (--unsafe-no-fsync)."""
         self._end.is_synced = False
 
     def sync(self) -> None:
-        """Blocks until what was appended is on the disk. Raises `NoSpaceError` when there is no room for it: nobody may
-        rely on it yet, and this is to be called again. After another `StorageError` from here the log is dead."""
+        """Block until everything appended is durable.
+
+        After a `NoSpaceError` the data is not durable yet and the call must be repeated. Any other `StorageError` is
+        fatal.
+        """
         with self._lock:
             if self._failure:
                 raise StorageError(self._failure)
@@ -232,7 +236,7 @@ class WriteAheadLog:
         self._sync_mark.advance(self._segments[-1].sequence, self._end.offset)
 
     def _check(self) -> None:
-        """Before anything is appended: what was appended before has to be there."""
+        """Raise if the log has failed, and repeat a failed sync before anything more is appended."""
         if self._failure:
             raise StorageError(self._failure)
         if self._end.is_dropped:
@@ -240,13 +244,13 @@ class WriteAheadLog:
 
     @property
     def is_full(self) -> bool:
-        """Whether `cut_if_full` would begin a new segment."""
+        """Whether `cut_if_full` would start a new segment."""
         return self._end.offset >= self._segment_bytes
 
     def cut_if_full(self) -> bool:
-        """Begins a new segment when the last one has its size; returns whether it did. Blocks, and syncs both.
+        """Start a new segment if the current one is full, syncing both, and return whether it did.
 
-        Raises `StorageError`; when the disk is full the old segment goes on being used and this may be called again.
+        After a `NoSpaceError` the current segment stays in use and the call can be repeated.
         """
         with self._lock:
             if not self.is_full:
@@ -285,9 +289,9 @@ class WriteAheadLog:
         self._mark_synced()
 
     def release(self, index: int, keep: int = limits.WAL_SEGMENTS_KEPT) -> list[str]:
-        """Deletes segments that a start from the snapshot at `index` does not read, but caches the newest `keep` ones.
+        """Delete the segments that a start from the snapshot at `index` does not need, but keep `keep` in total.
 
-        Returns the names of what it deleted. Call it once the backend has flushed everything up to `index`.
+        Returns the names of the deleted files. The store must have been flushed up to `index`.
         """
         with self._lock:
             needed = 0
@@ -305,7 +309,7 @@ class WriteAheadLog:
                 except OSError as error:
                     if error.errno not in OUT_OF_SPACE:
                         raise StorageError(f"cannot delete {path}: {error}") from error
-                    self._released.insert(0, path)  # some file systems need room even for that
+                    self._released.insert(0, path)  # some file systems need space even to delete
                     break
                 deleted.append(path.name)
             return deleted
@@ -316,10 +320,10 @@ class WriteAheadLog:
         return segment.path
 
     def close(self) -> None:
-        """Syncs and lets go of the files. A log that failed is let go of without a sync."""
+        """Sync the log, unless it has failed, and close its files."""
         try:
             if not self._failure and self._segments:
-                with contextlib.suppress(NoSpaceError):  # nobody relies on it then
+                with contextlib.suppress(NoSpaceError):  # unsynced data was never acknowledged
                     self.sync()
         finally:
             with self._lock:
@@ -338,7 +342,7 @@ class WriteAheadLog:
         self.written_bytes += len(data)
 
     def _raise_for(self, operation: str, error: OSError) -> NoReturn:
-        """The disk has not done what it should: a full one will, when there is room."""
+        """Raise `NoSpaceError` for a full disk. For any other error, fail the log permanently."""
         if error.errno not in OUT_OF_SPACE:
             self._fail(operation, error)
         raise NoSpaceError(

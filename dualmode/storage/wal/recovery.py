@@ -1,7 +1,4 @@
-"""Does: reads the segments of a log back, and repairs the tail that a crash tore.
-
-Shared by opening a log for appending and by looking into one without changing it.
-"""
+"""Reading a log's segments back, and repairing a tail that a crash has torn."""
 
 from __future__ import annotations
 
@@ -19,7 +16,7 @@ from dualmode.storage.wal.scan import Damage, is_zero
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME, read_sync_mark
 from dualmode.storage.wal.torn_writes import is_torn
 
-#: Read at once, into the same memory: most of a segment is room, whose zeros nobody caches.
+#: The size of the reusable read buffer. Most of a segment may be preallocated zeros, which are not kept.
 _CHUNK_BYTES: Final = 1 << 16
 
 
@@ -68,9 +65,9 @@ def check_synced_end(last: Segment, end: int) -> None:
 
 
 def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
-    """(index, term) of the committed snapshot records, oldest first: snapshot files without one are not to be used.
+    """Return the index and term of each committed snapshot record, oldest first, without changing the log.
 
-    Reads the whole log, as far as it hangs together, without changing it. Raises `StorageError` as `open` does.
+    A snapshot without such a record must not be used. Raises `StorageError` if the log is damaged or unreadable.
     """
     segments: list[Segment] = []
     try:
@@ -115,7 +112,7 @@ def _read_all(descriptor: int) -> bytes:
 
 
 def _read_written(descriptor: int) -> bytes:
-    """The same without whole chunks of zeros at the end."""
+    """Read a segment without the chunks of zeros at its end."""
     memory = bytearray(_CHUNK_BYTES)
     chunks: list[bytes] = []
     offset = zeros = 0

@@ -1,6 +1,6 @@
-"""Decides: what the segments of a log add up to: metadata, the last hard state, and the entries behind a snapshot.
+"""The state that a log's records add up to: metadata, the last hard state and the entries after a snapshot.
 
-An entry replaces the one of the same index and everything behind it, as a follower does when a new leader overrules it.
+An entry replaces the one with the same index and all later ones, as when a new leader overwrites a follower's log.
 """
 
 from __future__ import annotations
@@ -29,33 +29,33 @@ from dualmode.storage.wal.scan import (
 
 
 class Replay:
-    """Takes segments in order; afterwards its attributes say what they hold."""
+    """The state of a log, built by passing its segments to `take` in order."""
 
     def __init__(self, snapshot_index: int = 0, snapshot_term: int = 0, keep_entries: bool = True) -> None:
         self.snapshot_index = snapshot_index
-        #: The entry itself knows better than who asks, if it is still there.
+        #: The caller's value is overridden by the entry at `snapshot_index`, if the log still has it.
         self.snapshot_term = snapshot_term
         self.metadata: bytes | None = None
         self.hard_state: HardState | None = None
-        self.entries: list[LogEntry] = []  #: with indexes snapshot_index + 1, + 2, ...
-        self.snapshots: list[tuple[int, int]] = []  #: (index, term) of every snapshot record
+        self.entries: list[LogEntry] = []  # Consecutive, starting at `snapshot_index` + 1.
+        self.snapshots: list[tuple[int, int]] = []  # The index and term of every snapshot record.
         #: The newest snapshot that was committed when it was recorded, with its members. The store had reached it.
         self.stored_index = 0
-        self.crc: int | None = None  #: running checksum; None until the first record of the first segment
+        self.crc: int | None = None  # The running checksum, or None before the first record.
         self.last_index = 0
-        self.end = 0  #: where the records of the segment taken last end
-        self.synced_end = 0  #: up to where they had been synced before the last of them were written (`tail.py`)
+        self.end = 0  # The offset at which the intact records of the latest segment end.
+        self.synced_end = 0  # An offset that was synced before the last append; see `tail.py`.
         self._state_end = 0
-        self.head_complete = False  #: whether that segment has its checksum and metadata records
+        self.head_complete = False  # Whether the latest segment has its checksum and metadata records.
         self._keep_entries = keep_entries
-        #: The checksums before and behind a record that stands where it does not belong.
+        #: The checksums before and after a misplaced snapshot record; see `_past_misplaced`.
         self._misplaced: tuple[int, int] | None = None
-        #: An entry has been taken. Before, a snapshot record says nothing about the first one: it may be older than the
-        #: segment that it stands in, as it is written when the store has flushed.
+        #: Whether an entry has been read. A snapshot record does not constrain the first entry's index: it is written
+        #: after a flush of the store, so it may be older than its segment.
         self._has_begun = False
 
     def take(self, segment: bytes) -> None:
-        """Takes one segment. Raises `Damage`; everything before its offset (which is `end` then) has been taken."""
+        """Apply one segment's records. Raises `Damage`, after applying all records before its offset."""
         self.end = self.synced_end = self._state_end = 0
         self.head_complete = False
         for record in scan(segment):
@@ -69,7 +69,7 @@ class Replay:
             self.end = record.end
 
     def _chained(self, record: Record) -> int:
-        """The running checksum behind this record. Raises `Damage`."""
+        """Return the running checksum after `record`. Raises `Damage`."""
         try:
             return chained_crc(record, self.crc)
         except Damage:
@@ -79,9 +79,12 @@ class Replay:
             return crc
 
     def _past_misplaced(self, record: Record) -> int | None:
-        """Up to dualmode 0.1 a snapshot could be noted while the log was cut. Its record stands at the end of the old
-        segment, with the checksum that it would have behind the head of the new one, and what follows goes on from
-        there. Nothing is missing; None where something else is wrong."""
+        """Return the running checksum if the mismatch comes from a known bug of the first release, or else None.
+
+        That release could record a snapshot while it started a new segment. The record is at the end of the old
+        segment, with the checksum that it would have after the new segment's head, and later records continue from
+        there. No data is missing.
+        """
         running, data = self.crc, record.data
         if record.type == SNAPSHOT and running is not None and data and self.metadata is not None and self.hard_state:
             head = extend_crc(extend_crc(running, self.metadata), encode_hard_state(self.hard_state))
@@ -122,18 +125,22 @@ class Replay:
                 self._restart_after(index, term)
 
     def _restart_after(self, index: int, term: int) -> None:
-        """A snapshot came from the leader, which had another entry at this index than the log: neither that one nor
-        those behind it count any more. (What a member notes of its own snapshots says nothing new, and up to dualmode
-        0.1 it could have the wrong term.)"""
+        """Discard the entries that a snapshot from the leader has overruled with another term at `index`.
+
+        This does not apply to a member's records of its own snapshots. They add no information, and the first release
+        could write them with the wrong term.
+        """
         self.snapshot_term = term
         self.entries.clear()
         self.last_index = index
 
     def _plausible_state(self, state: HardState) -> HardState:
-        """Up to dualmode 0.1 a member that was stopped on a full disk noted a commit index that speaks of entries for
-        which there had been no room. What is committed among the others is only known from before."""
+        """Return `state`, but with the previous commit index if its own is beyond the end of the log.
+
+        The first release, when stopped on a full disk, could record a commit index for entries that it had not written.
+        """
         term, vote, commit = state
-        if commit <= self.last_index or not self._has_begun:  # else it speaks of earlier segments
+        if commit <= self.last_index or not self._has_begun:  # before any entry, it refers to earlier segments
             return state
         return term, vote, self.hard_state[2] if self.hard_state else 0
 
@@ -145,7 +152,7 @@ class Replay:
         if entry.index == self.snapshot_index:
             self.snapshot_term = entry.term
         if entry.index <= self.snapshot_index:
-            self.entries.clear()  # all of them stood behind the one that this replaces
+            self.entries.clear()  # they all follow the entry that this one replaces
             return
         if not self._keep_entries:
             return

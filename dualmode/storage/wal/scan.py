@@ -1,4 +1,4 @@
-"""Decides: what a segment of the write-ahead log says: its frames taken apart strictly, one record after the other."""
+"""Strict decoding of the frames and records in a segment of the write-ahead log."""
 
 from __future__ import annotations
 
@@ -11,25 +11,25 @@ from dualmode.errors import StorageError
 from dualmode.runtime.varints import read_varint
 from dualmode.storage.wal.records import CRC, LENGTH_FIELD, METADATA, SNAPSHOT, HardState, LogEntry
 
-#: No cluster holds so many elections or entries: a larger number is a flipped bit that the checksum does not cover.
+#: No real term or index is this large, so a larger one indicates a flipped bit.
 _PLAUSIBLE: Final = 1 << 56
 _LENGTH_MASK: Final = (1 << 56) - 1
 _ZEROS: Final = bytes(1 << 20)
 
 
-class Damage(Exception):  # noqa: N818 - a finding, which becomes a StorageError or a repair
-    """A frame at `offset` is not what an encoder wrote."""
+class Damage(Exception):  # noqa: N818  # a finding, which leads to a repair or a CorruptionError
+    """A frame at `offset` that no encoder could have written."""
 
     def __init__(self, offset: int, reason: str, record_end: int | None = None) -> None:
         super().__init__(reason)
         self.offset = offset
         self.reason = reason
-        #: Where the record ends according to its length field, None when that makes no sense either.
+        #: The end of the record according to its length field, or None if that is invalid too.
         self.record_end = record_end
 
 
 class Record(NamedTuple):
-    """One record: where its frame begins and ends, its type, the checksum it carries, its data."""
+    """A decoded record, with the offsets at which its frame starts and ends."""
 
     offset: int
     end: int
@@ -39,7 +39,7 @@ class Record(NamedTuple):
 
 
 def scan(segment: bytes) -> Iterator[Record]:
-    """The records of a segment up to the end of what was written. Raises `Damage`. Checksums are the caller's."""
+    """Yield the records of a segment, without verifying their checksums. Raises `Damage`."""
     offset, size = 0, len(segment)
     while offset < size:
         if size - offset < 8:
@@ -55,7 +55,7 @@ def scan(segment: bytes) -> Iterator[Record]:
 
 
 def read_frame(segment: bytes, offset: int, length_field: int) -> Record:
-    """The frame at `offset`. Raises `Damage`."""
+    """Decode the frame at `offset`. Raises `Damage`."""
     length, padding = length_field & _LENGTH_MASK, length_field >> 56
     if padding:
         if not 0x81 <= padding <= 0x87:
@@ -67,13 +67,13 @@ def read_frame(segment: bytes, offset: int, length_field: int) -> Record:
     if end > len(segment):
         raise Damage(offset, "the record extends past the end of the file", len(segment))
     record_type, crc, data = parse_record(segment[offset + 8 : end], offset, end)
-    if not is_zero(segment, end, min(end + padding, len(segment))):  # a file may end inside it: nothing is missing
+    if not is_zero(segment, end, min(end + padding, len(segment))):  # the file may end in the padding
         raise Damage(offset, "the padding after a record is not zero", end)
     return Record(offset, end + padding, record_type, crc, data)
 
 
 def is_zero(segment: bytes | bytearray, start: int, end: int) -> bool:
-    """Whether nothing but zeros stands in [start, end): a preallocated tail, padding, a sector."""
+    """Return whether the bytes in [start, end) are all zero."""
     for position in range(start, end, len(_ZEROS)):
         chunk = segment[position : min(end, position + len(_ZEROS))]
         if chunk != _ZEROS[: len(chunk)]:
@@ -82,7 +82,7 @@ def is_zero(segment: bytes | bytearray, start: int, end: int) -> bool:
 
 
 def parse_record(record: bytes, offset: int, end: int) -> tuple[int, int, bytes | None]:
-    """(type, crc, data) of a serialised `walpb.Record`. Raises `Damage`. What is 0 may be left out: etcd 3.7 does."""
+    """Return the type, checksum and data of a `walpb.Record`. Raises `Damage`. etcd 3.7 omits zero fields."""
     size = len(record)
     if size < 2 or record[0] != 0x08 or not METADATA <= record[1] <= SNAPSHOT:
         raise Damage(offset, "unreadable record", end)
@@ -101,9 +101,9 @@ def parse_record(record: bytes, offset: int, end: int) -> tuple[int, int, bytes 
 
 
 def chained_crc(record: Record, running: int | None) -> int:
-    """The running checksum behind `record`, `running` being the one before it (None: this record begins the reading).
+    """Return the running checksum after `record`. Raises `Damage` if the record does not continue `running`.
 
-    Raises `Damage` when they do not fit together.
+    `running` is None for the first record that is read.
     """
     if record.type == CRC:
         if record.data is not None or (running is not None and record.crc != running):
@@ -118,7 +118,7 @@ def chained_crc(record: Record, running: int | None) -> int:
 
 
 def decode_entry(record: Record) -> LogEntry:
-    """The Raft entry in a record of type ENTRY. Raises `Damage`."""
+    """Decode a record of type ENTRY. Raises `Damage`."""
     assert record.data is not None
     numbers, position = _numbers(record, 3)
     data = record.data
@@ -140,7 +140,7 @@ def decode_entry(record: Record) -> LogEntry:
 
 
 def decode_hard_state(record: Record) -> HardState:
-    """(term, vote, commit) of a record of type STATE. Raises `Damage`."""
+    """Decode a record of type STATE into term, vote and commit index. Raises `Damage`."""
     assert record.data is not None
     (term, vote, commit), position = _numbers(record, 3)
     if position != len(record.data) or term >= _PLAUSIBLE or commit >= _PLAUSIBLE:
@@ -149,7 +149,7 @@ def decode_hard_state(record: Record) -> HardState:
 
 
 def decode_snapshot(record: Record) -> tuple[int, int]:
-    """(index, term) of a record of type SNAPSHOT. Raises `Damage`."""
+    """Decode a record of type SNAPSHOT into index and term. Raises `Damage`."""
     assert record.data is not None
     (index, term), position = _numbers(record, 2)
     if position != len(record.data) and record.data[position] != 0x1A:
@@ -160,13 +160,13 @@ def decode_snapshot(record: Record) -> tuple[int, int]:
 
 
 def names_members(record: Record) -> bool:
-    """Whether a record of type SNAPSHOT says who the members were: those of snapshots from the leader do."""
+    """Return whether a SNAPSHOT record includes the membership, as those of received and restored snapshots do."""
     assert record.data is not None
     return _numbers(record, 2)[1] != len(record.data)
 
 
 def _numbers(record: Record, count: int) -> tuple[list[int], int]:
-    """The first `count` fields of the data, which are numbers with field numbers 1, 2, 3; what is left out is 0."""
+    """Decode the integer fields 1 to `count`, with 0 for omitted ones, and return them with the next offset."""
     data = record.data
     assert data is not None
     numbers: list[int] = []

@@ -1,11 +1,11 @@
-"""Does: writes and syncs the end of the segment that is in use, and holds what no sync has been for.
+"""Writes and syncs at the end of the current segment.
 
-A sync that failed says nothing about what it was for: the kernel may have dropped it, and call the next sync a success
-(the PostgreSQL "fsyncgate" of 2018). Where the disk was full that is no reason to end, and some file systems say so no
-sooner. So what has not been synced is written anew, and nothing else before it is on the disk.
+After a failed sync the kernel may drop the dirty pages and report the next sync as a success (PostgreSQL's "fsyncgate"
+of 2018). Some file systems report a full disk only at the sync, and that must not be fatal. Unsynced data is therefore
+kept in memory and written again, and nothing else is written until it is durable.
 
-A segment has its room from the start, but to a file system that room is not written yet: each sync that comes to new
-blocks has to note that they are, which takes as long again as the data. So zeros are written ahead, many at a time.
+Preallocated blocks count as unwritten, so a sync that reaches a new block must also update file system metadata, which
+doubles its duration. Zeros are written ahead in large chunks to avoid that.
 """
 
 from __future__ import annotations
@@ -18,33 +18,33 @@ from dualmode.runtime import platform
 from dualmode.storage.failures import OUT_OF_SPACE
 from dualmode.storage.wal.disk_calls import DiskCalls
 
-#: More makes the one sync that has them slower, fewer make more of such syncs.
+#: A larger chunk makes the sync that includes it slower; a smaller one makes such syncs more frequent.
 ZEROS_AHEAD_BYTES: Final = 256 * 1024
 _ZEROS: Final = bytes(ZEROS_AHEAD_BYTES)
 
 
 class SegmentEnd:
-    """Owned by the log. All its calls raise `OSError`. When that says that the disk is full, they may be made again."""
+    """The append position of a segment. Methods raise `OSError`, and may be repeated if the disk was full."""
 
     def __init__(self, descriptor: int, offset: int, disk: DiskCalls, is_synced: bool) -> None:
         self.descriptor = descriptor
-        #: Where the next write goes.
+        #: The offset of the next write.
         self.offset = offset
         self._disk = disk
-        #: Whether `sync` is called for what is written, so that it is held until then.
+        #: Whether writes are followed by `sync`, and so must be kept until then.
         self.is_synced = is_synced
-        #: Up to where zeros were written, and how long the segment is from the start.
+        #: The offset up to which zeros were written, and the preallocated size of the file.
         self._zeros_end = 0
         self._allocated_bytes = os.fstat(descriptor).st_size
-        #: What was written since the last sync: it ends at `offset`.
+        #: The data written since the last sync. It ends at `offset`.
         self._unsynced: list[bytes] = []
-        #: Whether the kernel may have dropped that.
+        #: Whether a failed sync may have made the kernel drop that data.
         self.is_dropped = False
-        #: Whether a part of something that found no room stands behind `offset`.
+        #: Whether part of a write that ran out of space remains after `offset`.
         self._has_partial_write = False
 
     def write(self, data: bytes) -> None:
-        """Nothing has happened when the disk is full."""
+        """Append `data`. If the disk is full, the log's contents are unchanged."""
         if self._has_partial_write:
             self._remove_partial_write()
         try:
@@ -52,7 +52,7 @@ class SegmentEnd:
         except OSError as error:
             if error.errno in OUT_OF_SPACE:
                 self._has_partial_write = True
-                with contextlib.suppress(OSError):  # else before the next write
+                with contextlib.suppress(OSError):  # otherwise it is removed before the next write
                     self._remove_partial_write()
             raise
         if self.is_synced:
@@ -62,20 +62,20 @@ class SegmentEnd:
             self._write_zeros()
 
     def _write_zeros(self) -> None:
-        """What a record would find here is what there is already, so it does not matter whether the disk gets them."""
+        """Write zeros after the end. The region already reads as zeros, so a failure does not matter."""
         self._zeros_end = self.offset + ZEROS_AHEAD_BYTES
         if self._zeros_end <= self._allocated_bytes:
             with contextlib.suppress(OSError):
                 self._disk.write(self.descriptor, _ZEROS, self.offset)
 
     def _remove_partial_write(self) -> None:
-        """The file ends with a whole record again, and has no room behind it."""
+        """Truncate the file after its last complete record, which gives up the preallocated space."""
         os.ftruncate(self.descriptor, self.offset)
         self._has_partial_write = False
         self._allocated_bytes = 0
 
     def sync(self) -> None:
-        """Returns when all is on the disk."""
+        """Block until all written data is durable, first rewriting any that the kernel may have dropped."""
         try:
             if self.is_dropped and self._unsynced:
                 data = b"".join(self._unsynced)
@@ -88,7 +88,7 @@ class SegmentEnd:
         self._unsynced.clear()
 
     def finish(self) -> None:
-        """The file ends here from now on, and all of it is on the disk."""
+        """Truncate the file after its last record and make all of it durable."""
         os.ftruncate(self.descriptor, self.offset)
         if self.is_dropped:
             self.sync()

@@ -1,12 +1,12 @@
-"""Does: makes all of a log that was read back last, before anybody relies on it.
+"""Making a log durable at start-up, before anything relies on what was read from it.
 
-What a start reads comes from the kernel's memory and need not be on the disk. What a killed process wrote is only due
-to be written, and a sync sees to that. But after a sync that failed, the kernel counts pages as written that the disk
-never got: no later sync writes them, and a power cut takes them, with everything that was acknowledged behind them. So
-the doubtful end is written anew, from the bytes that were verified.
+A start reads from the page cache, which may hold data that is not on disk. For the writes of a killed process a sync is
+enough. But after a failed sync the kernel marks pages as clean that the disk never received. No later sync writes them,
+and a power failure would lose them along with everything acknowledged after them. The uncertain tail is therefore
+written again from the verified bytes.
 
-Doubtful is what was appended last, since nothing is appended before a sync has succeeded for all that came before. An
-append ends with a hard state if with anything but entries; so the end of the last hard state but one is a safe mark.
+Only the last append is uncertain, because nothing is appended until the previous sync has succeeded. A hard state is
+always the last record of its append, so everything up to the end of the second-to-last hard state is safe.
 """
 
 from __future__ import annotations
@@ -20,20 +20,22 @@ from dualmode.storage.wal.files import Segment, preallocate, sync_directory, wri
 from dualmode.storage.wal.records import Encoder
 from dualmode.storage.wal.replay import Replay
 
-#: What the kernel caches, and forgets, as one. (Where its pages are larger, their other parts are whole, or read anew.)
+#: The rewrite starts on a multiple of this size, because the kernel drops whole pages.
 _PAGE_BYTES: Final = 64 * 1024
 
 
 def make_durable(segments: list[Segment], content: bytes, replay: Replay, encoder: Encoder, segment_bytes: int) -> int:
-    """`content` is what was read of the last segment, and `replay` has found good. Gives the offset at which the log
-    goes on. Raises `StorageError`."""
+    """Rewrite the log's uncertain tail, sync all segments, and return the offset for the next append.
+
+    `content` is the last segment as `replay` has verified it. Raises `StorageError`.
+    """
     last = segments[-1]
     try:
         if replay.head_complete:
             offset = replay.end
             doubtful = replay.synced_end - replay.synced_end % _PAGE_BYTES
             write_all(last.descriptor, content[doubtful:offset], doubtful)
-        else:  # a crash tore the head of the new segment: begin it again
+        else:  # a crash tore the head of a new segment, so it is written again
             os.ftruncate(last.descriptor, 0)
             encoder.crc = replay.crc or 0
             head = encoder.segment_head(replay.metadata or b"", replay.hard_state)
@@ -49,7 +51,7 @@ def make_durable(segments: list[Segment], content: bytes, replay: Replay, encode
 
 
 def _preallocate_if_possible(segment: Segment, segment_bytes: int) -> None:
-    """Behind the last record there are zeros already. That there is no room for more is no reason not to start."""
+    """Preallocate the segment. A full disk is no reason to refuse the start."""
     try:
         preallocate(segment.descriptor, segment_bytes)
     except OSError as error:

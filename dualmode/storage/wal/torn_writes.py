@@ -74,7 +74,7 @@ def _follow_chain(segment: bytes, offset: int, committed: int) -> tuple[bool, in
 def _looks_unwritten(segment: bytes, damage: Damage, running_crc: int) -> bool:
     offset = damage.offset
     end = damage.record_end
-    if end is None:  # the length is nonsense: judge by the sector it stands in
+    if end is None:  # the length field is invalid, so its own sector decides
         end = offset - offset % SECTOR_BYTES + SECTOR_BYTES
         if offset + 8 == end and is_zero(segment, offset, end):
             return True
@@ -97,7 +97,7 @@ def _has_zero_sector(segment: bytes, start: int, end: int) -> bool:
 
 
 def _is_intact_record(segment: bytes, start: int, running_crc: int) -> bool:
-    """Whether a record with the right checksum stands at `start`, whatever the length field before it says."""
+    """Return whether a record with a valid checksum starts at `start`, whatever its length field says."""
     window = segment[start : start + 32]
     if len(window) < 4 or window[0] != 0x08 or window[2] != 0x10:
         return False
