@@ -6,8 +6,8 @@ kernel, provided that the task wakes for everything that would wake trio: its so
 cancellation.
 
 trio has no public way to get its epoll descriptor or, cheaply, its next deadline. This module is the only one that
-reads trio's internals. If a release of trio moves them, `IdleWait.wait` always returns False, which is slower
-but correct.
+reads trio's internals. If they are missing, as on systems without epoll, `IdleWait.wait` always returns False,
+which is slower but correct.
 """
 
 from __future__ import annotations
@@ -41,17 +41,19 @@ class IdleWait:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._poll = select.poll()
+        self._poll: Any = None
         self._runnable: Any = _RunnableTasks()
         self._runner: Any = None
         self._task: Any = trio.lowlevel.current_task()
 
     def __enter__(self) -> IdleWait:
         found = _find_runner()
-        if found is not None:
+        if found is not None and hasattr(select, "poll"):
+            self._poll = select.poll()
             self._runner, trio_descriptor = found
             self._poll.register(self._descriptor, select.POLLIN)
             self._poll.register(trio_descriptor, select.POLLIN)
+            self._runnable.tasks.update(self._runner.runq)
             trio.lowlevel.add_instrument(self._runnable)
         return self
 
@@ -91,7 +93,7 @@ def _find_runner() -> tuple[Any, int] | None:
         runner = core.GLOBAL_RUN_CONTEXT.runner
         if runner.is_guest or type(runner.clock) is not core.SystemClock:
             return None
-        _ = runner.waiting_for_idle, runner.deadlines.next_deadline, runner.instruments.call
+        _ = runner.runq, runner.waiting_for_idle, runner.deadlines.next_deadline, runner.instruments.call
         _ = core.GLOBAL_RUN_CONTEXT.task._cancel_status.effectively_cancelled
         return runner, runner.io_manager._epoll.fileno()
     except (AttributeError, KeyError):

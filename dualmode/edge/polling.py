@@ -8,7 +8,6 @@ a connection needs no task of its own. While no other task has work, that task d
 
 from __future__ import annotations
 
-import select
 import socket
 from collections.abc import Callable
 from typing import Final
@@ -17,11 +16,10 @@ import trio
 
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.idle_wait import IdleWait
+from dualmode.runtime.platform import PEER_CLOSED, READABLE, new_poll_set
 
 #: Sockets read in one round. A larger round shares one WAL write among more requests; a smaller one has less latency.
 READS_PER_ROUND: Final = 256
-#: Reported when the peer has closed its half of the connection, even while unread data remains.
-_PEER_ENDED: Final[int] = select.EPOLLRDHUP
 
 
 class Polling:
@@ -33,7 +31,7 @@ class Polling:
     def __init__(self, flusher: Flusher, reads_per_round: int = READS_PER_ROUND) -> None:
         self._flusher = flusher
         self._reads_per_round = reads_per_round
-        self._epoll = select.epoll()
+        self._epoll = new_poll_set()
         self._watchers: dict[int, Callable[[], None]] = {}
         self._urgent: set[int] = set()
         self._last_client = -1
@@ -82,7 +80,7 @@ class Polling:
             if descriptor != self._last_client and descriptor not in self._urgent:
                 self._last_client = descriptor
                 flusher.client_switches += 1
-            self.has_peer_ended = events & _PEER_ENDED != 0
+            self.has_peer_ended = events & PEER_CLOSED != 0
             on_readable()
         flusher.end_round()
 
@@ -98,7 +96,7 @@ class Polling:
         descriptor = sock.fileno()
         if descriptor < 0 or self._epoll.closed:
             raise trio.ClosedResourceError
-        self._epoll.register(descriptor, select.EPOLLIN | _PEER_ENDED)
+        self._epoll.register(descriptor, READABLE | PEER_CLOSED)
         self._watchers[descriptor] = on_readable
         if is_urgent:
             self._urgent.add(descriptor)

@@ -45,6 +45,13 @@ async def test_yields_to_another_task_of_the_same_batch(pair: Pair) -> None:
     assert results == [False, True]
 
 
+async def test_yields_to_a_task_that_was_scheduled_before_it_was_entered(pair: Pair, nursery: trio.Nursery) -> None:
+    pair[1].send(b"x")
+    nursery.start_soon(trio.sleep, 0)
+    with IdleWait(pair[0].fileno()) as idle:
+        assert not idle.wait()
+
+
 async def test_yields_at_a_deadline(pair: Pair) -> None:
     with IdleWait(pair[0].fileno()) as idle:
         await trio.testing.wait_all_tasks_blocked()
