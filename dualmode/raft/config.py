@@ -44,6 +44,8 @@ class Config:
     disable_conf_change_validation: bool = False
     disable_proposal_forwarding: bool = False
     read_only: ReadOnlyOption = ReadOnlyOption.SAFE
+    #: Count the node that requests a read index toward the quorum that confirms it (see `read_index`).
+    requester_confirms_read: bool = False
 
     def check(self) -> None:
         """Raises `ValueError` for settings that cannot work."""

@@ -24,12 +24,29 @@ def handle_read_index(core: Core, request: Message) -> None:
 
 
 def _serve(core: Core, request: Message) -> None:
-    if core.tracker.singleton or core.config.read_only == ReadOnlyOption.LEASE_BASED:
+    if (
+        core.tracker.singleton
+        or core.config.read_only == ReadOnlyOption.LEASE_BASED
+        or _is_confirmed_by_requester(core, request)
+    ):
         _answer(core, core.log.commit, request)
         return
     core.reads.add(core.log.commit, request)
     core.reads.acknowledge_all(core.id)
     broadcast_heartbeat(core)
+
+
+def _is_confirmed_by_requester(core: Core, request: Message) -> bool:
+    """Return whether the leader and the requester form a quorum, as they do among three voters.
+
+    Heartbeats prove that a quorum had not reached a later term when the read began. The requester proves that for
+    itself, because it discards a response from a term lower than its own. etcd's members do the same.
+    """
+    if not core.config.requester_confirms_read or request.sender in (NONE, core.id):
+        return False
+    configuration = core.tracker.configuration
+    votes = {core.id: True, request.sender: True}
+    return quorum.joint_vote(configuration.incoming, configuration.outgoing, votes) == quorum.VoteResult.WON
 
 
 def release_postponed(core: Core) -> None:

@@ -11,6 +11,7 @@ _KINDS: dict[str, dict[str, object]] = {
     "async": {"async_storage_writes": True},
     "slow": {"is_slow": True, "pre_vote": True, "check_quorum": True},
     "etcd": {"pre_vote": True, "check_quorum": True, "max_message_bytes": 40, "max_inflight_messages": 3},
+    "dualmode": {"pre_vote": True, "check_quorum": True, "requester_confirms_read": True},
     "everything": {
         "async_storage_writes": True,
         "pre_vote": True,

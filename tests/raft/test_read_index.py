@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from dualmode.raft import Entry, HardState, Message, MessageType, ReadOnlyOption, ReadState
 from tests.raft.leading import acknowledge, heartbeat_response, leader
 from tests.raft.recording import Harness
@@ -79,3 +81,31 @@ def test_an_answer_to_a_follower_becomes_a_read_state() -> None:
     answer.entries = []
     harness.node.step(answer)
     assert harness.logger.lines[-1] == "ERROR 1 invalid format of MsgReadIndexResp from 2, entries count: 0"
+
+
+@pytest.mark.parametrize(
+    ("voters", "sender", "expected"),
+    [
+        ((1, 2, 3), 2, M.READ_INDEX_RESPONSE),
+        ((1, 2, 3), 1, M.HEARTBEAT),
+        ((1, 2, 3), 9, M.HEARTBEAT),
+        ((1, 2, 3, 4), 2, M.HEARTBEAT),
+    ],
+    ids=["voter", "the leader itself", "not a voter", "four voters"],
+)
+def test_heartbeats_are_skipped_only_if_leader_and_requester_are_a_quorum(
+    voters: tuple[int, ...], sender: int, expected: MessageType
+) -> None:
+    harness = leader(voters, requester_confirms_read=True)
+    harness.node.step(Message(M.READ_INDEX, to=1, sender=sender, entries=[Entry(data=b"r")]))
+    assert {message.type for message in harness.messages()} == {expected}
+
+
+def test_a_requester_in_a_later_term_discards_the_response_of_a_deposed_leader() -> None:
+    deposed = leader(requester_confirms_read=True)
+    deposed.node.step(Message(M.READ_INDEX, to=1, sender=2, entries=[Entry(data=b"r")]))
+    (response,) = deposed.messages()
+    for term, is_accepted in ((response.term, True), (response.term + 1, False)):
+        requester = Harness((1, 2, 3), number=2, hard_state=HardState(term, 0, 10))
+        requester.node.step(response)
+        assert any(ready.read_states for ready in requester.settle()) is is_accepted
