@@ -194,6 +194,9 @@ class Peering:
     def report_unreachable(self, member_id: int) -> None:
         self._replica.peer_messages.report_unreachable(member_id)
 
+    def report_down(self, member_id: int) -> None:
+        self._replica.peer_messages.report_down(member_id)
+
     def return_proposal(self, message: Message) -> None:
         self._replica.peer_messages.return_proposal(message)
 

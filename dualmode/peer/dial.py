@@ -31,6 +31,10 @@ else:
     h11 = lazily("h11")
 
 
+class RefusedConnectionError(UnreachableError):
+    """The host is reachable, but no process listens on the port."""
+
+
 class _H11Body:
     """A response body that is not chunked, decoded by h11."""
 
@@ -125,8 +129,16 @@ async def connect(target: Url, local_address: str | None) -> socket.socket:
             "firewall drops what is sent there"
         ) from None
     except OSError as error:
-        raise UnreachableError(f"no connection to {target.address}: {reason_of(error)}") from None
+        kind = RefusedConnectionError if _is_refused(error) else UnreachableError
+        raise kind(f"no connection to {target.address}: {reason_of(error)}") from None
     return socket.socket(fileno=stream.socket.detach())
+
+
+def _is_refused(error: BaseException) -> bool:
+    """Return whether every address that trio tried refused the connection."""
+    if isinstance(error, BaseExceptionGroup):
+        return all(_is_refused(one) for one in error.exceptions)
+    return isinstance(error, ConnectionRefusedError) or (error.__cause__ is not None and _is_refused(error.__cause__))
 
 
 async def _response(socket_stream: SocketStream, connection: h11.Connection) -> h11.Response:

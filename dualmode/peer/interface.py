@@ -34,6 +34,9 @@ class RaftReceiver(Protocol):
     def report_unreachable(self, member_id: int) -> None:
         """Something for a peer could not be sent."""
 
+    def report_down(self, member_id: int) -> None:
+        """Report that a peer has closed its streams and refuses new connections, so its process has probably exited."""
+
     def return_proposal(self, message: Message) -> None:
         """A proposal for the leader could not be sent: it has surely not arrived."""
 

@@ -80,6 +80,9 @@ class RemotePeer:
         self._failed_urls = 0
         #: Dials since the last one that got through.
         self._failed_dials = 0
+        #: The URLs that have refused a connection since the last stream was lost. None while a stream is being read,
+        #: and once the peer has been reported down, so that each loss is reported at most once.
+        self._refusing_urls: set[str] | None = None
         #: Cause -> when it was in the log.
         self._told_at: dict[str, float] = {}
 
@@ -190,6 +193,15 @@ class RemotePeer:
         """A stream was asked for, and a connection could be made or not."""
         self._failed_dials = 0 if is_there else self._failed_dials + 1
 
+    def connection_refused(self, url: str) -> None:
+        """Record a refused connection, and report the peer down once all its URLs have refused one."""
+        refusing = self._refusing_urls
+        if refusing is not None:
+            refusing.add(url)
+            if refusing.issuperset(self.peer_urls):
+                self._refusing_urls = None
+                self._receiver.report_down(self.member_id)
+
     @property
     def _is_away(self) -> bool:
         """Whether nobody was at any of its addresses just now. Its streams are dialled on, so that will show."""
@@ -200,6 +212,7 @@ class RemotePeer:
         # etcd's words: container images wait for them to learn that a member is back in its cluster.
         _log.info("established TCP streaming connection with remote peer", stream=kind, peer_id=f"{self.member_id:x}")
         self._reading += 1
+        self._refusing_urls = None
         self.is_elsewhere = False
         if self._reading == 1:
             self.active_since = trio.current_time()
@@ -210,6 +223,7 @@ class RemotePeer:
         self._reading -= 1
         if not self._reading:
             self.active_since = None
+            self._refusing_urls = set()
             self._run = ""
             self.counters.disconnects += 1
             urls = list(self.peer_urls)

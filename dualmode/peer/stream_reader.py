@@ -14,16 +14,19 @@ from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.peer.append_stream import AppendDecoder
 from dualmode.peer.attached_stream import APPEND
 from dualmode.peer.data_dir_identity import HEADER
-from dualmode.peer.dial import opened_stream
+from dualmode.peer.dial import RefusedConnectionError, opened_stream
 from dualmode.peer.identity_headers import VERSION, request_fields
 from dualmode.peer.inbound_stream import InboundStream
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
 from dualmode.peer.message_stream import MessageDecoder
 from dualmode.peer.peer_counters import PeerCounters
+from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
 
 #: etcd dials a stream again after this long.
 PEER_REDIAL_SECONDS: Final = 0.1
+#: The first delay after a working stream was lost. Redialling at once shows whether the peer has exited.
+PEER_FIRST_REDIAL_SECONDS: Final = 0.001
 
 
 #: What ends a stream, and is tried again.
@@ -39,6 +42,8 @@ class Peer(Protocol):
     counters: PeerCounters
 
     def dialled(self, *, is_there: bool) -> None: ...
+
+    def connection_refused(self, url: str) -> None: ...
 
     def began(self, kind: str) -> None: ...
 
@@ -76,18 +81,24 @@ class StreamReader:
 
     async def run(self, kind: str) -> None:
         """Until cancelled."""
-        for turn in count():
+        backoff = Backoff(PEER_REDIAL_SECONDS, PEER_REDIAL_SECONDS)
+        for attempt in count():
             urls = self._peer.peer_urls
             if urls:
+                url = urls[attempt % len(urls)]
                 try:
-                    await self._read_once(kind, parse_url(urls[turn % len(urls)]))
+                    if await self._read_once(kind, parse_url(url)) >= PEER_REDIAL_SECONDS:
+                        backoff = Backoff(PEER_FIRST_REDIAL_SECONDS, PEER_REDIAL_SECONDS)
                 except FAULTS as error:
                     if isinstance(error, UnreachableError):
                         self._peer.dialled(is_there=False)
+                    if isinstance(error, RefusedConnectionError):
+                        self._peer.connection_refused(url)
                     self._peer.complain(reason_of(error))
-            await trio.sleep(PEER_REDIAL_SECONDS)
+            await trio.sleep(backoff.next_delay_seconds())
 
-    async def _read_once(self, kind: str, target: Url) -> None:
+    async def _read_once(self, kind: str, target: Url) -> float:
+        """Request a stream and read it to its end. Return how many seconds it lasted, or 0 if it was rejected."""
         path = f"/raft/stream/{kind}/{self._identity.member_id:x}"
         fields = request_fields(self._identity, self._peer.member_id)
         fields += self._identity.data_dirs.fields(self._peer.member_id).items()
@@ -102,9 +113,9 @@ class StreamReader:
             if stream.status != 200:
                 text = (await stream.read_all()).decode("latin-1")
                 self._peer.refused(stream.status, text, stream.get(HEADER))
-                return
+                return 0.0
             if self._peer.is_kept_apart(stream.get(HEADER), answers=True):
-                return
+                return 0.0
             decoder = (
                 AppendDecoder(self._identity.member_id, self._peer.member_id) if kind == APPEND else MessageDecoder()
             )
@@ -112,6 +123,7 @@ class StreamReader:
                 stream.socket_stream, stream.body, decoder, self._receiver, self._peer.counters, self._polling
             )
             self._peer.began(kind)
+            began_at = trio.current_time()
             reason = "it has ended the stream"
             try:
                 await inbound.run(stream.buffered, self._read_seconds)
@@ -121,3 +133,4 @@ class StreamReader:
                 reason = reason_of(error)
             finally:
                 self._peer.ended(reason)
+            return trio.current_time() - began_at

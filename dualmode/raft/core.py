@@ -63,6 +63,10 @@ class Core:
         self.randomized_election_timeout = config.election_ticks
         #: The node a leadership transfer is running to, or none.
         self.transferee = NONE
+        #: The latest term whose election is known to have been started by a leadership transfer.
+        self.transfer_term = 0
+        #: Whether this node is a pre-candidate because its leader was reported down, ahead of the election timeout.
+        self.is_early_candidate = False
         #: No further configuration change may be proposed until the log is applied up to here.
         self.pending_conf_index = 0
         #: Index of the last snapshot restored from a leader: the configuration is at least as new.
@@ -128,6 +132,7 @@ class Core:
         self.heartbeat_elapsed = 0
         self.draw_election_timeout()
         self.transferee = NONE
+        self.is_early_candidate = False
         tracker = self.tracker
         tracker.reset_votes()
         last = self.log.last_index()
@@ -159,6 +164,7 @@ class Core:
     def become_pre_candidate(self) -> None:
         """Asks whether an election could be won. Neither term nor vote change, so nobody is disturbed."""
         self.tracker.reset_votes()
+        self.is_early_candidate = False
         self.leader = NONE
         self.state = StateType.PRE_CANDIDATE
         self.logger.info(f"{self.id:x} became pre-candidate at term {self.term}")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dualmode.raft.config import ReadOnlyOption
 from dualmode.raft.core import Core
 from dualmode.raft.quorum import VoteResult
 from dualmode.raft.replication import become_leader, broadcast_append
@@ -33,6 +34,38 @@ def hup(core: Core, *, transfer: bool = False) -> None:
     campaign(core, pre_election=core.config.pre_vote and not transfer, transfer=transfer)
 
 
+def handle_peer_down(core: Core, peer: int) -> None:
+    """Start the pre-vote now if `peer`, whose process appears to have exited, is this follower's leader.
+
+    The report may be wrong. That is harmless, because nodes that still follow the leader ignore pre-votes, and a
+    pre-vote changes no term. Without pre-vote, or with lease-based reads, it would not be, so nothing happens.
+    """
+    config = core.config
+    if core.state != StateType.FOLLOWER or core.leader != peer:
+        return
+    if not config.pre_vote or not config.check_quorum or config.read_only == ReadOnlyOption.LEASE_BASED:
+        return
+    core.logger.info(f"{core.id:x} lost leader {peer:x} at term {core.term}: it refuses connections")
+    core.leader = NONE
+    if core.promotable() and not _has_unapplied_changes(core):
+        campaign(core, pre_election=True)
+        core.is_early_candidate = True
+
+
+def repeat_pre_votes(core: Core) -> None:
+    """Send the pre-vote again to the voters that have not responded, which may have lost the leader since."""
+    for voter in core.tracker.configuration.voters():
+        if voter != core.id and voter not in core.tracker.votes:
+            _request_pre_vote(core, voter)
+
+
+def _request_pre_vote(core: Core, voter: int) -> None:
+    log = core.log
+    core.send(
+        Message(MessageType.PRE_VOTE, voter, term=core.term + 1, index=log.last_index(), log_term=log.last_term())
+    )
+
+
 def _has_unapplied_changes(core: Core) -> bool:
     """Such a node may be about to learn that it is no voter, or that others are."""
     log = core.log
@@ -48,6 +81,8 @@ def campaign(core: Core, *, pre_election: bool, transfer: bool = False) -> None:
         request, response, term = MessageType.PRE_VOTE, MessageType.PRE_VOTE_RESPONSE, core.term + 1
     else:
         core.become_candidate()
+        if transfer:
+            core.transfer_term = core.term
         request, response, term = MessageType.VOTE, MessageType.VOTE_RESPONSE, core.term
     last_index, last_term = core.log.last_index(), core.log.last_term()
     for voter in core.tracker.configuration.voters():
@@ -64,6 +99,15 @@ def campaign(core: Core, *, pre_election: bool, transfer: bool = False) -> None:
 
 def handle_vote_request(core: Core, message: Message) -> None:
     """Grant or refuse a (pre-)vote. The message's term is the own one, or that of a pre-vote for a later one."""
+    if core.is_early_candidate and message.type == MessageType.PRE_VOTE and message.term == core.term + 1:
+        # All followers notice a dead leader at the same moment. To avoid a split vote, only the one with the most
+        # up-to-date log, and among those the lowest ID, remains a pre-candidate.
+        if (core.log.last_term(), core.log.last_index(), -core.id) > (message.log_term, message.index, -message.sender):
+            _request_pre_vote(core, message.sender)
+            return
+        core.become_follower(core.term, NONE)
+    if message.context == CAMPAIGN_TRANSFER:
+        core.transfer_term = message.term
     may_vote = (
         core.vote == message.sender
         or (core.vote == NONE and core.leader == NONE)

@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode.raft import membership, proposals
+from dualmode.raft import elections, membership, proposals
 from dualmode.raft.conf_change import AnyConfChange
 from dualmode.raft.config import Config
 from dualmode.raft.core import Core, RandomTimeout
@@ -138,6 +138,11 @@ class RawNode:
         """Index up to which applying has been acknowledged."""
         return self.core.log.applied
 
+    @property
+    def transfer_term(self) -> int:
+        """The latest term that is known to have begun with a leadership transfer, or 0."""
+        return self.core.transfer_term
+
     def status(self) -> Status:
         core = self.core
         leading = core.state == StateType.LEADER
@@ -213,6 +218,10 @@ class RawNode:
     def report_unreachable(self, peer: int) -> None:
         """The last message to `peer` could not be sent."""
         step(self.core, Message(MessageType.UNREACHABLE, sender=peer))
+
+    def report_down(self, peer: int) -> None:
+        """Report that the process of `peer` appears to have exited. If it is the leader, the pre-vote starts early."""
+        elections.handle_peer_down(self.core, peer)
 
     def report_snapshot(self, peer: int, ok: bool) -> None:
         """The snapshot for `peer` has been sent, or could not be. Must be called for every one."""

@@ -148,6 +148,8 @@ def _tick_others(core: Core) -> None:
     if core.promotable() and core.election_elapsed >= core.randomized_election_timeout:
         core.election_elapsed = 0
         elections.hup(core)
+    elif core.is_early_candidate:
+        elections.repeat_pre_votes(core)
 
 
 def _tick_leader(core: Core) -> None:

@@ -37,6 +37,7 @@ class Heard:
 
     messages: list[Message] = field(default_factory=list)
     unreachable: list[int] = field(default_factory=list)
+    down: list[int] = field(default_factory=list)
     returned: list[Message] = field(default_factory=list)
     snapshots: list[tuple[int, bool]] = field(default_factory=list)
     received: list[tuple[Message, bytes]] = field(default_factory=list)
@@ -51,6 +52,9 @@ class Heard:
 
     def report_unreachable(self, member_id: int) -> None:
         self.unreachable.append(member_id)
+
+    def report_down(self, member_id: int) -> None:
+        self.down.append(member_id)
 
     def return_proposal(self, message: Message) -> None:
         self.returned.append(message)

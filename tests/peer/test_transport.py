@@ -78,6 +78,27 @@ async def test_two_members_talk(tmp_path: Path) -> None:
         assert b.transport.peers[A].counters.received_bytes > 500
 
 
+async def test_a_peer_that_exits_is_reported_down_once(tmp_path: Path) -> None:
+    async with speaking(A, tmp_path) as a:
+        async with speaking(B, tmp_path) as b:
+            introduce(a, b)
+            await connected(a, b)
+            await check_talk(a, b)
+        await until(lambda: a.transport.peers[B]._failed_dials > 6 and a.heard.down)
+        assert a.heard.down == [B]
+
+
+async def test_a_peer_that_only_closes_its_streams_is_not_reported_down(tmp_path: Path) -> None:
+    async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
+        introduce(a, b)
+        await connected(a, b)
+        for connection in list(b.server.connections):
+            connection.cut()
+        await connected(a, b)
+        await check_talk(a, b)
+        assert a.heard.down == []
+
+
 async def test_all_kinds_arrive_in_the_order_of_their_stream(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)

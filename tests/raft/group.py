@@ -262,7 +262,9 @@ class Group:
         elif what == 6:
             self.change(member)
         else:
-            member.node.report_unreachable(self.random.choice(sorted(self.members)))
+            peer = self.random.choice(sorted(self.members))
+            member.node.report_unreachable(peer)
+            member.node.report_down(peer)
 
     def propose(self, member: Member) -> None:
         self.proposals += 1

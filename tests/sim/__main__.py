@@ -24,6 +24,8 @@ _TOLD = {
     "failed sync": "failed syncs",
     "full disk": "full disks",
     "partition": "partitions",
+    "flap": "link flaps",
+    "refused": "refused redials",
     "snapshot": "snapshots between members",
     "add done": "members added",
     "add refused": "additions refused",

@@ -29,6 +29,8 @@ class Accidents:
             "isolate one": self._isolate_one,
             "split": self._split,
             "one-way": self._one_way,
+            "flapping link": self._flapping_link,
+            "leader refuses all": self._leader_refuses_all,
             "bad weather": self._bad_weather,
             "slow disk": self._slow_disk,
             "stalled disk": self._stalled_disk,
@@ -139,6 +141,29 @@ class Accidents:
         if len(nodes) > 1:
             one, other = self._dice.sample(nodes, 2)
             self._cut_between([one], [other], is_one_way=True)
+
+    async def _flapping_link(self) -> None:
+        """Repeatedly break the link between the leader and one follower, to which it looks like a crash each time."""
+        leader = self._world.leader
+        others = [life.node.member_id for life in self._world.lives if life is not leader]
+        if leader is None or not others:
+            return
+        network, ends = self._world.network, (leader.node.member_id, self._dice.choice(others))
+        for _ in range(self._dice.randint(1, 6)):
+            self._world.trace.note("flap")
+            for one, other in (ends, ends[::-1]):
+                network.cut(one, other)
+                network.report_down(one, other)
+            await trio.sleep(self._dice.choice((0.01, 0.05, 0.3)))
+            for one, other in (ends, ends[::-1]):
+                network.restore(one, other)
+            await trio.sleep(self._dice.choice((0.01, 0.15)))
+
+    async def _leader_refuses_all(self) -> None:
+        """Isolate a live leader with a firewall that rejects connections, so that it is replaced while it serves."""
+        if (leader := self._world.leader) is not None:
+            self._world.network.process_exited(leader.node.member_id)
+            await self._isolate_leader()
 
     async def _bad_weather(self) -> None:
         network, dice = self._world.network, self._dice

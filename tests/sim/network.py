@@ -51,6 +51,31 @@ class Network:
         """Nothing gets from one to the other from now on."""
         self._cut[sender, to] = None
 
+    def restore(self, sender: int, to: int) -> None:
+        """Repair one direction of a link."""
+        if (sender, to) in self._cut:
+            del self._cut[sender, to]
+            self._healed_at[sender, to] = trio.current_time()
+
+    def report_down(self, observer: int, member_id: int) -> None:
+        """Let `observer` find, after a network delay, that `member_id` has closed its streams and refuses dials."""
+        life = self.lives.get(observer)
+
+        def report() -> None:
+            if life is not None and life.is_alive:
+                self.trace.note("refused", f"{observer & 0xFFFF:04x}>{member_id & 0xFFFF:04x}")
+                life.receiver.report_down(member_id)
+
+        # The end of a stream follows the messages on it, and the redial takes a round trip.
+        closed_at = max(trio.current_time() + self.delay(), self._last.get((member_id, observer), 0.0))
+        self.at(closed_at + 2 * self.delay(), report)
+
+    def process_exited(self, member_id: int) -> None:
+        """Close the sockets of a member whose machine is still up."""
+        for observer in self.lives:
+            if observer != member_id and (member_id, observer) not in self._cut:
+                self.report_down(observer, member_id)
+
     def heal(self) -> None:
         """All links work again."""
         for link in self._cut:

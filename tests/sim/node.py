@@ -188,16 +188,18 @@ class Life:
         self._be_gone()
         self.scope.cancel()
 
-    def _be_gone(self) -> None:
+    def _be_gone(self, is_power_cut: bool = False) -> None:
         if self.is_alive:
             self.is_alive = False
             del self.node.network.lives[self.node.member_id]
+            if not is_power_cut:
+                self.node.network.process_exited(self.node.member_id)
             for stream in list(self.streams):
                 stream.go()
 
     def crash(self, is_power_cut: bool) -> None:
         """What others hear from here on is nothing."""
-        self._be_gone()
+        self._be_gone(is_power_cut)
         self.has_crashed = True
         self.node.disk.crash(is_power_cut)
         self.scope.cancel()

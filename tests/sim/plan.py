@@ -21,6 +21,8 @@ ACCIDENTS = {
     "isolate one": 2,
     "split": 2,
     "one-way": 2,
+    "flapping link": 2,
+    "leader refuses all": 2,
     "bad weather": 3,
     "slow disk": 3,
     "stalled disk": 2,

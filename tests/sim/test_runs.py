@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from dualmode.member.state import requests
-from dualmode.raft import MessageType
+from dualmode.raft import Message, MessageType
 from dualmode.storage.backend import Backend
 from dualmode.storage.wal import tail
 from dualmode.storage.wal.segment_end import SegmentEnd
@@ -44,6 +44,30 @@ def test_a_seed_is_the_same_run_in_every_process(seed: int) -> None:
     ).stdout.splitlines()[-1]
     assert there == here
     assert run_seed(seed + 1).digest != here
+
+
+def steady(seed: int, accident: str) -> Plan:
+    """Return a plan in which nothing goes wrong except `accident`."""
+    network = {"loss": 0.0, "disorder": 0.0, "delay_seconds": 0.0005, "slow_syncs": 0.0}
+    return stormy(seed, accidents={accident: 1}, seconds=5.0, pre_vote=True, election_ticks=10, **network)
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
+    terms: set[int] = set()
+
+    def record_terms(world: World) -> None:
+        def on_sent(message: Message) -> None:
+            world.ledger.on_sent(message)
+            if message.type is MessageType.HEARTBEAT and not world.is_over.is_set():
+                terms.add(message.term)
+
+        world.network.on_sent = on_sent
+
+    outcome = run_plan(steady(seed, "flapping link"), prepare=record_terms)
+    assert outcome.fault is None, told(outcome)
+    assert outcome.counts["flap"]
+    assert len(terms) == 1
 
 
 # --- Broken on purpose ------------------------------------------------------------------------------------------------

@@ -93,6 +93,7 @@ class PeerMessages:
         self._held = HeldProposals(proposal_ticks)
         self._arrived: list[Message] = []
         self._reports: list[tuple[int, bool | None]] = []
+        self._down: list[int] = []
         self._peers = peers
         self._snapshots = snapshots
         #: Takes the entries of a proposal that did not reach the leader, and gives those that others have proposed.
@@ -104,7 +105,9 @@ class PeerMessages:
     @property
     def has_arrived(self) -> bool:
         """Whether `take_in` has something to do."""
-        return bool(self._arrived or self._reports) or (self._held.may_be_tried and self._node.leader != 0)
+        return bool(self._arrived or self._reports or self._down) or (
+            self._held.may_be_tried and self._node.leader != 0
+        )
 
     # --- What the transport calls -------------------------------------------------------------------------------
 
@@ -125,6 +128,12 @@ class PeerMessages:
     def report_unreachable(self, member_id: int) -> None:
         """Something for this peer could not be sent."""
         self._report(member_id, None)
+
+    def report_down(self, member_id: int) -> None:
+        """Report that a peer has closed its streams and refuses new connections."""
+        if member_id not in self._down:
+            self._down.append(member_id)
+        self._wake()
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
         """A snapshot was taken by this peer, or was not. Every one that Raft wanted sent ends with such a report."""
@@ -159,6 +168,8 @@ class PeerMessages:
                 node.report_unreachable(member_id)
             else:
                 node.report_snapshot(member_id, ok)
+        while self._down:  # After the messages, because the leader's last ones would undo the report.
+            node.report_down(self._down.pop())
 
     def tick(self) -> None:
         """Time has passed: an acknowledgement of before may have been lost, so it is given again."""

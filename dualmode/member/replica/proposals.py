@@ -30,7 +30,7 @@ PROPOSED_BYTES_PER_BATCH: Final = 4 * 1024 * 1024
 class Proposal:
     """One request on its way through the log. Plain and slotted: one is made for every write."""
 
-    __slots__ = ("caller", "data", "deadline", "kind", "reply", "request", "request_id", "term")
+    __slots__ = ("caller", "data", "deadline", "forwarded_term", "kind", "reply", "request", "request_id", "term")
 
     def __init__(
         self,
@@ -53,6 +53,8 @@ class Proposal:
         self.deadline = deadline
         #: Of its entry, once it has one; before, the only term in which it may be proposed (0: any).
         self.term = term
+        #: The term of the leader that it was last forwarded to.
+        self.forwarded_term = 0
 
 
 class IncomingProposals:
@@ -151,9 +153,10 @@ class WaitingProposals:
         by_index = self._by_index
         return [by_index.pop(index) for index in list(by_index) if index >= first_index]
 
-    def enter_forwarded(self, batch: list[Proposal]) -> None:
+    def enter_forwarded(self, term: int, batch: list[Proposal]) -> None:
         """A batch has been sent to the leader."""
         for proposal in batch:
+            proposal.forwarded_term = term
             self._forwarded[proposal.request_id] = proposal
 
     def take_forwarded(self, request_id: int) -> Proposal | None:
@@ -180,6 +183,18 @@ class WaitingProposals:
     def displaced(self, index: int) -> Proposal | None:
         """The proposal that stood at an index where another leader's entry was committed: it is lost."""
         return self._by_index.pop(index, None)
+
+    def take_abandoned(self, term: int, is_transfer: bool) -> list[Proposal]:
+        """Remove and return the proposals of earlier terms, once an entry of `term` has been applied.
+
+        Whatever the new leader inherited precedes that entry, so waiting longer is pointless. The exception is a
+        leadership transfer, after which the former leader passes forwarded proposals on to the new one.
+        """
+        by_index, forwarded = self._by_index, self._forwarded
+        found = [by_index.pop(index) for index, one in list(by_index.items()) if one.term < term]
+        if not is_transfer:
+            found += [forwarded.pop(key) for key, one in list(forwarded.items()) if one.forwarded_term < term]
+        return found
 
     def expired(self, now: float) -> Iterator[Proposal]:
         """Takes out those whose time is over. They may still be applied; nobody is told then."""

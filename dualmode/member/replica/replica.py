@@ -167,6 +167,7 @@ class Replica:
         self._is_running = False
         #: An exception from `_after_reads`, which the task raises.
         self._error: Exception | None = None
+        self._applied_term = store.applied_term
         self._client_switches = 0
         self._writes_until_alone = 0
         self._after_reads_callback: Callable[[], None] = self._after_reads
@@ -346,7 +347,7 @@ class Replica:
             else:
                 entries = [Entry(data=proposal.data) for proposal in batch]
                 node.step(Message(MessageType.PROPOSAL, sender=node.id, entries=entries))
-                pending.waiting.enter_forwarded(batch)
+                pending.waiting.enter_forwarded(node.term, batch)
         except ProposalDropped:
             pending.incoming.put_back(batch)
             self.leadership.refused()
@@ -444,8 +445,12 @@ class Replica:
         # After a restart, the commit index in the WAL may be lower than what was acknowledged. The first entry of the
         # new term brings it up to date.
         node, pending = self.node, self.pending
-        is_up_to_date = self.store.applied_term == node.term
-        pending.can_read_now = node.leader == node.id and is_up_to_date and self.has_sole_voter
+        term = self.store.applied_term
+        pending.can_read_now = node.leader == node.id and term == node.term and self.has_sole_voter
+        if term != self._applied_term:
+            self._applied_term = term
+            # Their outcome is unknown, so they get the error of a timeout, which clients do not retry.
+            pending.fail(pending.waiting.take_abandoned(term, node.transfer_term == term), errors.TIMEOUT_LEADER_FAIL)
         if self.leadership.look(pending.now):
             self.counters.leader_changes += self.leadership.leader != 0  # Losing a leader does not count as a change.
             pending.reads.ask_again()

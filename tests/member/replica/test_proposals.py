@@ -57,7 +57,7 @@ def test_what_was_sent_to_the_leader_is_found_by_its_id() -> None:
     waiting, one, two = WaitingProposals(), proposal(), proposal(20.0)
     one.request_id, two.request_id = 5, 6
     assert waiting.take_forwarded(5) is None
-    waiting.enter_forwarded([one, two])
+    waiting.enter_forwarded(1, [one, two])
     assert waiting.take_forwarded(6) is two
     assert waiting.take_forwarded(6) is None
     assert list(waiting.expired(15.0)) == [one]
