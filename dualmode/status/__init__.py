@@ -1,1 +1,1 @@
-"""/health, /livez, /readyz, /version and /metrics."""
+"""Monitoring endpoints (/health, /livez, /readyz, /version, /metrics) and the status page for browsers."""

@@ -1,4 +1,4 @@
-"""Decides: the answers of plain HTTP routes, in the words of Go's net/http, which etcd's monitors expect."""
+"""Responses of plain HTTP endpoints, formatted like those of Go's net/http, as etcd's monitoring tools expect."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from urllib.parse import parse_qs
 
 from dualmode.http.interface import Fields, Pairs, RequestHead
 
-#: Parameters in the query of a status page; more are not looked at.
+#: Maximum number of query parameters; a query with more is ignored.
 QUERY_FIELDS: Final = 64
 
 JSON: Final = "application/json"
@@ -19,7 +19,7 @@ _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """A whole answer; the engine adds content-length where HTTP wants it."""
+    """A complete HTTP response. The HTTP engine adds content-length where required."""
 
     status: int
     body: bytes
@@ -34,12 +34,12 @@ class Answer:
 
 
 def http_error(status: int, text: str, *more: tuple[bytes, bytes]) -> Answer:
-    """As http.Error: the text, a line end, and no guessing of types."""
+    """Return a plain-text error response like Go's `http.Error`, with `more` as additional headers."""
     return Answer(status, text.encode() + b"\n", TEXT, (_NO_SNIFFING, *more))
 
 
 def not_allowed(*methods: bytes) -> Answer:
-    """405, with what is allowed."""
+    """Return a 405 response that lists the allowed methods."""
     return http_error(405, "Method Not Allowed", (b"allow", b", ".join(methods)))
 
 
@@ -47,7 +47,7 @@ Query = Mapping[str, Sequence[str]]
 
 
 def query_of(head: RequestHead) -> Query:
-    """The query of a request target; more parameters than anybody needs are no query."""
+    """Parse the request's query string. Return an empty mapping if it has too many parameters."""
     text = head.path.partition(b"?")[2].decode("latin-1")
     try:
         return parse_qs(text, keep_blank_values=True, max_num_fields=QUERY_FIELDS)

@@ -1,9 +1,8 @@
-"""Does: the page at `/` for browsers: one file, with the style and the scripts in it that `browser/page.html` names.
-It is made when it is first asked for.
+"""The status page at `/`: `browser/page.html` with its style sheet and scripts inlined on first request.
 
-It asks the server through the JSON gateway, as any client does: there is no way around rights or guards. It holds its
-token in memory and sends it itself, so that no other site's page can use it, and its content policy lets it speak with
-nobody but this server.
+The page uses the JSON gateway like any client, so it cannot bypass permissions or proxy guards. It keeps its token in
+memory rather than in a cookie, so other sites cannot use it, and its content security policy allows connections only to
+this server.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _SCRIPT: Final = re.compile(r'<script src="([\w/]+\.js)"></script>')
 
 @cache
 def browser_page(mode: str, may_write: bool) -> Answer:
-    """`mode` is "member" or "proxy"; `may_write` shows what changes keys."""
+    """Build the page for `mode` ("member" or "proxy"). `may_write` shows the controls that change keys."""
     folder = Path(__file__).with_name("browser")
     page = (folder / "page.html").read_text(encoding="utf-8")
     style = (folder / "page.css").read_text(encoding="utf-8")
@@ -57,12 +56,12 @@ def _hash_of(text: str) -> str:
 
 
 def wants_page(head: RequestHead) -> bool:
-    """Browsers say that they take HTML. Programs that ask for `/` without wanting any get what they always got."""
+    """Return whether the request accepts HTML, as a browser's does. Other requests for `/` are routed normally."""
     return head.method in (b"GET", b"HEAD") and b"text/html" in (head.get(b"accept") or b"")
 
 
 class BrowserPageRoute:
-    """The Route of `/`: the page for those who want one, `otherwise` for the rest."""
+    """The route for `/`, which serves the status page to browsers and passes other requests to `otherwise`."""
 
     def __init__(self, mode: str, may_write: bool, otherwise: Route) -> None:
         self._mode = mode

@@ -1,4 +1,4 @@
-"""Does: pages in JSON for those who may ask: the same callers, tokens and refusals as in the JSON gateway."""
+"""JSON endpoints that require authorisation, with the same credentials and errors as the JSON gateway."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ from dualmode.status.answers import JSON, Answer, not_allowed
 
 @dataclass(frozen=True, slots=True)
 class PageCall:
-    """Who asks for a page, as a service's rules see it."""
+    """The metadata and peer identity of a request, in the form that authorisation checks expect."""
 
     metadata: Metadata
     peer: PeerIdentity
 
 
 class CallerPageRoute:
-    """The Route of one page. `check` raises `RpcError` for who may not read it."""
+    """A GET route that returns JSON. `check` raises RpcError if the caller may not read it."""
 
     body_limit = 0
 
@@ -52,5 +52,5 @@ class CallerPageRoute:
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """A body says nothing here."""
+        """Serve the request, ignoring its body."""
         self.serve(link, stream_id, head, b"")

@@ -1,4 +1,4 @@
-"""Decides: /livez and /readyz: named checks, each with a page of its own, in the form of Kubernetes' own probes."""
+"""The /livez and /readyz endpoints: named checks in the style of Kubernetes' probes, each with its own subpath."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.status.answers import TEXT, Answer, Query, http_error
 from dualmode.status.facts import ServerFacts
 from dualmode.status.prometheus_text import Labels
 
-#: "" when all is well, else what is wrong.
+#: A check returns "" if it passes, or else the reason for the failure.
 Check = Callable[[], Awaitable[str]]
 Page = Callable[[Query], Awaitable[Answer]]
 
@@ -19,7 +19,7 @@ _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
 def render(results: dict[str, str], is_verbose: bool) -> Answer:
-    """`results`: name -> "" or the fault. A failure shows every line, whoever asked for what."""
+    """Format the results of checks, by name. Each check is listed if any failed or `is_verbose` is true."""
     lines = [f"[-]{name} failed: {fault}\n" if fault else f"[+]{name} ok\n" for name, fault in results.items()]
     if any(results.values()):
         return http_error(503, "".join(lines))
@@ -28,7 +28,7 @@ def render(results: dict[str, str], is_verbose: bool) -> Answer:
 
 
 class HealthChecks:
-    """The checks of one server, and how they went (for `etcd_server_healthcheck...`)."""
+    """The liveness and readiness checks of one server, with their results for the metrics."""
 
     def __init__(self, facts: ServerFacts) -> None:
         self._facts = facts
@@ -42,9 +42,9 @@ class HealthChecks:
                 "non_learner": self._non_learner,
             },
         }
-        #: (type, name) -> 1 when the last result was good, else 0.
+        #: By (type, name): 1 if the last check passed, else 0.
         self.last: dict[Labels, int] = {}
-        #: (type, name, "success" or "error") -> how often.
+        #: By (type, name, "success" or "error"): the number of such results.
         self.totals: dict[Labels, int] = {}
         for kind, checks in self._checks.items():
             for name in checks:
@@ -52,7 +52,7 @@ class HealthChecks:
                 self.totals[kind, name, "success"] = self.totals[kind, name, "error"] = 0
 
     def pages(self) -> dict[str, Page]:
-        """Every path and what answers there."""
+        """Return the handler of each path."""
         pages: dict[str, Page] = {}
         for kind, checks in self._checks.items():
             pages[f"/{kind}"] = partial(self._all, kind)
@@ -61,7 +61,7 @@ class HealthChecks:
         return pages
 
     async def _all(self, kind: str, query: Query) -> Answer:
-        """`exclude=NAME` (repeatable) leaves checks out, unknown names included; `verbose` lists what was checked."""
+        """Run all checks of `kind` except those named by `exclude` parameters. `verbose` lists the results."""
         names = [name for name in self._checks[kind] if name not in query.get("exclude", ())]
         return render({name: await self._run(kind, name) for name in names}, "verbose" in query)
 

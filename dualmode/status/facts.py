@@ -1,4 +1,4 @@
-"""Decides: what the status routes ask of a server, member or proxy."""
+"""The interface through which the monitoring endpoints inspect a member or a proxy."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from typing import Any, Protocol
 
 @dataclass(frozen=True, slots=True)
 class Versions:
-    """What /version says. A cluster version that is not agreed on yet is None."""
+    """The versions reported by /version. `cluster` is None until the cluster has agreed on one."""
 
     server: str
     cluster: str | None
     storage: str | None
-    #: Our own, beside the one we answer as.
+    #: dualmode's own version, as opposed to the etcd version in `server`.
     own: str
 
 
 class ServerFacts(Protocol):
-    """Cheap to read at any time, but for the two reads."""
+    """A server's state. The properties are cheap to read at any time; the two read methods may wait."""
 
     @property
     def has_leader(self) -> bool: ...
@@ -29,17 +29,17 @@ class ServerFacts(Protocol):
 
     @property
     def alarms(self) -> Sequence[str]:
-        """Names of the alarms raised now, of any member: "NOSPACE", "CORRUPT"."""
+        """The names of the active alarms of all members, such as "NOSPACE"."""
 
     @property
     def versions(self) -> Versions: ...
 
     @property
     def raft_status(self) -> Mapping[str, Any]:
-        """For /debug/vars: what can be said in JSON."""
+        """The Raft status for /debug/vars, as JSON-compatible values."""
 
     async def linearizable_read(self) -> None:
-        """A read that the cluster confirms; the server's own request timeout holds. Raises `RpcError`."""
+        """Perform a linearizable read within the server's request timeout. Raises RpcError if it fails."""
 
     async def serializable_read(self) -> None:
-        """A read of this server's own store. Raises `RpcError`."""
+        """Read from the local store. Raises RpcError if that fails."""

@@ -1,4 +1,4 @@
-"""Decides: /health, the older of etcd's two health pages: one word, and since 3.5 the reason."""
+"""The /health endpoint, which predates /livez and /readyz and reports one result with its reason."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.status.facts import ServerFacts
 
 
 def fault(facts: ServerFacts, excluded_alarms: Collection[str], is_serializable: bool) -> str:
-    """What can be told without asking the store; "" for nothing."""
+    """Return the reason for being unhealthy that is evident without a read, or "" if there is none."""
     for alarm in facts.alarms:
         if alarm not in excluded_alarms:
             return f"ALARM {alarm}"
@@ -21,7 +21,7 @@ def fault(facts: ServerFacts, excluded_alarms: Collection[str], is_serializable:
 
 
 class HealthPage:
-    """Counts as etcd does: `etcd_server_health_success` and `_failures`."""
+    """The /health handler, with the counts for `etcd_server_health_success` and `etcd_server_health_failures`."""
 
     def __init__(self, facts: ServerFacts) -> None:
         self._facts = facts
@@ -29,7 +29,7 @@ class HealthPage:
         self.failures = 0
 
     async def answer(self, query: Query) -> Answer:
-        """`exclude=ALARM` (repeatable) overlooks alarms; `serializable=true` asks this server alone."""
+        """Check health. `exclude=ALARM` ignores an alarm, and `serializable=true` checks only the local server."""
         is_serializable = query.get("serializable", [""])[0] == "true"
         reason = fault(self._facts, query.get("exclude", ()), is_serializable)
         if not reason:

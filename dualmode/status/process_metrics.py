@@ -1,4 +1,4 @@
-"""Does: what the operating system knows of this process, as prometheus-client collects it, and etcd's two names."""
+"""Process metrics: prometheus-client's standard collectors, and etcd's file descriptor gauges."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def process_page() -> MetricsPage:
-    """A metrics page that has the process on it; who serves binds the rest."""
+    """Return a metrics endpoint with the process metrics bound. The server binds the others."""
     metrics = MetricsPage(ProcessPage().render)
     metrics.look_first(partial(import_in_thread, "prometheus_client"))
     metrics.bind(process_bindings())
@@ -24,7 +24,7 @@ def process_page() -> MetricsPage:
 
 
 def process_bindings() -> Bindings:
-    """Descriptors under etcd's names."""
+    """Return the file descriptor metrics under etcd's names."""
     return {
         "os_fd_used": platform.open_descriptor_count,
         "os_fd_limit": lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
@@ -32,13 +32,13 @@ def process_bindings() -> Bindings:
 
 
 class ProcessPage:
-    """process_* and python_*, in the text format. From a registry of its own: the default one is for who embeds us."""
+    """The process_* and python_* metrics, in a private registry that leaves the default one to the host program."""
 
     def __init__(self) -> None:
         self._registry: CollectorRegistry | None = None
 
     def render(self) -> str:
-        from prometheus_client import generate_latest  # for the first scrape, not for the start
+        from prometheus_client import generate_latest  # deferred until the first scrape
 
         if self._registry is None:
             self._registry = _process_registry()

@@ -1,8 +1,7 @@
-"""Decides: Prometheus' text format (0.0.4) from plain numbers.
+"""Rendering of metrics in Prometheus' text format (0.0.4).
 
-prometheus-client writes it too, but takes some 10 microseconds a sample: over the thousand samples of the gRPC
-counters alone that would hold the loop for 10 ms at every scrape. It also cannot say etcd's counters that do not end in
-`_total`.
+prometheus-client takes about 10 microseconds per sample, so the gRPC counters alone would block the event loop for 10
+ms per scrape. It also cannot produce etcd's counter names that do not end in `_total`.
 """
 
 from __future__ import annotations
@@ -15,13 +14,13 @@ from dualmode.runtime.metrics import Histogram
 
 Number = int | float
 Labels = tuple[str, ...]
-#: One sample, or one for each tuple of label values.
+#: A single sample, or a sample for each tuple of label values.
 Value = Number | Histogram | Mapping[Labels, Number] | Mapping[Labels, Histogram]
 
 
 @dataclass(frozen=True, slots=True)
 class Family:
-    """One metric: its name, "counter", "gauge" or "histogram", what it means, and the names of its labels."""
+    """A metric's name, type ("counter", "gauge" or "histogram"), description and label names."""
 
     name: str
     kind: str
@@ -30,12 +29,12 @@ class Family:
 
     @property
     def order(self) -> tuple[int, ...]:
-        """Places of the labels by name: so Go's library writes them, and people search for what it writes."""
+        """The labels' indexes sorted by name. Go's client writes them in that order, and scripts match its output."""
         return tuple(sorted(range(len(self.labels)), key=self.labels.__getitem__))
 
 
 def number_text(value: Number) -> str:
-    """Whole numbers plainly, as Go prints them up to 21 digits."""
+    """Format a number as Go does: integral values below 1e21 have no decimal point or exponent."""
     if isinstance(value, int):
         return str(value)
     if math.isnan(value):
@@ -46,7 +45,7 @@ def number_text(value: Number) -> str:
 
 
 def label_text(names: Iterable[str], values: Iterable[str]) -> str:
-    """`{name="value",...}`, or nothing."""
+    """Format labels as `{name="value",...}`, or return "" if there are none."""
     pairs = [f'{name}="{_escaped(value)}"' for name, value in zip(names, values, strict=True)]
     return "{" + ",".join(pairs) + "}" if pairs else ""
 
@@ -56,7 +55,7 @@ def _escaped(text: str) -> str:
 
 
 def render(family: Family, value: Value) -> str:
-    """The family with all its samples, sorted by nothing: their order is the mapping's."""
+    """Format a metric family with its HELP and TYPE lines and its samples, in the order of `value`."""
     lines = [f"# HELP {family.name} {family.help}", f"# TYPE {family.name} {family.kind}"]
     samples = value.items() if isinstance(value, Mapping) else [((), value)]
     order = family.order

@@ -1,26 +1,26 @@
-"""Does: plain HTTP routes of the client and the metrics listeners: /version, /health, /livez, /readyz, /metrics,
-/debug/vars. A path that is none of them is the mux's 404."""
+"""Routes of the monitoring endpoints: /version, /health, /livez, /readyz, /metrics and /debug/vars."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+import json
+import resource
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from typing import Any
 
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Route, Sink
-from dualmode.status.answers import Answer, Query, not_allowed, query_of
+from dualmode.status.answers import JSON, Answer, Query, not_allowed, query_of
 from dualmode.status.checks import HealthChecks
-from dualmode.status.debug_vars import debug_vars
-from dualmode.status.facts import ServerFacts
+from dualmode.status.facts import ServerFacts, Versions
 from dualmode.status.health import HealthPage
 from dualmode.status.metrics import MetricsPage
-from dualmode.status.version import version
 
 _GET = (b"GET",)
 _ANY_READ = (b"GET", b"HEAD")
 
 
 class PageRoute:
-    """The Route of one page that is made at once. Only the methods given are served."""
+    """A route whose response is computed immediately. Other HTTP methods than `methods` get status 405."""
 
     body_limit = 0
 
@@ -30,16 +30,16 @@ class PageRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         answer = self._page() if head.method in self._methods else not_allowed(*self._methods)
-        link.respond(stream_id, answer.head, answer.body)  # of which the engine leaves out the body for HEAD
+        link.respond(stream_id, answer.head, answer.body)  # the engine omits the body for HEAD
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """A body says nothing here."""
+        """Serve the request, ignoring its body."""
         self.serve(link, stream_id, head, b"")
 
 
 class AwaitedPageRoute:
-    """The Route of a page that has to ask the store or the cluster first."""
+    """A route whose response is computed in a task, because it queries the store or the cluster."""
 
     body_limit = 0
 
@@ -61,12 +61,12 @@ class AwaitedPageRoute:
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """A body says nothing here."""
+        """Serve the request, ignoring its body."""
         self.serve(link, stream_id, head, b"")
 
 
 class StatusRoutes:
-    """All routes of one server. Its counters are for the metrics page."""
+    """The monitoring routes of one server. Also binds the health checks' counters to `metrics`."""
 
     def __init__(self, facts: ServerFacts, metrics: MetricsPage, command_line: list[str]) -> None:
         self.health = HealthPage(facts)
@@ -84,16 +84,16 @@ class StatusRoutes:
         )
 
     def client(self) -> dict[bytes, Route]:
-        """Exact paths of the client listener."""
+        """Return the routes for client listeners, by exact path."""
         facts = self._facts
         return {
-            b"/version": PageRoute(lambda: version(facts.versions)),
-            b"/debug/vars": PageRoute(lambda: debug_vars(self._command_line, facts.raft_status)),
+            b"/version": PageRoute(lambda: _version(facts.versions)),
+            b"/debug/vars": PageRoute(lambda: _debug_vars(self._command_line, facts.raft_status)),
             **self.monitoring(),
         }
 
     def monitoring(self) -> dict[bytes, Route]:
-        """Exact paths of listeners that serve metrics only (`--listen-metrics-urls`)."""
+        """Return the routes for `--listen-metrics-urls` listeners, by exact path."""
         routes: dict[bytes, Route] = {
             b"/metrics": AwaitedPageRoute(self._metrics.awaited_answer, _ANY_READ),
             b"/health": AwaitedPageRoute(self.health.answer),
@@ -101,3 +101,26 @@ class StatusRoutes:
         for path, page in self.checks.pages().items():
             routes[path.encode()] = AwaitedPageRoute(page)
         return routes
+
+
+def _version(versions: Versions) -> Answer:
+    """Return the /version response: etcd's three fields, which clients use to detect features, and dualmode's own."""
+    body = {
+        "etcdserver": versions.server,
+        "etcdcluster": versions.cluster or "not_decided",
+        "storage": versions.storage or "unknown",
+        "dualmode": versions.own,
+    }
+    return Answer(200, json.dumps(body, separators=(",", ":")).encode(), JSON)
+
+
+def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> Answer:
+    """Return the /debug/vars response, a subset of Go's expvar: command line, descriptor limit, memory, Raft status."""
+    usage = resource.getrusage(resource.RUSAGE_SELF)
+    body = {
+        "cmdline": list(command_line),
+        "file_descriptor_limit": resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+        "memstats": {"MaxResidentKiB": usage.ru_maxrss},
+        "raft.status": dict(raft_status),
+    }
+    return Answer(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")

@@ -1,4 +1,4 @@
-"""Decides: the counters of a method table under the names of go-grpc-prometheus, all of them from the start."""
+"""Per-method gRPC counters under go-grpc-prometheus' names, exported from start-up even while zero."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from dualmode.rpc.counters import MethodCounters
 from dualmode.rpc.method_table import MethodTable
 from dualmode.status.prometheus_text import Labels, Value
 
-#: What binds a metric's name to its numbers.
+#: Metric names, each with a function that returns its current value.
 Bindings = dict[str, Callable[[], Value]]
 
 
 def rpc_bindings(table: MethodTable) -> Bindings:
-    """The families of a server's methods."""
+    """Return the gRPC metrics of the methods in `table`."""
     rows: list[tuple[Labels, MethodCounters]] = [
         ((entry.method.kind.value, entry.method.service, entry.method.name), entry.counters)
         for entry in table.entries.values()

@@ -1,13 +1,13 @@
 "use strict";
-// Keeps the page up to date: the cluster and the keys are looked at in rounds of their own, so that neither waits for the
-// other. Nothing is asked while nobody looks.
+// Keeps the page up to date. The cluster and the keys are polled in separate loops, so that neither delays the other.
+// Polling stops while the tab is hidden.
 
 const EVERY_MILLISECONDS = 800;
 
-const tell = text => { byId("notice").textContent = text; };
-addEventListener("unhandledrejection", event => tell(`${capital(event.reason.message)}.`)); // of what a button began
+const notify = text => { byId("notice").textContent = text; };
+addEventListener("unhandledrejection", event => notify(`${capital(event.reason.message)}.`)); // errors from button handlers
 
-// Who rests is woken when somebody looks again.
+// Sleeping loops are woken when the tab's visibility changes.
 const resting = new Set();
 const rest = () => new Promise(done => {
   const wake = () => { resting.delete(wake); done(); };
@@ -16,12 +16,12 @@ const rest = () => new Promise(done => {
 });
 document.addEventListener("visibilitychange", () => { for (const wake of resting) wake(); });
 
-// Again and again, never twice at a time.
-async function repeat(round, onFault) {
+// Run `round` repeatedly, never concurrently with itself.
+async function repeat(round, onError) {
   for (;;) {
     if (!document.hidden && byId("sign-in").hidden) {
       const { token } = session;
-      await round().catch(error => { if (token === session.token) needsSignIn(error) ? askWho() : onFault(error); });
+      await round().catch(error => { if (token === session.token) needsSignIn(error) ? showSignIn() : onError(error); });
     }
     await rest();
   }
@@ -34,7 +34,7 @@ function nameServer(name, isGood) {
 
 async function roundOfCluster() {
   if (isProxy) await showEndpoints();
-  const cluster = await lookAtCluster(), health = healthOf(cluster), own = cluster.members.find(member => member.id === cluster.member_id);
+  const cluster = await fetchCluster(), health = healthOf(cluster), own = cluster.members.find(member => member.id === cluster.member_id);
   document.body.classList.remove("stale");
   session.isSerializable = health.isStuck || own?.role === "learner";
   nameServer(isProxy ? "proxy" : own?.name ?? "", health.isGood);
@@ -43,13 +43,13 @@ async function roundOfCluster() {
   charts.add(cluster);
 }
 
-function onFaultOfCluster(error) {
-  const name = byId("name").textContent || "this server", isSilent = error instanceof NoAnswer;
+function onClusterError(error) {
+  const name = byId("name").textContent || "this server", isSilent = error instanceof NoResponse;
   document.body.classList.add("stale");
   nameServer(name, false);
-  const silent = `${capital(name)} does not answer at ${location.host}: is its process running, and can you reach it?`;
-  const note = isSilent ? silent : isProxy ? `No member answers behind this proxy: ${error.message}.` : `${capital(error.message)}.`;
-  showHealth({ word: isSilent ? `no answer from ${name}` : "no answer from a member", notes: [[`${note} What you see here is as it was. The page goes on trying.`]] });
+  const silent = `${capital(name)} is not responding at ${location.host}. Check that it is running and reachable.`;
+  const note = isSilent ? silent : isProxy ? `No member behind this proxy is responding: ${error.message}.` : `${capital(error.message)}.`;
+  showHealth({ word: isSilent ? `no response from ${name}` : "no response from a member", notes: [[`${note} The data shown may be out of date. Retrying automatically.`]] });
 }
 
 async function roundOfKeys() {
@@ -68,12 +68,12 @@ function showEmptiness() {
   const isEmpty = !tree.root.items.size, isDefault = /^http:..(127.0.0.1|localhost):2379$/.test(location.origin);
   byId("empty").hidden = !isEmpty;
   if (!isEmpty || byId("empty").textContent) return;
-  byId("empty").append(...(access.intervals.length ? ["Nothing is here yet. Put the first key: ", element("code", {}, `dualmode ctl ${isDefault ? "" : `--endpoints ${location.origin} `}put hello world`)] : ["Your roles allow no keys."]));
+  byId("empty").append(...(access.intervals.length ? ["There are no keys yet. Create one with: ", element("code", {}, `dualmode ctl ${isDefault ? "" : `--endpoints ${location.origin} `}put hello world`)] : ["Your roles do not grant access to any keys."]));
 }
 
 // --- Signing in ---------------------------------------------------------------------------------------------------
 
-function askWho() {
+function showSignIn() {
   byId("sign-in").hidden = false;
   byId("main").hidden = true;
   byId("health").textContent = "sign in to see the keys";
@@ -96,5 +96,5 @@ byId("sign-in").querySelector("form").onsubmit = async event => {
   } catch (error) { alert.textContent = capital(error.message); }
 };
 
-repeat(roundOfCluster, onFaultOfCluster);
-repeat(roundOfKeys, () => {}); // the other round tells it
+repeat(roundOfCluster, onClusterError);
+repeat(roundOfKeys, () => {}); // the cluster loop reports errors

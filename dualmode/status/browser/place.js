@@ -1,6 +1,5 @@
 "use strict";
-// Where the reader is: the key or folder that is chosen. It stands in the page's address, so that it can be sent to
-// somebody, and the browser's Back leads to the one before.
+// The selected key or folder. It is stored in the URL fragment, so that links and the browser's Back button work.
 
 const details = byId("value");
 let panel = null;
@@ -9,17 +8,17 @@ async function choose(key, isFolder) {
   const hash = `#${isFolder ? "folder" : "key"}=${toAddress(key)}`;
   if (location.hash !== hash) history.pushState(null, "", hash);
   tree.choose(key, isFolder);
-  tell("");
+  notify("");
   await showPanel(key, isFolder);
-  if (!isFolder && matchMedia("(max-width: 700px)").matches) details.scrollIntoView({ block: "start" }); // it stands below the tree
+  if (!isFolder && matchMedia("(max-width: 700px)").matches) details.scrollIntoView({ block: "start" }); // on narrow screens the panel is below the tree
 }
 
-// The former panel stays until the next one has something to show.
+// The previous panel stays visible until the new one has loaded.
 async function showPanel(key, isFolder) {
   panel?.leave();
   details.setAttribute("aria-busy", "true");
   const opened = panel = isFolder ? new FolderPanel(key) : new KeyPanel(key);
-  try { await askAll(opened.questions()); } catch (error) { opened.place.append(element("p", { className: "bad" }, capital(error.message) + ".")); }
+  try { await runQueries(opened.queries()); } catch (error) { opened.place.append(element("p", { className: "bad" }, capital(error.message) + ".")); }
   if (opened !== panel) return;
   details.replaceChildren(opened.place);
   details.removeAttribute("aria-busy");
@@ -34,4 +33,4 @@ async function readAddress() {
 
 byId("all").onclick = () => choose("", true);
 addEventListener("popstate", readAddress);
-follow(() => panel?.questions() ?? []);
+follow(() => panel?.queries() ?? []);

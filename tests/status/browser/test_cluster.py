@@ -26,16 +26,20 @@ def test_a_hung_member_a_dead_one_and_no_majority(browser: Screen, cluster: dual
     browser.open(leader.url)
     browser.until("#health", "healthy")
     browser.until("#members", "leader", "up to date")
-    assert browser.run("return EVERY_MILLISECONDS / 1000 + LOOK_SECONDS") < 3, "until the next look, and while it lasts"
+    assert browser.run("return EVERY_MILLISECONDS / 1000 + STATUS_TIMEOUT_SECONDS") < 3, (
+        "until the next look, and while it lasts"
+    )
     first.freeze()
-    browser.until("#health", f"no answer from {first.name}")
-    browser.until("#alarms", f"{first.name} does not answer", "can lose no more", "--replace-lost-member")
+    browser.until("#health", f"no response from {first.name}")
+    browser.until(
+        "#alarms", f"{first.name} is not responding", "cannot tolerate another failure", "--replace-lost-member"
+    )
     second.kill()
-    browser.until("#health", "nothing can be written")
+    browser.until("#health", "writes are unavailable")
     browser.until("#alarms", first.name, second.name, "2 of 3 members are needed")
     browser.until("#tree", "")
     first.thaw()
-    browser.until("#health", f"no answer from {second.name}")
+    browser.until("#health", f"no response from {second.name}")
     second.start()
     browser.until("#health", "healthy")
     assert not browser.text("#alarms")
@@ -48,7 +52,7 @@ def test_an_alarm_says_what_to_do(browser: Screen, cluster: dualmode.Cluster) ->
     httpx.post(f"{member.url}/v3/maintenance/alarm", json=alarm | {"action": "ACTIVATE"}).raise_for_status()
     browser.open(member.url)
     browser.until("#health", "alarm")
-    browser.until("#alarms", f"{member.name} has no space left", "dualmode ctl alarm disarm")
+    browser.until("#alarms", f"{member.name} has reached its storage quota", "dualmode ctl alarm disarm")
     httpx.post(f"{member.url}/v3/maintenance/alarm", json=alarm | {"action": "DEACTIVATE"}).raise_for_status()
     browser.until("#health", "healthy")
 
@@ -56,7 +60,7 @@ def test_an_alarm_says_what_to_do(browser: Screen, cluster: dualmode.Cluster) ->
 def test_a_standby_of_a_proxy_is_no_fault(browser: Screen, cluster: dualmode.Cluster, tmp_path: Path) -> None:
     with start_proxy(tmp_path, ",".join(cluster.endpoints)) as proxy:
         browser.open(proxy.url)
-        assert "set aside" not in browser.until("#endpoints", "in use", "standby")
+        assert "unavailable" not in browser.until("#endpoints", "in use", "standby")
         browser.until("#health", "healthy")
         assert not browser.driver.find_elements("css selector", "#endpoints .bad")
 
@@ -67,8 +71,8 @@ def test_a_proxy_that_has_lost_all_members(browser: Screen, tmp_path: Path) -> N
         browser.until("#health", "healthy")
         assert browser.driver.title == "proxy | dualmode"
         member.kill()
-        browser.until("#health", "no answer from a member")
-        browser.until("#endpoints", "set aside", member.url)
+        browser.until("#health", "no response from a member")
+        browser.until("#endpoints", "unavailable", member.url)
 
 
 @pytest.mark.parametrize("flags", [("--proxy=readonly",), ("--namespace=inner/",)])

@@ -34,7 +34,7 @@ def test_text_is_found_in_names_and_values(screen: Screen, member: dualmode.Memb
     screen.until("#value pre", "by its name")
     screen.press("Back to the tree")
     screen.press("b/", "#tree")
-    screen.press("Find in it", "#value")
+    screen.press("Search this folder", "#value")
     screen.fill("#find input", "NEEDLE")
     screen.press("Find")
     assert "a/1" not in screen.until("#found", "2 keys found.")
@@ -56,7 +56,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.press("Rename", "#value")
     screen.fill("dialog input", "a/")
     screen.press("Rename", "dialog")
-    screen.until("dialog", "its new name is taken")
+    screen.until("dialog", "its new name already exists")
     screen.fill("dialog input", "c/")
     screen.press("Rename", "dialog")
     screen.until("#value", "c/", "130 keys")
@@ -65,7 +65,7 @@ def test_a_folder_is_copied_renamed_and_deleted(screen: Screen, member: dualmode
     screen.until("dialog", "Delete 130 keys in c/?", "c/000", "and 125 more")
     client.put("c/005", "changed meanwhile")
     screen.press("Delete 130 keys", "dialog")
-    screen.until("dialog", "Not deleted: some of them have changed")
+    screen.until("dialog", "Not deleted: some keys have changed")
     screen.press("Cancel", "dialog")
     screen.press("Delete", "#value")
     screen.press("Delete 130 keys", "dialog")
@@ -93,13 +93,13 @@ def test_a_folder_goes_into_a_file_and_comes_back(screen: Screen, member: dualmo
     assert {"key": "a/bytes", "value_base64": "AP8="} in json.loads(file.read_text())["keys"]
     client.delete("a/text")
     client.put("a/bytes", "changed")
-    for existing, bytes_ in (("leave them as they are", b"changed"), ("write over them", b"\x00\xff")):
+    for existing, bytes_ in (("skip", b"changed"), ("overwrite", b"\x00\xff")):
         screen.press("Import", "#value")
         screen.element("dialog input[type=file]").send_keys(str(file))
         screen.choose("dialog select", existing)
         screen.press("Import", "dialog")
         screen.until("#notice", "written")
-        screen.until("body", without="Keys that are there already")
+        screen.until("body", without="Existing keys")
         assert contents(client) == {
             key.encode(): value for key, value in (pairs | {"a/bytes": bytes_, "b": b"not in it"}).items()
         }
@@ -155,5 +155,5 @@ def test_what_is_no_text_is_not_imported(
 ) -> None:
     for value in ({"value": {"port": 80}}, {"value": 12345678901234567890}, {}):
         imported(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
-        screen.until("dialog [role=alert]", "no keys in a form that is known")
+        screen.until("dialog [role=alert]", "not in a supported format")
         assert contents(client) == {}

@@ -58,7 +58,7 @@ def test_users_see_what_their_roles_allow(screen: Screen, member: dualmode.Membe
     screen.press("1", "#tree")
     screen.until("#value pre", "v")
     sign_in(screen, member.url, "nobody")
-    screen.until("#empty", "Your roles allow no keys.")
+    screen.until("#empty", "Your roles do not grant access to any keys.")
     sign_in(screen, member.url, "admin")
     screen.until("#tree", "secret/")
 
@@ -70,7 +70,7 @@ def test_who_watches_what_and_who_may(screen: Screen, member: dualmode.Member) -
         screen.press("open/", "#tree")
         screen.press("a/", "#tree")
         screen.press("1", "#tree")
-        screen.press("Who watches it")
+        screen.press("Watchers")
         screen.until("#watches", "open/*", "reader")
     screen.element("#accounts summary").click()
-    screen.until("#accounts", "Users must sign in", "readers", "read open/*", "read apple to cz", "everything")
+    screen.until("#accounts", "Authentication is enabled", "readers", "read open/*", "read apple to cz", "everything")

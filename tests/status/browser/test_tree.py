@@ -18,7 +18,7 @@ def put_many(client: Client, *keys: str) -> None:
 
 def test_keys_appear_by_themselves_and_stay_text(screen: Screen, member: dualmode.Member, client: Client) -> None:
     screen.open(member.url)
-    screen.until("#empty", "Nothing is here yet")
+    screen.until("#empty", "There are no keys yet")
     screen.until("#health", "healthy")
     client.put(b"a/<b>", b"<script>document.title = 'taken over'</script>")
     screen.press("a/", "#tree")

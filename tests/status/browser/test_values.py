@@ -105,8 +105,8 @@ def test_it_follows_the_key_through_a_restart(browser: Screen) -> None:
         browser.open(f"{member.url}/#key=k")
         browser.until("#value pre", "old")
         member.kill()
-        browser.until("#health", "no answer from m1")
-        browser.until("#alarms", "is its process running")
+        browser.until("#health", "no response from m1")
+        browser.until("#alarms", "Check that it is running")
         member.start()
         with member.client() as client:
             client.put("k", "new")
@@ -125,7 +125,7 @@ def test_an_old_version_stays_while_it_is_read_and_can_be_brought_back(
         client.put("k", f"v{number}\nsame")
     screen.open(f"{member.url}/#key=k")
     screen.press("version 1", "#value ol")
-    screen.until("#value", "An old version", "v1")
+    screen.until("#value", "This is an old version", "v1")
     client.put("k", "v4\nsame")
     screen.until("#value ol", "version 4")
     assert "v1" in screen.text("#value pre")
@@ -158,7 +158,7 @@ def test_what_is_compacted_is_said_to_be(screen: Screen, member: dualmode.Member
         client.put("k", str(number))
     client.compact(client.status().revision)
     screen.open(f"{member.url}/#key=k")
-    screen.until("#value", "What was before is compacted")
+    screen.until("#value", "Earlier versions have been compacted")
     screen.open(f"{member.url}/#key=never-there")
     screen.until("#value", "There is no such key")
 
@@ -201,9 +201,9 @@ def test_what_was_typed_outlives_a_conflict(screen: Screen, member: dualmode.Mem
     screen.until("#value ol", "version 2")
     assert screen.run("return document.activeElement.tagName") == "TEXTAREA", "who types is not disturbed"
     screen.press("Save")
-    screen.until("#value", "somebody else has changed", "- theirs", "+ ten minutes of typing")
+    screen.until("#value", "another client has changed", "- theirs", "+ ten minutes of typing")
     assert client.get("k").text == "theirs"
-    screen.press("Save over theirs")
+    screen.press("Overwrite")
     screen.until("#value pre", "ten minutes of typing", without="theirs")
     assert client.get("k").text == "ten minutes of typing"
 
@@ -214,7 +214,7 @@ def test_what_was_typed_outlives_a_look_at_what_was(screen: Screen, member: dual
     edit(screen, member.url)
     screen.fill("textarea", "typed")
     screen.press("version 1", "#value ol")
-    screen.press("Back to the value of now")
+    screen.press("Show current value")
     screen.press("Edit")
     assert screen.run("return document.querySelector('textarea').value") == "typed"
     screen.press("Cancel")
@@ -235,7 +235,7 @@ def test_a_store_that_has_gone_back_is_read_anew_and_not_written_over(browser: S
         client.put("k", "theirs")
         browser.until("#health", "healthy")
         browser.press("Save")
-        browser.until("#value", "somebody else has changed", "- theirs")
+        browser.until("#value", "another client has changed", "- theirs")
         assert client.get("k").text == "theirs"
         browser.press("Cancel")
         browser.until("#value pre", "theirs")
@@ -266,12 +266,12 @@ def test_a_member_that_hangs_keeps_nobody_waiting(browser: Screen) -> None:
             client.put("k", "old")
         edit(browser, member.url)
         browser.fill("textarea", "new")
-        browser.run("session.patienceSeconds = 1")
+        browser.run("session.timeoutSeconds = 1")
         member.freeze()
         try:
             browser.press("Save")
-            browser.until("#value", "No answer within", "It may have been written")
-            browser.until("#health", "no answer from m1")
+            browser.until("#value", "No response within", "The write may still have been applied")
+            browser.until("#health", "no response from m1")
             assert browser.run("return document.querySelector('textarea').value") == "new"
         finally:
             member.thaw()
@@ -289,7 +289,7 @@ def test_how_long_a_lease_lasts_and_which_keys_go_with_it(
         client.put("b", "v", lease=lease)
         screen.open(f"{member.url}/#key=a")
         screen.until("#value", "left of 10 min 0 s")
-        screen.press("Its keys")
+        screen.press("Attached keys")
         screen.press("b", "#value")
         screen.until("#value h3", "b")
 
@@ -301,7 +301,7 @@ def test_keys_are_made_copied_renamed_and_deleted(screen: Screen, member: dualmo
     screen.fill("dialog input", "taken")
     screen.fill("dialog textarea", "mine")
     screen.press("Create")
-    screen.until("dialog", "There is a key taken already")
+    screen.until("dialog", "The key taken already exists")
     screen.fill("dialog input", "a/new")
     screen.type(Keys.ENTER)
     screen.until("#value pre", "mine")

@@ -1,9 +1,9 @@
 "use strict";
-// Which keys the user may read: all, or the intervals that roles allow.
+// The key ranges that the signed-in user may read.
 
 const access = { intervals: [["", ENDLESS]] };
 
-// The parts of an interval that may be read, in order.
+// Return the readable parts of a range, in order.
 const readable = (from, to) => access.intervals
   .map(([low, high]) => [low < from ? from : low, high > to ? to : high]).filter(([low, high]) => low < high);
 

@@ -1,5 +1,5 @@
 "use strict";
-// Makes and arranges what is on the screen. Nothing that users wrote is ever taken for HTML.
+// DOM helpers. User data is always inserted as text, never as HTML.
 
 const isProxy = document.body.dataset.mode === "proxy";
 
@@ -18,7 +18,7 @@ const button = (text, onclick, properties = {}) => element("button", { type: "bu
 const quiet = (...children) => element("p", { className: "quiet" }, ...children);
 const counted = (count, one, many = one + "s") => `${count.toLocaleString("en")} ${count === 1 ? one : many}`;
 
-// Puts these children into a place and touches none that stands right, so that focus and scrolling stay.
+// Set the children of `place`, leaving those already in position untouched to preserve focus and scrolling.
 function arrange(place, children) {
   const wanted = new Set(children);
   for (const child of [...place.childNodes]) if (!wanted.has(child)) child.remove();
@@ -28,7 +28,7 @@ function arrange(place, children) {
   }
 }
 
-// Table rows take the place of others; cells that say the same stay, so that what is marked there can be copied.
+// Replace a table's rows, keeping unchanged cells so that a text selection survives.
 function renewRows(body, rows) {
   rows.forEach((row, index) => {
     const before = body.rows[index];
@@ -38,8 +38,8 @@ function renewRows(body, rows) {
   while (body.rows.length > rows.length) body.lastElementChild.remove();
 }
 
-// Says on the button itself that it is done. Browsers give the clipboard to pages of https and of this machine only; the
-// older way works for the others.
+// Create a button that copies text and confirms it in its label. The Clipboard API needs HTTPS or localhost, so other
+// pages fall back to execCommand.
 function copyButton(name, text) {
   const made = button(name, async () => {
     try {

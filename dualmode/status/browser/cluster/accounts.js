@@ -1,21 +1,21 @@
 "use strict";
-// Users with their roles, and roles with what they allow.
+// Tables of users with their roles, and of roles with their permissions.
 
-const ACCOUNTS = 200; // each takes a question
+const ACCOUNTS = 200; // the maximum shown; each needs its own request
 
 async function showAccounts() {
   const place = byId("accounts").querySelector("div");
   try {
     const { enabled } = await call("auth/status");
     const [{ users = [] }, { roles = [] }] = await Promise.all([call("auth/user/list"), call("auth/role/list")]);
-    const people = await inTurn(users.slice(0, ACCOUNTS), async name => [name, listed((await call("auth/user/get", { name })).roles ?? [])]);
-    const rights = await inTurn(roles.slice(0, ACCOUNTS), async role => [role, role === "root" ? "everything" : (await call("auth/role/get", { role })).perm?.map(permissionText).join("\n") ?? ""]);
-    place.replaceChildren(quiet(enabled ? "Users must sign in." : "Authentication is off: whoever reaches this server may do everything."),
-      ...accountTable(people, "User", "Roles"), ...accountTable(rights, "Role", "Allows"));
+    const people = await sequentially(users.slice(0, ACCOUNTS), async name => [name, listed((await call("auth/user/get", { name })).roles ?? [])]);
+    const permissions = await sequentially(roles.slice(0, ACCOUNTS), async role => [role, role === "root" ? "everything" : (await call("auth/role/get", { role })).perm?.map(permissionText).join("\n") ?? ""]);
+    place.replaceChildren(quiet(enabled ? "Authentication is enabled." : "Authentication is disabled: every client has full access."),
+      ...accountTable(people, "User", "Roles"), ...accountTable(permissions, "Role", "Permissions"));
   } catch (error) { place.replaceChildren(quiet(capital(error.message) + ".")); }
 }
 
-async function inTurn(names, ask) {
+async function sequentially(names, ask) {
   const rows = [];
   for (const name of names) rows.push(await ask(name));
   return rows;

@@ -1,8 +1,7 @@
 "use strict";
-// Charts of the last two minutes: requests a second, how long syncing the log takes, and how long this server takes to
-// answer.
+// Charts of the last two minutes: request rate, WAL sync time and this server's response time.
 
-const SAMPLES = 120; // one a second
+const SAMPLES = 120; // one per second
 
 class Chart {
   constructor(title, unit) {
@@ -40,10 +39,10 @@ class Chart {
 
 const short = value => value >= 100 ? Math.round(value).toLocaleString("en") : String(Number(value.toPrecision(2)));
 
-// What two looks at the cluster tell: {calls, syncs, sync_seconds} grow.
+// Rates are computed from two consecutive samples of the counters {calls, syncs, sync_seconds}.
 const charts = {
   requests: new Chart("Requests", "/s"),
-  latency: new Chart("Answer time", "ms"),
+  latency: new Chart("Response time", "ms"),
   sync: new Chart("Disk sync", "ms"),
   before: null,
 

@@ -1,5 +1,5 @@
 "use strict";
-// How full the prefixes are that have a limit, while somebody looks.
+// Usage of the prefix quotas, refreshed while the section is open.
 
 const limitsPlace = byId("limits"), USAGE_SECONDS = 2;
 
@@ -11,7 +11,7 @@ async function showLimits() {
     place.replaceChildren(rows.length ? element("table", {}, head("Prefix", "Keys", "Bytes", ""), element("tbody", {}, ...rows))
       : quiet("No prefix has a limit (--max-prefix-keys, --max-prefix-bytes)."));
   } catch (error) {
-    place.replaceChildren(quiet(error.status === 404 || error.status === 501 ? "This server knows no such limits." : capital(error.message) + "."));
+    place.replaceChildren(quiet(error.status === 404 || error.status === 501 ? "This server does not support prefix quotas." : capital(error.message) + "."));
   }
 }
 

@@ -1,22 +1,22 @@
 "use strict";
-// How the cluster is: asked of the member that serves this page, which asks all others.
+// The members table. The member that serves this page collects the status of the others.
 
-const LOOK_SECONDS = 2;
+const STATUS_TIMEOUT_SECONDS = 2;
 
-// {member_id, leader, fault, alarms, members, calls, syncs, sync_seconds}, as /status/members has it.
-async function lookAtCluster() {
+// Return {member_id, leader, fault, alarms, members, calls, syncs, sync_seconds} from /status/members.
+async function fetchCluster() {
   try {
-    return await statusPage("/status/members", LOOK_SECONDS);
+    return await statusPage("/status/members", STATUS_TIMEOUT_SECONDS);
   } catch (error) {
-    if (error instanceof Refusal && error.status === 404) return lookAtEtcd();
+    if (error instanceof ServerError && error.status === 404) return fetchEtcdCluster();
     throw error;
   }
 }
 
-// Behind a proxy there may be members of etcd, which speak for themselves only.
-async function lookAtEtcd() {
-  const [status, list, health] = await Promise.all([call("maintenance/status", {}, LOOK_SECONDS), call("cluster/member/list", {}, LOOK_SECONDS),
-    statusPage("/health", LOOK_SECONDS).catch(error => ({ reason: error.message }))]);
+// The fallback for a proxy in front of etcd members, which report only their own status.
+async function fetchEtcdCluster() {
+  const [status, list, health] = await Promise.all([call("maintenance/status", {}, STATUS_TIMEOUT_SECONDS), call("cluster/member/list", {}, STATUS_TIMEOUT_SECONDS),
+    statusPage("/health", STATUS_TIMEOUT_SECONDS).catch(error => ({ reason: error.message }))]);
   const hex = id => id && id !== "0" ? BigInt(id).toString(16) : "", own = hex(status.header.member_id), leader = hex(status.leader);
   const size = { version: status.version, size_bytes: status.dbSize, in_use_bytes: status.dbSizeInUse, quota_bytes: status.dbSizeQuota };
   const members = (list.members || []).map(it => ({
@@ -47,16 +47,16 @@ function memberRow(member, isOwn) {
 
 function stateOf(member) {
   if (!member.fault) return { text: member.role, className: member.role === "leader" ? "good" : "" };
-  return member.name ? { text: "no answer", className: "bad" } : { text: "not started yet", className: "warning" };
+  return member.name ? { text: "no response", className: "bad" } : { text: "not started yet", className: "warning" };
 }
 
-// A proxy's endpoints. One that is not in use because another one is, is well.
+// Show a proxy's endpoints. One that is unused only because another is in use is a healthy standby.
 async function showEndpoints() {
-  const { endpoints } = await statusPage("/proxy/endpoints", LOOK_SECONDS);
+  const { endpoints } = await statusPage("/proxy/endpoints", STATUS_TIMEOUT_SECONDS);
   byId("endpoints").hidden = false;
   renewRows(byId("endpoints").querySelector("tbody"), endpoints.map(({ endpoint, up, reason }) => {
     const isStandby = !up && reason === "another one is in use";
-    return element("tr", {}, element("td", {}, endpoint), element("td", { className: up ? "good" : isStandby ? "" : "bad" }, up ? "in use" : isStandby ? "standby" : "set aside"),
+    return element("tr", {}, element("td", {}, endpoint), element("td", { className: up ? "good" : isStandby ? "" : "bad" }, up ? "in use" : isStandby ? "standby" : "unavailable"),
       element("td", {}, isStandby ? "" : reason));
   }));
 }

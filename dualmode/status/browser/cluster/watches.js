@@ -1,33 +1,33 @@
 "use strict";
-// Who watches what, member by member; all of it, or what hears of one key.
+// The watches on each member: all of them, or those that cover one key.
 
 const watches = {
   place: byId("watches"), key: null,
 
   open(key) {
     this.key = key;
-    if (this.place.open) this.show(); else this.place.open = true; // which shows it
+    if (this.place.open) this.show(); else this.place.open = true; // opening triggers show()
     this.place.scrollIntoView();
   },
 
-  // Of one key; null: all.
+  // Show the watches that cover `key`, or all watches if it is null.
   async show(key = this.key) {
     this.key = key;
     const place = this.place.querySelector("div"), scope = this.place.querySelector("p");
-    scope.replaceChildren(...(key === null ? [] : [`What hears of ${keyText(key)}. `, button("Show all", () => this.show(null), { className: "small" })]));
+    scope.replaceChildren(...(key === null ? [] : [`Watches that cover ${keyText(key)}. `, button("Show all", () => this.show(null), { className: "small" })]));
     try {
       const { members } = await statusPage("/status/watches");
-      const rows = members.flatMap(member => (member.watches ?? []).filter(it => key === null || hears(it, key)).map(it => watchRow(member, it)));
+      const rows = members.flatMap(member => (member.watches ?? []).filter(it => key === null || covers(it, key)).map(it => watchRow(member, it)));
       const silent = members.filter(member => !member.watches).map(member => member.name || member.id);
-      place.replaceChildren(rows.length ? element("table", {}, head("Watched", "Client", "User", "At member", ""), element("tbody", {}, ...rows)) : quiet("Nobody."),
-        ...(silent.length ? [quiet(`${listed(silent)} ${silent.length > 1 ? "do" : "does"} not say.`)] : []));
-    } catch (error) { place.replaceChildren(quiet(error.status === 404 ? "The members behind this proxy do not say." : capital(error.message) + ".")); }
+      place.replaceChildren(rows.length ? element("table", {}, head("Keys", "Client", "User", "Member", ""), element("tbody", {}, ...rows)) : quiet("No watches."),
+        ...(silent.length ? [quiet(`${listed(silent)} ${silent.length > 1 ? "do" : "does"} not report watches.`)] : []));
+    } catch (error) { place.replaceChildren(quiet(error.status === 404 ? "The members behind this proxy do not report watches." : capital(error.message) + ".")); }
   },
 };
 
 const head = (...names) => element("thead", {}, element("tr", {}, ...names.map(name => element("th", {}, name))));
 
-function hears(watch, key) {
+function covers(watch, key) {
   const low = decoded(watch.key), end = decoded(watch.range_end);
   return end ? low <= key && (end === "\0" || key < end) : low === key;
 }
@@ -35,14 +35,14 @@ function hears(watch, key) {
 function watchRow(member, watch) {
   const interval = intervalText(decoded(watch.key), decoded(watch.range_end)) + (watch.count > 1 ? ` (${watch.count} times)` : "");
   return element("tr", {}, element("td", { className: "key" }, interval), element("td", {}, watch.client), element("td", {}, watch.user), element("td", {}, member.name),
-    element("td", { className: "warning" }, watch.is_behind ? "reads slowly" : ""));
+    element("td", { className: "warning" }, watch.is_behind ? "falling behind" : ""));
 }
 
-// An interval as a person would say it.
+// Format a key range for display.
 function intervalText(key, end) {
   const low = key === "\0" ? "" : key;
   if (!end) return keyText(key);
-  if (end === "\0") return low ? `${keyText(low)} and all behind it` : "all keys";
+  if (end === "\0") return low ? `${keyText(low)} and all later keys` : "all keys";
   return endOf(low) === end ? `${keyText(low)}*` : `${keyText(low)} to ${keyText(end)}`;
 }
 

@@ -1,8 +1,8 @@
 "use strict";
-// One folder: how many keys it has, and what may be done with all of them.
+// The panel for a folder: its key count, and the actions on all its keys.
 
 const SAMPLE = 5, COMPARED_KEYS = 1000;
-// Members of etcd, which may be behind a proxy, look at every key that they count.
+// A proxy may lead to etcd members, which scan every key that they count.
 const COUNT_REST_MILLISECONDS = isProxy ? 10_000 : 0;
 
 class FolderPanel {
@@ -12,19 +12,19 @@ class FolderPanel {
     const changes = [button("New key …", () => askForKey(prefix)), button("Import …", () => askToImport(prefix))];
     const moves = [button("Copy to …", () => askToMove(prefix, false)), button("Rename …", () => askToMove(prefix, true)), button("Delete …", () => askToDeleteFolder(prefix))];
     this.place = element("article", {}, element("h3", { className: "key" }, keyText(prefix) || "All keys"), this.facts,
-      element("div", { className: "row" }, button("Find in it", () => search.within(prefix)), button("Export …", () => exportFolder(prefix)),
+      element("div", { className: "row" }, button("Search this folder", () => search.within(prefix)), button("Export …", () => exportFolder(prefix)),
         ...(mayWrite ? [...changes, ...(prefix ? moves : [])] : [])));
   }
 
-  leave() { /* nothing goes on */ }
+  leave() { /* nothing to stop */ }
 
-  questions() {
+  queries() {
     if (performance.now() < this.countAgainAt) return [];
     this.countAgainAt = performance.now() + COUNT_REST_MILLISECONDS;
     this.count = 0;
     return readable(this.key, endOf(this.key)).map(([low, high]) => ({
       range: rangeOf(low, high, { count_only: true }),
-      heard: ({ count }) => { this.count += count; this.facts.textContent = counted(this.count, "key"); },
+      onResult: ({ count }) => { this.count += count; this.facts.textContent = counted(this.count, "key"); },
     }));
   }
 }
@@ -34,22 +34,22 @@ async function countKeys(prefix) {
   return counts.reduce((sum, { count }) => sum + count, 0);
 }
 
-// Within the folder that the typed name ends in; a slash that was left out is meant.
+// Convert a typed folder name to a prefix, adding the trailing slash if it is missing.
 const typedFolder = (typed, like) => typedKey(typed.endsWith("/") ? typed : typed + "/", like);
 
 async function askToMove(prefix, isMove) {
-  const count = await countKeys(prefix), inSteps = count > STEP_KEYS ? ` It goes ${STEP_KEYS} keys at a time: others may see it half done.` : "";
+  const count = await countKeys(prefix), inSteps = count > STEP_KEYS ? ` Keys are processed ${STEP_KEYS} at a time, so other clients may see a partial result.` : "";
   ask({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy",
-    text: `${counted(count, "key")}.${inSteps} Keys that are there already are left as they are.`,
+    text: `${counted(count, "key")}.${inSteps} Existing keys are not overwritten.`,
     fields: [{ name: "folder", label: "New name of the folder", value: keyText(prefix) }],
-    async act({ folder }, say) {
+    async act({ folder }, report) {
       const to = typedFolder(folder, prefix);
-      if (to.startsWith(prefix)) throw new Conflict("The new folder would lie in the old one. Nothing was written.");
-      if (isMove) await renameAll(prefix, to, say); else {
+      if (to.startsWith(prefix)) throw new Conflict("The destination is inside the source folder. Nothing was written.");
+      if (isMove) await renameAll(prefix, to, report); else {
         const revision = await revisionNow();
         const renamed = async function* () { for await (const kv of keysOf(prefix, { revision })) yield { key: to + kv.key.slice(prefix.length), value: kv.value }; };
-        await putAll(renamed(), false, say);
+        await putAll(renamed(), false, report);
       }
       await followNow();
       choose(to, true);
@@ -57,7 +57,7 @@ async function askToMove(prefix, isMove) {
   });
 }
 
-// What is counted and shown is what is deleted. Of very many keys the server does not look at each before it begins.
+// Delete a folder only if its keys are unchanged since the prompt. That check is skipped above COMPARED_KEYS keys.
 async function askToDeleteFolder(prefix) {
   const [count, sample] = await Promise.all([countKeys(prefix), range(prefix, endOf(prefix), { limit: SAMPLE, keys_only: true })]);
   const names = sample.kvs.map(kv => element("li", { className: "key" }, keyText(kv.key)));
@@ -69,7 +69,7 @@ async function askToDeleteFolder(prefix) {
     action: `Delete ${counted(count, "key")}`, isDangerous: true,
     async act() {
       if (count > COMPARED_KEYS) await call("kv/deleterange", interval);
-      else await commit([unseen], [{ request_delete_range: interval }], "Not deleted: some of them have changed since you were asked. Look again.");
+      else await commit([unseen], [{ request_delete_range: interval }], "Not deleted: some keys have changed since this dialog opened. Review them and try again.");
       await followNow();
     },
   });

@@ -1,14 +1,13 @@
 "use strict";
-// Changes a value. What was typed stays until it is saved or given up, also when another key is looked at meanwhile, or
-// the server refuses it.
+// The value editor. Edits are kept until they are saved or cancelled, even if another key is selected or saving fails.
 
-const editors = new Map(); // by key: those with something that is not saved
+const editors = new Map(); // open editors, by key
 
 addEventListener("beforeunload", event => { if (editors.size) event.preventDefault(); });
 
 class Editor {
   constructor(kv) {
-    // `onEnd` hears that there is nothing to edit any more: whoever shows this now.
+    // `onEnd` is set by the panel that currently shows this editor, and is called when editing ends.
     Object.assign(this, { kv, onEnd: null, original: asText(kv.value) });
     this.field = element("textarea", { value: this.original, spellcheck: false, "aria-label": "New value", oninput: () => this.look() });
     this.hint = quiet();
@@ -20,11 +19,11 @@ class Editor {
   }
 
   look() {
-    const wasJson = laidOut(this.original) !== null && /^\s*[[{]/.test(this.original);
-    this.hint.textContent = wasJson && laidOut(this.field.value) === null ? "This is no JSON any more." : "";
+    const wasJson = prettyJson(this.original) !== null && /^\s*[[{]/.test(this.original);
+    this.hint.textContent = wasJson && prettyJson(this.field.value) === null ? "The value is no longer valid JSON." : "";
   }
 
-  // `seen` is what may be written over.
+  // Save the value, provided that the key is still as in `seen`.
   async save(seen) {
     const value = fromText(withLineEnds(this.original, this.field.value));
     this.alert.replaceChildren();
@@ -32,19 +31,19 @@ class Editor {
     try {
       if (value !== this.kv.value || seen !== this.kv) {
         await commit(asSeen(this.kv.key, seen), [putting(this.kv.key, value, seen && { ignore_lease: true })],
-          "Not saved: somebody else has changed or deleted this key since.");
+          "Not saved: another client has changed or deleted this key.");
       }
       this.end();
     } catch (error) {
-      this.alert.replaceChildren(element("p", { className: "bad" }, faultOfWrite(error)));
+      this.alert.replaceChildren(element("p", { className: "bad" }, describeWriteError(error)));
       if (error instanceof Conflict) await this.offerAnotherTry(value);
     } finally { this.saveButton.disabled = this.field.readOnly = false; }
   }
 
   async offerAnotherTry(value) {
     const theirs = await getKey(this.kv.key);
-    if (theirs) this.alert.append(quiet("From their value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, value)));
-    this.alert.append(button(theirs ? "Save over theirs" : "Create it again", () => this.save(theirs)));
+    if (theirs) this.alert.append(quiet("Changes from the current value to yours:"), element("pre", { tabIndex: 0 }, ...changedLines(theirs.value, value)));
+    this.alert.append(button(theirs ? "Overwrite" : "Create it again", () => this.save(theirs)));
   }
 
   end() {

@@ -1,9 +1,9 @@
 "use strict";
-// Creates, copies, renames and deletes single keys. Nothing is written over, and nothing is deleted that has changed.
+// Creating, copying, renaming and deleting single keys, without overwriting or deleting concurrent changes.
 
-const taken = name => `There is a key ${name} already, or this one has changed meanwhile. Nothing was written.`;
+const taken = name => `The key ${name} already exists, or the source key has changed. Nothing was written.`;
 
-// A name as it was typed; bytes of a name that is no text are typed as they are shown.
+// Convert a typed name to a key. If the original key is binary, \x00 escapes are decoded.
 const typedKey = (typed, like = "") => asText(like) === null
   ? fromText(typed).replace(/\\x([0-9a-f]{2})/g, (_, hex) => String.fromCharCode(parseInt(hex, 16))) : fromText(typed);
 
@@ -23,7 +23,7 @@ function askForName(kv, isMove) {
   const fields = [{ name: "key", label: "New name", value: keyText(kv.key) }];
   ask({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(kv.key)}`, fields, action: isMove ? "Rename" : "Copy",
-    text: kv.lease ? (isMove ? "It stays on its lease." : "The copy hangs on no lease.") : "",
+    text: kv.lease ? (isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.") : "",
     async act({ key }) {
       const name = typedKey(key, kv.key), more = isMove && kv.lease ? { lease: kv.lease } : {};
       await commit([...asSeen(kv.key, kv), unchanged(name)], [putting(name, kv.value, more), ...(isMove ? [deleting(kv.key)] : [])], taken(key));
@@ -36,13 +36,13 @@ function askToDelete(kv) {
   ask({
     title: `Delete ${keyText(kv.key)}?`, action: "Delete", isDangerous: true,
     async act() {
-      await commit(asSeen(kv.key, kv), [deleting(kv.key)], "Not deleted: somebody else has changed this key meanwhile.");
+      await commit(asSeen(kv.key, kv), [deleting(kv.key)], "Not deleted: another client has changed this key.");
       followNow();
     },
   });
 }
 
-// To a key that has just been written.
+// Select a key that has just been written.
 async function arrive(key) {
   await followNow();
   choose(key, false);

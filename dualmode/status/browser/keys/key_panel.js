@@ -1,5 +1,5 @@
 "use strict";
-// One key: its value in the form that reads best, what it was before, and what may be done with it.
+// The panel for a key: its value in the most readable format, its history and its actions.
 
 let preferredForm = "";
 
@@ -7,7 +7,8 @@ const isSame = (kv, other) => Boolean(kv && other) && ["mod_revision", "create_r
 
 class KeyPanel {
   constructor(key) {
-    // `kv` is the key as it is, null when it is gone, and then `last` what it was; `old` a version that is read.
+    // `kv` is the current KeyValue, or null if the key is deleted, in which case `last` is its final version. `old` is
+    // the historical version being viewed.
     Object.assign(this, { key, kv: undefined, last: null, old: null, lease: null, isOver: false });
     this.facts = element("p", { className: "quiet" });
     this.leasePlace = element("div");
@@ -18,28 +19,28 @@ class KeyPanel {
     this.versions = new Versions(kv => this.showOld(kv));
     const name = copyButton("Copy name", () => keyText(key)), link = copyButton("Copy link", () => location.href);
     const value = copyButton("Copy value", () => asText(this.shown.value) ?? this.text.textContent);
-    const watchers = button("Who watches it", () => watches.open(key));
+    const watchers = button("Watchers", () => watches.open(key));
     this.place = element("article", {}, element("h3", { className: "key" }, keyText(key)), this.facts, this.leasePlace,
       element("div", { className: "row small" }, name, value, link, watchers), this.note, this.value, this.versions.place);
   }
 
-  // Another one takes its place.
+  // Called when another panel replaces this one.
   leave() { this.isOver = this.versions.isOver = true; }
 
   get shown() { return this.old ?? this.kv ?? this.last; }
 
-  // A value comes again only when it has changed; that the key is there, the count tells.
-  questions() {
-    const { lives } = live, isKnown = this.kv && this.lives === lives;
+  // The value is transferred only if it has changed; the count shows whether the key still exists.
+  queries() {
+    const { generation } = live, isKnown = this.kv && this.generation === generation;
     const range = rangeOf(this.key, "", isKnown ? { min_mod_revision: String(BigInt(this.kv.mod_revision) + 1n) } : {});
-    const heard = ({ kvs, count, revision }) => {
-      this.lives = lives;
-      if ((kvs.length || !count) && !isSame(kvs[0], this.kv)) this.hear(kvs[0] ?? null, revision);
+    const onResult = ({ kvs, count, revision }) => {
+      this.generation = generation;
+      if ((kvs.length || !count) && !isSame(kvs[0], this.kv)) this.update(kvs[0] ?? null, revision);
     };
-    return [{ range, heard }];
+    return [{ range, onResult }];
   }
 
-  hear(kv, revision) {
+  update(kv, revision) {
     if (this.isOver || (kv === null && this.kv === null)) return;
     this.last = this.kv || this.last;
     this.kv = kv;
@@ -47,10 +48,10 @@ class KeyPanel {
     this.showLease();
     const editor = editors.get(this.key);
     if (!editor) { if (!this.old) this.show(this.shown); } else if (!this.value.contains(editor.place)) this.edit(editor);
-    this.tellFacts();
+    this.showDetails();
   }
 
-  tellFacts() {
+  showDetails() {
     const { shown } = this;
     if (!shown) { this.facts.textContent = "There is no such key."; return; }
     this.facts.textContent = `Revision ${shown.mod_revision}, version ${shown.version}, ${size(shown.value.length)}, created at revision ${shown.create_revision}`;
@@ -58,10 +59,10 @@ class KeyPanel {
   }
 
   notes() {
-    if (!this.kv) return [element("p", { className: "warning" }, "This key has been deleted. This is what it was."), ...this.restoreButton(this.shown)];
+    if (!this.kv) return [element("p", { className: "warning" }, "This key has been deleted. This was its last value."), ...this.restoreButton(this.shown)];
     if (!this.old) return [];
-    return [element("p", { className: "warning" }, `An old version, of revision ${this.old.mod_revision}. The key has changed since.`),
-      element("div", { className: "row" }, ...this.restoreButton(this.old), button("Back to the value of now", () => this.showOld(null)))];
+    return [element("p", { className: "warning" }, `This is an old version, from revision ${this.old.mod_revision}. The key has changed since.`),
+      element("div", { className: "row" }, ...this.restoreButton(this.old), button("Show current value", () => this.showOld(null)))];
   }
 
   showLease() {
@@ -70,13 +71,13 @@ class KeyPanel {
     this.leasePlace.replaceChildren(...(this.lease ? [this.lease.place] : []));
   }
 
-  // A key that was gone before anybody looked: what it held last.
+  // Show the last value of a key that was already deleted when the panel opened.
   async lookBack(revision) {
-    const life = await lastLife(this.key, revision).catch(() => null);
+    const life = await lastVersion(this.key, revision).catch(() => null);
     if (this.isOver || this.kv || !life) return;
     this.last = life;
     this.show(life);
-    this.tellFacts();
+    this.showDetails();
     this.versions.begin(life);
   }
 
@@ -85,7 +86,7 @@ class KeyPanel {
   showOld(kv) {
     this.old = kv && kv.mod_revision !== this.kv?.mod_revision ? kv : null;
     this.show(this.shown);
-    this.tellFacts();
+    this.showDetails();
     this.versions.mark(kv);
   }
 
@@ -108,10 +109,10 @@ class KeyPanel {
     try {
       const before = await this.versions.previous(kv);
       press("Changes", ...changedLines(before.value, kv.value));
-    } catch (error) { press("Changes", /compacted/.test(error.message) ? "What was before is compacted." : capital(error.message)); }
+    } catch (error) { press("Changes", /compacted/.test(error.message) ? "Earlier versions have been compacted." : capital(error.message)); }
   }
 
-  // --- What may be done -------------------------------------------------------------------------------------
+  // --- Actions ---------------------------------------------------------------------------------------------
 
   actions(kv) {
     if (!mayWrite || this.old || !this.kv) return [];
@@ -136,10 +137,10 @@ class KeyPanel {
     if (!mayWrite || !kv) return [];
     return [button("Restore", async () => {
       try {
-        await commit(asSeen(this.key, this.kv), [putting(this.key, kv.value, this.kv && { ignore_lease: true })], "Not restored: somebody else has changed this key just now.");
+        await commit(asSeen(this.key, this.kv), [putting(this.key, kv.value, this.kv && { ignore_lease: true })], "Not restored: another client has changed this key.");
         this.showOld(null);
         followNow();
-      } catch (error) { this.note.append(element("p", { className: "bad" }, faultOfWrite(error))); }
+      } catch (error) { this.note.append(element("p", { className: "bad" }, describeWriteError(error))); }
     }, { className: "main" })];
   }
 }

@@ -1,10 +1,10 @@
 "use strict";
-// What a key was before: its versions, the newest first, each found by the revision before the next one.
+// A key's history, newest first. Each version is read at the revision just before its successor.
 
 const VERSIONS = 10;
 
 class Versions {
-  // `onChoose` hears which one is to be shown.
+  // `onChoose` is called with the version that the user selects.
   constructor(onChoose) {
     Object.assign(this, { onChoose, wanted: VERSIONS, items: new Map(), before: new Map(), newest: null, isOver: false });
     this.list = element("ol");
@@ -12,7 +12,7 @@ class Versions {
     this.place = element("section", {}, element("h3", {}, "History"), this.list, this.rest);
   }
 
-  // The key is this now. What follows upon what was newest needs no question.
+  // Show the history up to `kv`. If it directly follows the previous newest version, no request is needed.
   async begin(kv) {
     const last = this.newest, isNext = last && BigInt(kv.version) === BigInt(last.version) + 1n && kv.create_revision === last.create_revision;
     if (isNext || (last && kv.version === "1" && kv !== last)) this.before.set(kv.mod_revision, last);
@@ -25,7 +25,7 @@ class Versions {
         if (this.isOver || this.newest !== shown[0]) return;
       }
       this.rest.replaceChildren(...(this.hasBefore(kv) ? [button("Older versions", () => this.more())] : []));
-    } catch (error) { this.rest.textContent = /compacted/.test(error.message) ? "What was before is compacted." : capital(error.message); }
+    } catch (error) { this.rest.textContent = /compacted/.test(error.message) ? "Earlier versions have been compacted." : capital(error.message); }
     arrange(this.list, shown.map(it => this.item(it)));
   }
 
@@ -34,7 +34,7 @@ class Versions {
     return this.begin(this.newest);
   }
 
-  // The first version of a key has one before it where its deletion was seen.
+  // Version 1 has a predecessor only if this page saw the earlier key being deleted.
   hasBefore(kv) { return kv.version !== "1" || this.before.has(kv.mod_revision); }
 
   async previous(kv) {
@@ -57,10 +57,10 @@ class Versions {
   }
 }
 
-// The last version of a key that is gone at a revision: looks back in steps that grow until the key
-// is there, or all else is compacted, and then between the last two. A life shorter than a step may be missed.
-async function lastLife(key, revision) {
-  const at = async it => it > 0n ? getKey(key, { revision: String(it) }) : Promise.reject(new Refusal(400, "compacted"));
+// Find the last version of a key that does not exist at `revision`. Search backwards in doubling steps until the key
+// exists or the history is compacted, then bisect. A key that existed for less than one step may be missed.
+async function lastVersion(key, revision) {
+  const at = async it => it > 0n ? getKey(key, { revision: String(it) }) : Promise.reject(new ServerError(400, "compacted"));
   let gone = BigInt(revision), step = 1n, isGrowing = true, there, kv;
   while (!kv) {
     if (!step) return null;

@@ -1,14 +1,14 @@
 "use strict";
-// Writes that change only what their user has seen: each compares before it puts, and says what came of it.
+// Conditional writes, which succeed only if the key is still as the user saw it.
 
 const mayWrite = document.body.dataset.writes === "true";
 
-// The key is still as it was read; `kv` is empty where there was none.
+// A comparison that the key is unchanged since `kv` was read, or still absent if `kv` is empty.
 const unchanged = (key, kv) => kv
   ? { key: encoded(key), target: "MOD", mod_revision: kv.mod_revision }
   : { key: encoded(key), target: "VERSION", version: "0" };
 
-// The same, and its value: in a store that was restored from a backup a revision says nothing. Long ones are not sent twice.
+// Revisions can repeat after a restore, so values up to this size are compared too.
 const COMPARED_BYTES = 100_000;
 const asSeen = (key, kv) => [unchanged(key, kv),
   ...(kv && kv.value.length <= COMPARED_BYTES ? [{ key: encoded(key), target: "VALUE", value: encoded(kv.value) }] : [])];
@@ -18,18 +18,18 @@ const deleting = key => ({ request_delete_range: { key: encoded(key) } });
 
 class Conflict extends Error {}
 
-// All of it or nothing. Raises Conflict where something else is there than was seen.
+// Run a transaction. Throw Conflict with the message `conflict` if a comparison fails.
 async function commit(compare, success, conflict) {
-  const answer = await call("kv/txn", { compare, success });
-  if (!answer.succeeded) throw new Conflict(conflict);
-  return answer;
+  const result = await call("kv/txn", { compare, success });
+  if (!result.succeeded) throw new Conflict(conflict);
+  return result;
 }
 
-// Why something was not written, and what is known of it.
+// Errors after which a write may still have been applied.
 const UNCERTAIN = /timed out|leader changed|server stopped|deadline exceeded/;
 
-function faultOfWrite(error) {
-  if (error instanceof NoAnswer || UNCERTAIN.test(error.message)) return `${capital(error.message)}. It may have been written all the same: look before you try again.`;
+function describeWriteError(error) {
+  if (error instanceof NoResponse || UNCERTAIN.test(error.message)) return `${capital(error.message)}. The write may still have been applied; check before retrying.`;
   if (error instanceof Conflict) return error.message;
   return `Not written: ${error.message}.`;
 }

@@ -1,19 +1,19 @@
 "use strict";
-// What stands between slashes is a folder. It asks only for what it shows, and jumps over the folders within it, so that
-// a hundred thousand keys cost no more than a hundred.
+// Lists the rows of a folder, which is a key prefix that ends in a slash. Subfolders are skipped rather than scanned,
+// so the cost depends on the rows shown and not on the number of keys.
 
 const ROWS = 100;
 
-// The row of a key right under `prefix`: the key itself, or the folder that it is in. `end` is behind all that it holds.
+// Return the row under `prefix` for `key`: the key itself, or its subfolder. `end` is the first key after that row.
 function rowOf(prefix, key) {
-  const isRooted = !prefix && key[0] === "/"; // "/registry/pods" begins in "/registry/"
+  const isRooted = !prefix && key[0] === "/"; // "/registry/pods" is in the top-level folder "/registry/"
   const slash = key.indexOf("/", prefix.length + Number(isRooted));
   if (slash < 0) return { key, isFolder: false, end: key + "\0" };
   const folder = key.slice(0, slash + 1);
   return { key: folder, isFolder: true, end: endOf(folder) };
 }
 
-// Rows from `from` to `to`, as many as `limit`: {rows, next}. `next` is where the next one begins, "" at the end.
+// Return {rows, next} with at most `limit` rows between `from` and `to`. `next` is the following key, or "" at the end.
 async function listRows(prefix, from, to, limit) {
   const rows = [];
   for (const [low, high] of readable(from, to)) {
@@ -24,7 +24,7 @@ async function listRows(prefix, from, to, limit) {
         if (key < behind) continue;
         const row = rowOf(prefix, key);
         behind = row.end;
-        if (row.key === rows[rows.length - 1]?.key) continue; // two intervals that lie in one folder
+        if (row.key === rows[rows.length - 1]?.key) continue; // two readable ranges in the same folder
         if (rows.length === limit) return { rows, next: key };
         rows.push(row);
       }
@@ -34,13 +34,13 @@ async function listRows(prefix, from, to, limit) {
   return { rows, next: "" };
 }
 
-// The rows of one folder, kept as the store has them.
+// The rows of one folder, kept in sync with the store.
 class FolderRows {
   constructor(prefix, end) {
     Object.assign(this, { prefix, end, rows: [], next: "", isKnown: false, asked: null });
   }
 
-  // Once at a time, however often it is asked for.
+  // Load the next rows. Concurrent calls share one request.
   more() {
     this.asked ??= listRows(this.prefix, this.next || this.prefix, this.end, ROWS)
       .then(({ rows, next }) => Object.assign(this, { rows: this.rows.concat(rows), next, isKnown: true }))
@@ -48,36 +48,36 @@ class FolderRows {
     return this.asked;
   }
 
-  // One question for each folder among the rows, whether it still has a key, and one for what stands between two of them.
-  questions(onChange) {
+  // Return one query per subfolder, to check that it still has a key, and one for the keys between subfolders.
+  queries(onChange) {
     const asked = [], shownEnd = this.next || this.end;
     let from = this.prefix, between = [];
     for (const row of this.rows) {
       if (!row.isFolder) { between.push(row); continue; }
-      this.askBetween(asked, from, row.key, between, onChange);
-      this.askInterval(asked, row.key, row.end, 1, ({ kvs }) => kvs.length || this.replace(row.key, row.end, onChange));
+      this.queryBetween(asked, from, row.key, between, onChange);
+      this.queryRange(asked, row.key, row.end, 1, ({ kvs }) => kvs.length || this.replace(row.key, row.end, onChange));
       from = row.end;
       between = [];
     }
-    this.askBetween(asked, from, shownEnd, between, onChange);
+    this.queryBetween(asked, from, shownEnd, between, onChange);
     return asked;
   }
 
-  askBetween(asked, from, to, rows, onChange) {
-    this.askInterval(asked, from, to, rows.length + 1, ({ kvs }, low, high) => {
+  queryBetween(asked, from, to, rows, onChange) {
+    this.queryRange(asked, from, to, rows.length + 1, ({ kvs }, low, high) => {
       const expected = rows.filter(row => row.key >= low && row.key < high);
       const isSame = kvs.length === expected.length && kvs.every((kv, index) => kv.key === expected[index].key);
       return isSame || this.replace(low, high, onChange);
     });
   }
 
-  askInterval(asked, from, to, limit, heard) {
+  queryRange(asked, from, to, limit, onResult) {
     for (const [low, high] of readable(from, to)) {
-      asked.push({ range: rangeOf(low, high, { limit, keys_only: true }), heard: answer => heard(answer, low, high) });
+      asked.push({ range: rangeOf(low, high, { limit, keys_only: true }), onResult: result => onResult(result, low, high) });
     }
   }
 
-  // Something has come or gone there.
+  // Reload the rows of a range in which keys were created or deleted.
   async replace(from, to, onChange) {
     const { rows, next } = await listRows(this.prefix, from, to, ROWS);
     const before = this.rows.filter(row => row.key < from), behind = this.rows.filter(row => row.key >= to);

@@ -1,6 +1,6 @@
 "use strict";
-// Finds text in names and values: first the keys that begin with it, which costs one question, then all that hold it
-// anywhere, page by page. It rests when it has found, or read, a good deal, and goes on when it is told to.
+// Searches keys and values. Prefix matches come first, from one request; substring matches follow page by page. The
+// search pauses after FOUND matches or READ_BYTES until the user continues it.
 
 const FOUND = 50, READ_BYTES = 30_000_000, EXCERPT = 30;
 
@@ -33,7 +33,7 @@ const search = {
       for (const [low, high] of readable(beginning, endOf(beginning))) {
         for (const kv of (await range(low, high, { limit: FOUND, keys_only: true })).kvs) this.add(kv, "");
       }
-      await this.goOn(source, text.toLowerCase(), this.run);
+      await this.resume(source, text.toLowerCase(), this.run);
     } catch (error) { this.state.textContent = capital(error.message); }
   },
 
@@ -41,7 +41,7 @@ const search = {
     for (const [low, high] of readable(from, to)) yield* pages(low, high, this.form.elements.where.value === "names" ? { keys_only: true } : {});
   },
 
-  async goOn(source, text, run) {
+  async resume(source, text, run) {
     let bytes = 0, found = 0, keys = 0;
     while (found < FOUND && bytes < READ_BYTES) {
       const { value: page, done } = await source.next();
@@ -58,7 +58,7 @@ const search = {
       keys += page.kvs.length;
       this.state.textContent = `Searching: ${counted(this.seen.size, "key")} found ...`;
     }
-    this.state.replaceChildren(`${counted(this.seen.size, "key")} found so far. `, button("Go on", () => this.goOn(source, text, run), { className: "small" }));
+    this.state.replaceChildren(`${counted(this.seen.size, "key")} found so far. `, button("Continue", () => this.resume(source, text, run), { className: "small" }));
   },
 
   add(kv, excerpt) {
@@ -69,7 +69,7 @@ const search = {
   },
 };
 
-// Where a key holds the text: "" for its name, a piece of its value around it, null for nowhere.
+// Return "" if the key's name matches, an excerpt if its value matches, or else null.
 function excerptOf(kv, text) {
   if (keyText(kv.key).toLowerCase().includes(text)) return "";
   const value = asText(kv.value) ?? kv.value, at = value.toLowerCase().indexOf(text);

@@ -1,7 +1,7 @@
 "use strict";
-// The tree of keys: folders that open, a key that is chosen, and arrow keys that lead from row to row.
+// The key tree, with expandable folders, selection and keyboard navigation.
 
-// One open folder on the screen. The outermost has no row of its own.
+// An expanded folder. The root has no row of its own.
 class OpenFolder {
   constructor(prefix, end, level) {
     this.content = new FolderRows(prefix, end);
@@ -16,7 +16,7 @@ class OpenFolder {
     this.show(false);
   }
 
-  // What has come by itself is marked for a while.
+  // Render the rows. With `isNew`, added rows are briefly highlighted.
   show(isNew) {
     const before = this.items, { rows, next } = this.content;
     this.items = new Map(rows.map(row => [row.key, before.get(row.key) ?? this.item(row, isNew)]));
@@ -37,12 +37,12 @@ class OpenFolder {
   }
 
   press(item) {
-    if (item.row.isFolder) this.turn(item, !item.open);
+    if (item.row.isFolder) this.setExpanded(item, !item.open);
     choose(item.row.key, item.row.isFolder);
   }
 
-  // Opens or closes a folder within this one.
-  async turn(item, isOpen) {
+  // Expand or collapse a subfolder.
+  async setExpanded(item, isOpen) {
     item.button.textContent = (isOpen ? "▾ " : "▸ ") + item.name;
     item.button.setAttribute("aria-expanded", String(isOpen));
     item.open = isOpen ? new OpenFolder(item.row.key, item.row.end, this.level + 1) : null;
@@ -50,17 +50,17 @@ class OpenFolder {
     this.show(false);
   }
 
-  questions() {
-    if (!this.content.isKnown) { this.more().catch(() => {}); return []; } // nobody had answered
-    const opened = [...this.items.values()].flatMap(({ open }) => open ? open.questions() : []);
-    return [...this.content.questions(() => this.show(true)), ...opened];
+  queries() {
+    if (!this.content.isKnown) { this.more().catch(() => {}); return []; } // the first load failed
+    const opened = [...this.items.values()].flatMap(({ open }) => open ? open.queries() : []);
+    return [...this.content.queries(() => this.show(true)), ...opened];
   }
 }
 
 const tree = {
   place: byId("tree"), root: null, chosen: null, rows: new WeakMap(),
 
-  // All that the user may read.
+  // Load the top level of the keys that the user may read.
   async begin() {
     const root = new OpenFolder("", ENDLESS, 1);
     await root.more();
@@ -80,11 +80,11 @@ const tree = {
     return button;
   },
 
-  // Opens the folders that lead to a key, as far as they are among the rows that are shown.
+  // Expand the folders that lead to a key, as far as their rows are loaded.
   async reveal(key, isFolder) {
     for (let folder = this.root, item; folder; folder = item?.open) {
       item = [...folder.items.values()].find(({ row }) => row.isFolder && key.startsWith(row.key) && row.key !== key);
-      if (item && !item.open) await folder.turn(item, true);
+      if (item && !item.open) await folder.setExpanded(item, true);
     }
     this.choose(key, isFolder)?.scrollIntoView({ block: "nearest" });
   },
@@ -94,7 +94,7 @@ const tree = {
     this.stopAt(button);
   },
 
-  // Tab comes to one row only, and from there to what is beside the tree.
+  // Only one row is a tab stop, so that Tab moves on to the panel.
   stopAt(button) {
     for (const other of this.place.querySelectorAll('[tabindex="0"]')) other.tabIndex = -1;
     button.tabIndex = 0;
@@ -105,7 +105,7 @@ const tree = {
     if (first && !this.place.querySelector('[tabindex="0"]')) first.tabIndex = 0;
   },
 
-  // Where an arrow key leads from a row; null: nowhere. Left goes to the folder that a row is in.
+  // Return the row that a navigation key moves to, or null. Left moves to the parent folder.
   from(button, key) {
     const buttons = this.buttons(), at = buttons.indexOf(button), isOpen = button.getAttribute("aria-expanded");
     if (key === "ArrowDown" || (key === "ArrowRight" && isOpen === "true")) return buttons[at + 1];
@@ -129,4 +129,4 @@ tree.place.addEventListener("keydown", event => {
   event.preventDefault();
 });
 
-follow(() => tree.root?.questions() ?? []);
+follow(() => tree.root?.queries() ?? []);

@@ -1,6 +1,6 @@
 "use strict";
-// What has changed between two texts, line by line: [{kind: " ", "-" or "+", line}]. The shortest way from one to the
-// other (Myers), looked for within bounds: behind them what differs counts as replaced.
+// A line diff: [{kind: " ", "-" or "+", line}], computed with Myers' algorithm. Beyond MOST_CHANGES edits, the
+// differing part is shown as replaced.
 
 const MOST_CHANGES = 500;
 
@@ -15,7 +15,7 @@ function differences(before, after) {
 
 const replaced = (old, recent) => [...old.map(line => ({ kind: "-", line })), ...recent.map(line => ({ kind: "+", line }))];
 
-// `reach[k]` is how far into `old` one comes with so many changes, where k is the lead that `old` has over `recent`.
+// `reach[k]` is the furthest index in `old` reached on diagonal k with the current number of edits.
 function shortest(old, recent) {
   const reach = new Map([[1, 0]]), trace = [];
   for (let changes = 0; changes <= Math.min(old.length + recent.length, MOST_CHANGES); changes += 1) {
@@ -25,13 +25,13 @@ function shortest(old, recent) {
       let x = isInsertion ? reach.get(k + 1) : reach.get(k - 1) + 1;
       while (x < old.length && x - k < recent.length && old[x] === recent[x - k]) x += 1;
       reach.set(k, x);
-      if (x >= old.length && x - k >= recent.length) return wayBack(trace, old, recent);
+      if (x >= old.length && x - k >= recent.length) return backtrack(trace, old, recent);
     }
   }
   return null;
 }
 
-function wayBack(trace, old, recent) {
+function backtrack(trace, old, recent) {
   const steps = [];
   let x = old.length, y = recent.length;
   for (let changes = trace.length - 1; changes >= 0; changes -= 1) {

@@ -1,15 +1,15 @@
 "use strict";
-// The ways to read a value. Each gives its text, or null where the value is nothing of that kind.
+// The display formats of a value. Each returns the text, or null if the value is not in that format.
 
 const FORMS = {
   Kubernetes: bytes => kubernetesText(bytes),
-  JSON: bytes => /^\s*[[{]/.test(bytes) ? laidOut(asText(bytes) ?? "") : null,
+  JSON: bytes => /^\s*[[{]/.test(bytes) ? prettyJson(asText(bytes) ?? "") : null,
   Protobuf: bytes => protobufText(bytes),
   Text: bytes => asText(bytes),
   Hex: bytes => hexLines(bytes),
 };
 
-// What is compared line by line: as laid out, since JSON often stands on one line.
+// Diffs compare the formatted text, because stored JSON is often a single line.
 const readableText = bytes => FORMS.Kubernetes(bytes) ?? FORMS.JSON(bytes) ?? FORMS.Protobuf(bytes) ?? FORMS.Text(bytes) ?? FORMS.Hex(bytes);
 
 function changedLines(before, after) {

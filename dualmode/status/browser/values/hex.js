@@ -1,5 +1,5 @@
 "use strict";
-// Bytes for reading: sixteen to a line, in hex, and beside it the text that they may be.
+// A hex dump with 16 bytes per line, followed by their printable characters.
 
 const HEX_BYTES = 65536;
 

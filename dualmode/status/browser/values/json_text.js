@@ -1,11 +1,10 @@
 "use strict";
-// JSON laid out for reading. Only the white space between its parts is changed: numbers keep all their digits, names that
-// stand there twice stay twice.
+// Pretty-prints JSON by changing only whitespace, so that large numbers and duplicate keys are preserved.
 
 const PARTS = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 
-// null for what is no JSON.
-function laidOut(text) {
+// Return the formatted text, or null if it is not JSON.
+function prettyJson(text) {
   try { JSON.parse(text); } catch { return null; }
   const parts = text.match(PARTS), out = [];
   let depth = 0;

@@ -1,6 +1,6 @@
 "use strict";
-// Objects of Kubernetes, which stores them as protobuf behind "k8s\0", as the YAML that its users know. Fields that
-// `kubernetes_types.js` does not know stand under their numbers.
+// Shows Kubernetes objects, stored as protobuf after "k8s\0", as YAML. Fields missing from `kubernetes_types.js` are
+// shown by number.
 
 const FIELD = /(\d+) ([^\s:[{]+)(\[\])?(\{\})?(?::(\w+))?/g;
 
@@ -9,7 +9,7 @@ const kubernetesTypes = new Map(KUBERNETES_TYPES.split("\n").filter(Boolean).map
   return [line.slice(0, line.indexOf(" ")), new Map(fields)];
 }));
 
-// Every object has its metadata first.
+// Field 1 of every object is its metadata.
 const kubernetesType = type => kubernetesTypes.get(type) ?? (type === "object" ? new Map([[1, { name: "metadata", type: "Meta" }]]) : new Map());
 
 const partOf = (bytes, number) => fieldsOf(bytes)?.find(it => it.number === number)?.value;

@@ -1,8 +1,8 @@
 "use strict";
-// Names of the fields that Kubernetes' protobuf knows by number, for the kinds of objects that are mostly looked at.
+// The protobuf field names of common Kubernetes object kinds.
 
-// A type, then its fields: `number name`, and behind the name its type. Marks: [] a list, {} a map with text as keys,
-// ^ its fields stand in the place of it.
+// Each line has a type, then its fields as `number name:type`. [] marks a list, {} a map with string keys, and the name
+// ^ an inlined message.
 const KUBERNETES_TYPES = `
 Meta 1 name 2 generateName 3 namespace 4 selfLink 5 uid 6 resourceVersion 7 generation 8 creationTimestamp:Time 9 deletionTimestamp:Time 10 deletionGracePeriodSeconds 11 labels{} 12 annotations{} 13 ownerReferences[]:Owner 14 finalizers[] 17 managedFields[]:Managed
 Owner 1 kind 3 name 4 uid 5 apiVersion 6 controller:Bool 7 blockOwnerDeletion:Bool

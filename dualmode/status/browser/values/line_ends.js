@@ -1,6 +1,6 @@
 "use strict";
-// A browser's text field knows one kind of line end. What was typed into it gets back those that the value had: lines
-// that are still there their own, new ones that of the line above.
+// Restores a value's line endings, which a textarea normalises. Unchanged lines keep their own, and new lines take that
+// of the line above.
 
 const asTyped = text => text.replace(/\r\n?/g, "\n");
 

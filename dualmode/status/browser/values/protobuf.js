@@ -1,7 +1,8 @@
 "use strict";
-// Protobuf without its schema: fields by number, with names where they are known. What is nested can only be guessed.
+// Decodes protobuf without a schema. Fields are shown by number unless their names are known, and nesting is guessed.
 
-// The fields of a message, {number, kind, value}, or null where the bytes are none. Numbers are BigInts, all else is bytes.
+// Return a message's fields as {number, kind, value}, or null if it is invalid. Varints are BigInts; the rest are
+// bytes.
 function fieldsOf(bytes) {
   const fields = [];
   let at = 0;
@@ -27,8 +28,8 @@ function fieldsOf(bytes) {
   return fields;
 }
 
-// A value as YAML has it: text, a list, or a Map of names. `typeOf(type)` knows fields by number: {name, type, isList,
-// isMap, isInline}, and `read[type]` reads what is no message.
+// Decode a message into a Map of strings, lists and Maps. `typeOf(type)` gives the known fields by number, as {name,
+// type, isList, isMap, isInline}, and `read[type]` decodes special types.
 function messageValue(bytes, type, typeOf, read) {
   const fields = fieldsOf(bytes), known = typeOf(type);
   if (!fields) return null;
@@ -36,7 +37,7 @@ function messageValue(bytes, type, typeOf, read) {
   for (const { number, kind, value } of fields) {
     const field = known.get(number) ?? { name: `field ${number}` };
     const one = field.isMap ? entryOf(value, field, typeOf, read) : fieldValue(kind, value, field.type, typeOf, read);
-    if (one === "" || one?.size === 0) continue; // is not set
+    if (one === "" || one?.size === 0) continue; // unset
     if (field.isInline && one instanceof Map) for (const [name, inner] of one) message.set(name, inner);
     else if (field.isMap) message.set(field.name, new Map([...(message.get(field.name) ?? []), one]));
     else if (field.isList || (!known.has(number) && message.has(field.name))) message.set(field.name, [message.get(field.name) ?? [], one].flat());
@@ -54,16 +55,16 @@ function fieldValue(kind, value, type, typeOf, read) {
   if (read[type]) return read[type](value);
   if (kind === 0) return String(BigInt.asIntN(64, value));
   if (kind !== 2) return "0x" + Array.from(value, hexOf).reverse().join("");
-  const isShortMessage = value[0] === "\n" && fieldsOf(value); // whose first field is text: a line end as well as its tag
+  const isShortMessage = value[0] === "\n" && fieldsOf(value); // the tag of a string in field 1 is also a newline
   const text = type || isShortMessage ? null : asText(value);
   return (text === null ? null : yamlText(text)) ?? messageValue(value, type, typeOf, read) ?? (value.length > 64 ? size(value.length) : "0x" + Array.from(value, hexOf).join(""));
 }
 
-// Text that YAML would take for something else stands in quotes.
+// Strings that YAML would misread must be quoted.
 const UNCLEAR = /^[\s\-?:,[\]{}#&*!|>'"%@`]|: |:$| #|\s$|^(true|false|null|yes|no|on|off|~|[\d.+-][\d._e+-]*)$/i;
 const yamlText = text => UNCLEAR.test(text) && !text.includes("\n") ? JSON.stringify(text) : text;
 
-// Lines of YAML.
+// Format a decoded value as lines of YAML.
 function yamlLines(value, indent = "") {
   if (Array.isArray(value)) {
     return value.flatMap(one => {

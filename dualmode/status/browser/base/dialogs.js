@@ -1,9 +1,9 @@
 "use strict";
-// Asks before something is done. The question stays open until it is done: what was typed is kept when it is refused.
+// Confirmation dialogs. A dialog stays open until its action succeeds, so that input is kept after an error.
 
-// `fields` are {name, label, value, isLong, choices}. `act(values, say)` does it; what it raises is told. What goes on for
-// long says how far it is, and ends there when the question has been closed.
-function ask({ title, text = "", fields = [], action, isDangerous = false, act, faultOf = faultOfWrite }) {
+// `fields` are {name, label, value, isLong, choices}. `act(values, report)` performs the action, and any error it
+// throws is shown. `report` displays progress, and throws if the dialog has been closed.
+function ask({ title, text = "", fields = [], action, isDangerous = false, act, describeError = describeWriteError }) {
   const alert = element("p", { role: "alert", className: "bad" }), progress = element("p", { role: "status", className: "quiet" });
   const inputs = fields.map(inputOf);
   const submit = element("button", { className: isDangerous ? "dangerous" : "main" }, action);
@@ -11,7 +11,7 @@ function ask({ title, text = "", fields = [], action, isDangerous = false, act, 
   const form = element("form", {}, element("h2", {}, title), ...[text].flat().map(it => it instanceof Node ? it : element("p", {}, it)),
     ...fields.map((field, index) => element("label", {}, field.label, inputs[index])), progress, alert, element("div", { className: "row" }, submit, cancel));
   const dialog = element("dialog", {}, form);
-  const say = progressed => {
+  const report = progressed => {
     if (!dialog.open) throw new Error("stopped");
     progress.textContent = progressed;
   };
@@ -20,11 +20,11 @@ function ask({ title, text = "", fields = [], action, isDangerous = false, act, 
     alert.textContent = "";
     submit.disabled = true;
     try {
-      await act(Object.fromEntries(fields.map(({ name }, index) => [name, inputs[index].files?.[0] ?? inputs[index].value])), say);
+      await act(Object.fromEntries(fields.map(({ name }, index) => [name, inputs[index].files?.[0] ?? inputs[index].value])), report);
       dialog.close();
     } catch (error) {
       progress.textContent = "";
-      alert.textContent = faultOf(error);
+      alert.textContent = describeError(error);
     } finally { submit.disabled = false; }
   };
   dialog.onclose = () => dialog.remove();
