@@ -1,4 +1,4 @@
-# Alerts for Prometheus: name this file under `rule_files`. What each of them asks for is in docs/operations.md.
+# Prometheus alerting rules. List this file under `rule_files`. See docs/monitoring.md.
 groups:
   - name: dualmode
     rules:
@@ -7,34 +7,34 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
 
       - alert: NoLeader
         expr: etcd_server_has_leader == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no leader: nothing can be written there. Its log says who is missing"
+          summary: "{{ $labels.instance }} has no leader and cannot accept writes. Its log lists the missing members"
 
       - alert: NoSpareVoter
         expr: etcd_network_active_peers == 0 and on (instance) dualmode_cluster_spare_voters == 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} misses member {{ $labels.Remote }}, and one more failure ends writing: start it, or replace it"
+          summary: "{{ $labels.instance }} cannot reach member {{ $labels.Remote }}, and one more failure would lose quorum. Restart or replace that member"
 
       - alert: AlarmRaised
         expr: etcd_debugging_server_alarms > 0
         labels: {severity: critical}
         annotations:
-          summary: "Alarm {{ $labels.alarm_type }}: writes are refused until its cause has gone and it is disarmed"
+          summary: "Alarm {{ $labels.alarm_type }} is active. Writes are refused until its cause is fixed and it is disarmed"
 
       - alert: QuotaNearlyReached
         expr: etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its quota: compact, or raise it"
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its storage quota. Compact, or raise the quota"
 
       - alert: PrefixNearlyFull
         expr: >-
@@ -43,40 +43,40 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.prefix }} is {{ $value | humanizePercentage }} full: delete keys, or raise its limit"
+          summary: "{{ $labels.prefix }} is {{ $value | humanizePercentage }} full. Delete keys, or raise its limit"
 
       - alert: SlowDisk
         expr: histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} waits {{ $value | humanizeDuration }} for its disk"
+          summary: "WAL syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }} at the 99th percentile"
 
       - alert: LeaderChanges
         expr: increase(etcd_server_leader_changes_seen_total[1h]) > 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leaders in an hour: a disk or a network is too slow"
+          summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leader changes in an hour. Check disk and network latency"
 
       - alert: ProposalsFail
         expr: increase(etcd_server_proposals_failed_total[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Writes fail at {{ $labels.instance }}"
+          summary: "Proposals are failing on {{ $labels.instance }}"
 
       - alert: CertificateEnds
         expr: dualmode_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.file }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
 
       - alert: EverybodyWaits
         expr: dualmode_loop_longest_turn_seconds > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "One thing at once holds up all clients of {{ $labels.instance }}; its log names it"
+          summary: "The event loop of {{ $labels.instance }} is stalling, which delays all clients. Its log names the cause"
 
       - alert: NoBackup
         expr: time() - dualmode_backup_last_success_timestamp_seconds > 86400

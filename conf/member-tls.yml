@@ -1,4 +1,4 @@
-# One member whose clients need a certificate. Make the certificates first, then start it, both in this project's directory:
+# A single member with mutual TLS. Run these commands from the project's directory:
 #
 #     dualmode certs create
 #     dualmode --config-file conf/member-tls.yml
@@ -6,7 +6,7 @@
 #     etcdctl --endpoints https://127.0.0.1:2379 --cacert certs/ca.pem \
 #         --cert certs/client-root.pem --key certs/client-root-key.pem put hello world
 #
-# The common name of the client's certificate (here: root) is its user once authentication is enabled.
+# When authentication is enabled, the client certificate's common name (here, root) is the user name.
 
 name: default
 data-dir: default.etcd
@@ -17,7 +17,7 @@ advertise-client-urls: https://127.0.0.1:2379
 client-transport-security:
   cert-file: certs/server.pem
   key-file: certs/server-key.pem
-  # Clients need a certificate from this authority. Files are read again when they change; no restart is needed.
+  # Clients must present a certificate signed by this CA. The files are reloaded when they change.
   trusted-ca-file: certs/ca.pem
   client-cert-auth: true
 
@@ -33,5 +33,5 @@ initial-cluster: default=https://127.0.0.1:2380
 
 tls-min-version: TLS1.2
 
-# Metrics and health without a client certificate, for a scraper or a probe on this machine.
+# Serve metrics and health checks without TLS, for local scrapers and probes.
 listen-metrics-urls: http://127.0.0.1:2381

@@ -1,41 +1,41 @@
-# One member, as it is: dualmode --config-file conf/member.yml
+# A single member. Start it with: dualmode --config-file conf/member.yml
 #
-# Keys are etcd's, and so are the flags and variables of the same names, which beat what stands here:
-# `dualmode config --config-file conf/member.yml` shows what holds and why. docs/configuration.md has all of them.
+# The keys are etcd's. Flags and environment variables of the same names override this file.
+# `dualmode config --config-file conf/member.yml` shows the effective values. See docs/configuration.md.
 
-# For people, and for initial-cluster.
+# The member's name. It must match its entry in initial-cluster.
 name: default
 
-# Everything this member keeps. A relative path is relative to where dualmode is started.
+# The data directory. A relative path is resolved from the working directory.
 data-dir: default.etcd
 
-# Where clients are served: gRPC, JSON under /v3/, /metrics and health, all on one port.
+# One port serves gRPC, JSON under /v3/, metrics and health checks.
 listen-client-urls: http://127.0.0.1:2379
 
-# What clients are told to connect to (etcdctl and the client libraries ask for it). Needed with the line above.
+# The client URLs published in the member list. Required if listen-client-urls is set.
 advertise-client-urls: http://127.0.0.1:2379
 
-# Where other members are served, and what they are told. For a member alone it names the cluster, nothing more.
+# The URLs for peer traffic. In a single-member cluster they only determine the member and cluster IDs.
 listen-peer-urls: http://127.0.0.1:2380
 initial-advertise-peer-urls: http://127.0.0.1:2380
 initial-cluster: default=http://127.0.0.1:2380
 initial-cluster-token: etcd-cluster
 initial-cluster-state: new
 
-# History: every write keeps the older values until they are compacted. 1h by age, or set the mode to `revision` and
-# give a number of revisions. 0 keeps all of it.
+# Old values are kept until they are compacted. Retain a duration, or set the mode to `revision` and retain a
+# number of revisions. 0 disables automatic compaction.
 auto-compaction-mode: periodic
 auto-compaction-retention: 1h
 
-# Above this size of the data, writes are refused and an alarm is raised. 0 is etcd's 2 GiB.
+# Above this size, the NOSPACE alarm is raised and puts are refused. 0 selects 2 GiB.
 quota-backend-bytes: 0
 
-# What each client may ask for in a second, and what may lie under a prefix: docs/limits.md.
+# Per-client rate limits and per-prefix quotas. See docs/limits.md.
 # max-requests-per-second: 500
 # max-bytes-per-second: 20_000_000
 # max-prefix-keys: [/team-a/=10000, /team-b/=500]
 
-# debug, info, warn, error. `console` reads better at a terminal than `json`.
+# Levels: debug, info, warn, error. Formats: json, or console for human-readable output.
 log-level: info
 log-format: json
 log-outputs: [stderr]

@@ -1,34 +1,34 @@
-# A proxy in front of the member of conf/member.yml: dualmode proxy --config-file conf/proxy.yml
+# A proxy for the member in conf/member.yml. Start it with: dualmode proxy --config-file conf/proxy.yml
 #
-# Clients connect to it as to a member. In front of a real etcd it works the same.
+# Clients use it like a member. It also works in front of etcd.
 
 name: default
 data-dir: default.proxy
 
 listen-client-urls: http://127.0.0.1:23790
 
-# Members to forward to; a bare host:port is http. All calls go to one of them, picked at random, until it fails: then to
-# the next. The cluster is asked for its other members.
+# The members to forward to. The proxy uses one of them until it fails, and discovers the other members from the
+# cluster's member list.
 endpoints: [http://127.0.0.1:2379]
 
-# What MemberList names in place of the members, and where proxies announce that, so that clients find all of them:
+# Return this address from MemberList, and register it under a prefix so that clients can find all proxies:
 # advertise-client-url: 127.0.0.1:23790
 # resolver-prefix: ___grpc_proxy_endpoint
 # resolver-ttl: 60
 
-# Clients beyond these numbers are turned away:
+# Connection limits:
 # max-connections: 10000
 # max-connections-per-address: 100
 
-# What each of them may ask for in a second; members are then told not to count this proxy (docs/limits.md):
+# Per-client rate limit. List this proxy in the members' unlimited-clients (see docs/limits.md):
 # max-requests-per-second: 500
 
-# TLS toward the members, where they want it (https endpoints):
+# TLS for https endpoints:
 # cacert: certs/ca.pem
 # cert: certs/proxy.pem
 # key: certs/proxy-key.pem
 
-# Who the proxy itself is where members know users, to follow them; it needs no role:
+# The user as which the proxy lists the members when authentication is enabled. It needs no role:
 # proxy-user: proxy:PASSWORD
 
 log-level: info

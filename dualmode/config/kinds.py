@@ -32,7 +32,7 @@ class Kind:
     @property
     def is_bool(self) -> bool:
         """Whether this is a boolean flag, which alone means true and takes a value only after `=`."""
-        return self.name == "switch"
+        return self.name == "boolean"
 
 
 def _parse_bool(text: str) -> bool:
@@ -109,7 +109,7 @@ def choice(*values: str, also: Mapping[str, str] | None = None) -> Kind:
 TEXT: Final = Kind("text", "TEXT", str)
 FILE: Final = Kind("file", "FILE", _parse_path)
 DIRECTORY: Final = Kind("directory", "DIR", _parse_path)
-BOOL: Final = Kind("switch", "true|false", _parse_bool, lambda value: "true" if value else "false")
+BOOL: Final = Kind("boolean", "true|false", _parse_bool, lambda value: "true" if value else "false")
 NUMBER: Final = Kind("number", "N", parse_integer)
 COUNT: Final = Kind("count", "N", _parse_count)
 MILLISECONDS: Final = Kind("milliseconds", "MS", _parse_count)

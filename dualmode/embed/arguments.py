@@ -19,7 +19,7 @@ _TYPES: Final = {
     "text": "str",
     "file": "str | PathLike[str]",
     "directory": "str | PathLike[str]",
-    "switch": "bool",
+    "boolean": "bool",
     "number": "int",
     "count": "int",
     "milliseconds": "int",

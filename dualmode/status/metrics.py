@@ -1,4 +1,4 @@
-"""Does: /metrics: the numbers a server has bound to names, read when somebody asks."""
+"""The /metrics endpoint, which reads each bound metric at scrape time."""
 
 from __future__ import annotations
 
@@ -14,33 +14,33 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
 
 class MetricsPage:
-    """Parts of a server bind their numbers at start-up; a scrape reads them all."""
+    """A server's metrics. Components bind value functions at start-up, and each scrape calls them."""
 
     def __init__(self, *more: Callable[[], str]) -> None:
-        """`more` gives further text in the same format (the process)."""
+        """Create an empty page. Each function in `more` returns additional text in Prometheus' format."""
         self._bindings: Bindings = {}
         self._more = more
         self._looks: list[Callable[[], Awaitable[None]]] = []
 
     def bind(self, bindings: Bindings) -> None:
-        """Names must be in the catalogue, and are bound once."""
+        """Register metrics. Each name must be in the catalogue and may be bound only once."""
         for name, read in bindings.items():
             assert name in FAMILIES, f"{name} is not in the catalogue"
             assert name not in self._bindings, f"{name} is bound twice"
             self._bindings[name] = read
 
     def look_first(self, look: Callable[[], Awaitable[None]]) -> None:
-        """For numbers that take a while to find out: awaited before each page is made, and to return soon."""
+        """Register a short asynchronous step to run before each scrape, for values that cannot be read immediately."""
         self._looks.append(look)
 
     async def awaited_answer(self, query: Query) -> Answer:
-        """The page, after all who look first."""
+        """Run the steps registered with `look_first`, then render the metrics."""
         for look in self._looks:
             await look()
         return self.answer()
 
     def answer(self) -> Answer:
-        """The whole page, in the catalogue's order."""
+        """Render all bound metrics, in the catalogue's order."""
         parts = [render(family, self._bindings[name]()) for name, family in FAMILIES.items() if name in self._bindings]
         parts += [text() for text in self._more]
         return Answer(200, "".join(parts).encode(), CONTENT_TYPE)

@@ -1,4 +1,4 @@
-"""Finds which fields of the settings the program reads, by following their types through its source."""
+"""Static analysis that finds which settings fields the package reads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import Any, get_type_hints
 from dualmode.config import settings
 
 PACKAGE = Path(settings.__file__).parents[1]
-#: Class of settings -> field -> its type, where that is a class of settings too.
+#: For each settings class, the type of each field that is itself a settings class.
 GROUPS: dict[str, dict[str, str]] = {
     name: {field: hint.__name__ for field, hint in get_type_hints(found).items() if dataclasses.is_dataclass(hint)}
     for name, found in vars(settings).items()
@@ -21,7 +21,7 @@ GROUPS: dict[str, dict[str, str]] = {
 
 
 def fields_of(name: str) -> Iterator[tuple[str, str]]:
-    """(class, field) of everything below a class of settings that is no group itself."""
+    """Yield (class, field) for every leaf field reachable from the settings class `name`."""
     for field in dataclasses.fields(getattr(settings, name)):
         group = GROUPS[name].get(field.name)
         if group in GROUPS:
@@ -31,7 +31,7 @@ def fields_of(name: str) -> Iterator[tuple[str, str]]:
 
 
 class _Reads(ast.NodeVisitor):
-    """One module. `known` maps variables, and attributes of `self`, to the classes of settings that they may hold."""
+    """A visitor for one module. `known` maps variables and `self` attributes to the settings classes they may hold."""
 
     def __init__(self) -> None:
         self.found: set[tuple[str, str]] = set()
@@ -64,7 +64,7 @@ class _Reads(ast.NodeVisitor):
 
 
 def fields_read(*parts: str) -> set[tuple[str, str]]:
-    """(class, field) of all that these modules and folders of the package read."""
+    """Return (class, field) for every settings field that the given modules and subpackages read."""
     found: set[tuple[str, str]] = set()
     for part in parts:
         path = PACKAGE / part
@@ -76,7 +76,7 @@ def fields_read(*parts: str) -> set[tuple[str, str]]:
 
 
 def recorded(values: Any) -> tuple[Any, set[str]]:
-    """The same values, and the names of those that have been asked for since."""
+    """Return a wrapper of `values`, and the set in which it records the names of the options that are read."""
     names: set[str] = set()
 
     class Recording:

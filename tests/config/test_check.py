@@ -1,4 +1,4 @@
-"""Values that do not work, alone or together: each is told, in etcd's words where etcd has them."""
+"""Invalid values and combinations are reported, with etcd's wording where etcd has one."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Durations: Go's texts, exact to the nanosecond, and back."""
+"""Go durations parse and format exactly, to the nanosecond."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Environment variables: etcd's, ours, and those that are nobody's."""
+"""Reading of ETCD_*, DUALMODE_* and unknown environment variables."""
 
 from __future__ import annotations
 

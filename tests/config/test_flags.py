@@ -1,4 +1,4 @@
-"""The command line: Go's rules, and faults that do not hide each other."""
+"""Flags follow Go's syntax, and all errors are reported together."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Kinds: what each takes, what it says about the rest, and the way back to text."""
+"""Each option type accepts valid text, explains invalid text and formats its values."""
 
 from __future__ import annotations
 

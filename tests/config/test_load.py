@@ -1,4 +1,4 @@
-"""Three sources and their order; faults and notices that name them."""
+"""Precedence of flags, environment and file, and the sources named in errors and notices."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The table: whole, consistent, and knowing every flag that a real etcd knows."""
+"""The options table is consistent and covers every flag of etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Every option does something in each mode that takes it, or says why it does not."""
+"""Every option has an effect in each mode that accepts it, or is documented as ignored."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From options to settings: units, defaults that depend on others, and what zero means."""
+"""Conversion of options to settings: units, dependent defaults and the meanings of 0."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ways in which people start etcd, and mishaps on the way: each gives what was meant, or words that name the cause."""
+"""Common ways to launch etcd, and common mistakes: each works as intended or reports the cause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people read: help, versions, `dualmode config`, docs/configuration.md, the samples."""
+"""Help, version output, `dualmode config`, docs/configuration.md and the sample files."""
 
 from __future__ import annotations
 

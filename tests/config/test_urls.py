@@ -1,4 +1,4 @@
-"""Lists of URLs and members: etcd's order, rules and texts."""
+"""URL and member lists follow etcd's ordering, rules and error messages."""
 
 from __future__ import annotations
 

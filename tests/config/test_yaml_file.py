@@ -1,4 +1,4 @@
-"""The YAML file: etcd's keys and groups; strict where etcd looks away."""
+"""The YAML file accepts etcd's keys and groups, and rejects mistakes that etcd ignores."""
 
 from __future__ import annotations
 

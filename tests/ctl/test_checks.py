@@ -1,4 +1,4 @@
-"""What `check` makes of a load."""
+"""Workload selection and pass criteria of the `check` commands."""
 
 from __future__ import annotations
 

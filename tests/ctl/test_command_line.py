@@ -1,4 +1,4 @@
-"""Lines are read as cobra and pflag read them, and numbers as Go does."""
+"""Command lines parse as in cobra and pflag, and integers as in Go."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values as Go writes them."""
+"""Strings, sizes and JSON are formatted as Go formats them."""
 
 from __future__ import annotations
 

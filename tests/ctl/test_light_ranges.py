@@ -1,4 +1,4 @@
-"""What is read and written without protobuf is what protobuf reads and writes."""
+"""The hand-written range codec of `get` agrees with protobuf."""
 
 from __future__ import annotations
 

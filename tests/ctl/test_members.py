@@ -1,4 +1,4 @@
-"""`member add` and `update` say what is wrong with their words before they ask anybody, as etcdctl does."""
+"""`member add` and `member update` validate their arguments before connecting, as etcdctl does."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In which transactions `make-mirror` writes what it copies."""
+"""How `make-mirror` splits operations into transactions."""
 
 from __future__ import annotations
 

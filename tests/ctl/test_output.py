@@ -1,4 +1,4 @@
-"""How answers are printed that no server of the tests gives, and what etcd 3.7 prints besides 3.5."""
+"""Output for responses that the test servers do not produce, and the columns added after etcdctl 3.5."""
 
 from __future__ import annotations
 

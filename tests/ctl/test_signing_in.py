@@ -1,4 +1,4 @@
-"""Who cannot sign in hears it from every command with one exit code: etcdctl's for a client that has no connection."""
+"""A failed login gives etcdctl's exit code for a connection failure, in every command."""
 
 from __future__ import annotations
 

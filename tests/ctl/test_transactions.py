@@ -1,4 +1,4 @@
-"""What `txn` reads."""
+"""Parsing of the input of `txn`."""
 
 from __future__ import annotations
 

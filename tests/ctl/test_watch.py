@@ -1,4 +1,4 @@
-"""`watch` waits for members, not for the end of a call."""
+"""`watch` waits for a member regardless of the command timeout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides: a server's facts, as a test wants them."""
+"""A fake ServerFacts that tests can configure."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dualmode.status.facts import Versions
 
 
 class FakeFacts:
-    """Well by default."""
+    """Server facts that describe a healthy server by default."""
 
     def __init__(self) -> None:
         self.has_leader = True
@@ -15,7 +15,7 @@ class FakeFacts:
         self.alarms: list[str] = []
         self.versions = Versions("3.6.0", "3.6.0", "3.6.0", "0.1.0")
         self.raft_status = {"id": 1}
-        #: What the reads raise.
+        #: The errors that the reads raise.
         self.linearizable_error: RpcError | None = None
         self.serializable_error: RpcError | None = None
         self.reads: list[str] = []

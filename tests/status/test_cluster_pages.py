@@ -1,4 +1,4 @@
-"""/status/members and /status/watches, which the page for browsers asks for."""
+"""The /status/members and /status/watches endpoints, which the status page uses."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The metrics page, read by prometheus-client's own parser."""
+"""The output of /metrics, checked with prometheus-client's parser."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The status pages through their routes."""
+"""The monitoring endpoints, through their HTTP routes."""
 
 from __future__ import annotations
 

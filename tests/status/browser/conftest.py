@@ -1,4 +1,4 @@
-"""One browser, and one member, for all tests of the page that a worker runs."""
+"""Fixtures for the status page's tests: one browser and one member per pytest worker."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def member() -> Iterator[dualmode.Member]:
 
 @pytest.fixture
 def client(member: dualmode.Member) -> Iterator[Client]:
-    """Of a member without keys."""
+    """Yield a client of the shared member, whose store is empty."""
     with member.client() as client:
         client.delete_prefix("")
         yield client
@@ -36,5 +36,5 @@ def client(member: dualmode.Member) -> Iterator[Client]:
 
 @pytest.fixture
 def screen(browser: Screen, member: dualmode.Member, client: Client) -> Screen:
-    """The member's page is opened by the test, once the keys are there that it wants to see."""
+    """Return the browser. The test opens the page itself, after creating its keys."""
     return browser

@@ -1,4 +1,4 @@
-"""Does: a real browser as a test uses it: what is on the screen, what is pressed and typed."""
+"""A Selenium wrapper for reading the status page and operating its controls."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ _QUIET = (
     "disable-component-update",
     "disable-sync",
 )
-#: Longer than anything takes on a busy machine.
+#: Generous, so that tests do not depend on the machine's speed.
 _PATIENCE_SECONDS = 30
 
 
@@ -41,18 +41,18 @@ def start_browser(downloads: Path) -> webdriver.Chrome:
     for name in _QUIET:
         options.add_argument(f"--{name}")
     if os.geteuid() == 0:
-        options.add_argument("--no-sandbox")  # it does not start as root with one
+        options.add_argument("--no-sandbox")  # Chromium's sandbox refuses to run as root
     driver = webdriver.Chrome(options, webdriver.ChromeService(executable_path=_DRIVER))
     driver.set_page_load_timeout(60)
     return driver
 
 
-#: The text of all elements of a selector that can be seen.
+#: A script that returns the text of all visible elements that match a selector.
 _TEXT = """
     const seen = [...document.querySelectorAll(arguments[0])].filter(it => it.checkVisibility());
     return seen.map(it => it.innerText).join(" ");
 """
-#: The first button with a text that can be seen, within a selector; of several the one that has nothing else.
+#: A script that finds the first visible button with a text, within a selector, preferring an exact match.
 _BUTTON = """
     const buttons = [...document.querySelectorAll(arguments[1])].flatMap(it => [...it.querySelectorAll("button")]);
     const found = buttons.filter(it => it.textContent.includes(arguments[0]) && it.checkVisibility());
@@ -61,26 +61,25 @@ _BUTTON = """
 
 
 def _shows(seen: str, text: str) -> bool:
-    """Whether a text is there, with its numbers whole: "130 keys" does not show "0 keys"."""
+    """Return whether `seen` contains `text` without splitting a number: "130 keys" does not contain "0 keys"."""
     before = r"(?<!\d)" if text[:1].isdigit() else ""
     behind = r"(?!\d)" if text[-1:].isdigit() else ""
     return re.search(before + re.escape(text) + behind, seen) is not None
 
 
 class Screen:
-    """One browser window. What it is asked to wait for is looked for again and again, in one call of the browser: its
-    driver's own ways to text and buttons cost several for each element."""
+    """One browser window. Waits poll with a single script call each, because the page's elements may be replaced."""
 
     def __init__(self, driver: webdriver.Chrome, downloads: Path) -> None:
         self.driver = driver
         self.downloads = downloads
 
     def run(self, script: str, *arguments: object) -> Any:
-        """What a function's body gives in the page."""
+        """Run a JavaScript function body in the page and return its result."""
         return self.driver.execute_script(script, *arguments)
 
     def open(self, url: str) -> None:
-        """A page of its own: nothing is left of the one before, nor of what was typed there."""
+        """Load `url` afresh, discarding the previous page's state and input."""
         self.run("if (typeof editors !== 'undefined') editors.clear()")
         self.driver.get("about:blank")
         self.driver.get(url)
@@ -89,7 +88,7 @@ class Screen:
         return str(self.run(_TEXT, selector))
 
     def until(self, selector: str, *texts: str, without: str | None = None) -> str:
-        """Waits until all these texts are there, and another one is not."""
+        """Wait until the selected elements show all `texts` and do not show `without`."""
         seen = ""
 
         def is_there(_: object) -> bool:
@@ -101,7 +100,7 @@ class Screen:
         return seen
 
     def find(self, text: str, within: str = "body") -> WebElement:
-        """A button."""
+        """Wait for a button with `text` and return it."""
         found: WebElement = self._wait(
             lambda _: self.run(_BUTTON, text, within), lambda: f"no button {text!r} in {self.text(within)!r}"
         )
@@ -114,7 +113,7 @@ class Screen:
             pytest.fail(fault())
 
     def press(self, text: str, within: str = "body") -> None:
-        """A button, which may be made anew while it is looked for."""
+        """Click a button, retrying if the page replaces it meanwhile."""
 
         def click(_: object) -> bool:
             self.find(text, within).click()
@@ -123,7 +122,7 @@ class Screen:
         WebDriverWait(self.driver, _PATIENCE_SECONDS, 0.1, (StaleElementReferenceException,)).until(click)
 
     def element(self, selector: str) -> WebElement:
-        """The first that the selector names, once there is one: a dialog comes a moment after its button."""
+        """Wait for the first element that matches `selector` and return it."""
         found: WebElement = self._wait(
             lambda _: next(iter(self.driver.find_elements(By.CSS_SELECTOR, selector)), None),
             lambda: f"no {selector} in {self.text('body')!r}",
@@ -131,21 +130,21 @@ class Screen:
         return found
 
     def fill(self, selector: str, text: str) -> None:
-        """Instead of what is in the field."""
+        """Replace the contents of an input field."""
         field = self.element(selector)
         field.clear()
         field.send_keys(text)
 
     def choose(self, selector: str, choice: str) -> None:
-        """One of those that a field offers."""
+        """Select an option of a drop-down list."""
         Select(self.element(selector)).select_by_visible_text(choice)
 
     def type(self, *keys: str) -> None:
-        """To whatever has the focus."""
+        """Send keys to the focused element."""
         for key in keys:
             self.driver.switch_to.active_element.send_keys(key)
 
     def requests(self, ending: str) -> int:
-        """How many there have been, of those whose address ends so."""
+        """Return the number of requests that the page has made to URLs with this ending."""
         script = "return performance.getEntriesByType('resource').filter(it => it.name.endsWith(arguments[0])).length"
         return int(self.run(script, ending))

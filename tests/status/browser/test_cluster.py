@@ -1,4 +1,4 @@
-"""The page never has better news than there is: who does not answer is told of within three seconds, by name."""
+"""The status page names an unresponsive member promptly and never overstates the cluster's health."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is done with many keys: finding text in them, copying, renaming and deleting a folder, files in and out."""
+"""Searching, copying, renaming, deleting, exporting and importing folders on the status page."""
 
 from __future__ import annotations
 

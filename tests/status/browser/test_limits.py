@@ -1,4 +1,4 @@
-"""How full a prefix is that has a limit."""
+"""The status page shows the usage of prefix quotas."""
 
 from __future__ import annotations
 

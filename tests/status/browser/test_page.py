@@ -1,4 +1,4 @@
-"""The page as a whole: what it is made of, who may use it, and where the reader is."""
+"""The status page's assembly, access rules and navigation."""
 
 from __future__ import annotations
 

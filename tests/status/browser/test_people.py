@@ -1,4 +1,4 @@
-"""Users see what their roles allow; who watches what, and who may do what, is for root."""
+"""Users see only the keys that their roles allow; watches and accounts require root."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tree of keys: it follows the store, and stays where its reader is."""
+"""The key tree follows the store and preserves the user's position."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One key: what is shown is what is there, what it was can be brought back, and edits change what was typed only."""
+"""Viewing, restoring and editing a single key on the status page."""
 
 from __future__ import annotations
 
