@@ -109,7 +109,7 @@ GROUPS: Final = (
                    "settings.", BOTH, also=("metrics-addr",)),
             Option("advertise-client-urls", URLS, "http://localhost:2379",
                    "Client URLs to publish in the member list. A member requires this option if --listen-client-urls "
-                   "is set.", BOTH),
+                   "is set. A proxy ignores the default.", BOTH),
             Option("http2-engine", choice("native", "h2"), "native",
                    "HTTP/2 implementation: the built-in engine (native) or the slower h2 package, which serves as a "
                    "reference.", BOTH, DUALMODE),

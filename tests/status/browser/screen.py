@@ -68,7 +68,7 @@ def _shows(seen: str, text: str) -> bool:
 
 
 class Screen:
-    """One browser window. Waits poll with a single script call each, because the page's elements may be replaced."""
+    """One browser window. Waits poll with a single script call each, which is much cheaper than Selenium's lookups."""
 
     def __init__(self, driver: webdriver.Chrome, downloads: Path) -> None:
         self.driver = driver
