@@ -1,1 +1,1 @@
-"""Data dirs that earlier releases wrote, and that every later one must open, whole."""
+"""Data directories written by earlier releases, which every later release must open completely."""

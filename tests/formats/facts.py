@@ -1,6 +1,6 @@
-"""Does: asks one member, over gRPC, for all that a data dir is to keep, in a form that JSON holds.
+"""Queries that collect, as JSON, everything that a member's data directory must preserve.
 
-What a start changes by right is left out: addresses of clients, terms, the log's index, what remains of a lease.
+Whatever a restart may change is left out: client URLs, terms, the log index and the remaining TTL of leases.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _TIMEOUT_SECONDS: Final = 10.0
 
 
 class Asker:
-    """One connection, as root where authentication is on. `ask("KV", "Put", key=b"a")` gives the answer."""
+    """A gRPC connection to a member. `ask("KV", "Put", key=b"a")` makes a call and returns the response."""
 
     def __init__(self, target: str, timeout_seconds: float = _TIMEOUT_SECONDS) -> None:
         self._channel = open_channel(target)
@@ -24,11 +24,11 @@ class Asker:
         self._metadata: list[tuple[str, str]] = []
 
     def log_in(self, name: str, password: str) -> None:
-        """Everything from here on is asked by this user."""
+        """Authenticate, and make all later calls as this user."""
         self._metadata = [("token", self.ask("Auth", "Authenticate", name=name, password=password).token)]
 
     def ask(self, service: str, method: str, message: str = "", **fields: Any) -> Any:
-        """`message`: what the request's name begins with, where it is not the method's own."""
+        """Make a unary call. `message` is the prefix of the message types, if it differs from the method's name."""
         is_short = service == "Auth" and not method.startswith("Auth")
         begins_with = message or (f"Auth{method}" if is_short else method)
         call = self._channel.unary_unary(
@@ -57,7 +57,7 @@ class Asker:
 
 
 def local_facts(asker: Asker) -> dict[str, Any]:
-    """What a member knows without asking the others."""
+    """Return the facts that a member can report without a leader."""
     rows = asker.ask("KV", "Range", key=b"\0", range_end=b"\0", serializable=True)
     members = asker.ask("Cluster", "MemberList", linearizable=False)
     return {
@@ -71,7 +71,7 @@ def local_facts(asker: Asker) -> dict[str, Any]:
 
 
 def all_facts(asker: Asker, past: list[int]) -> dict[str, Any]:
-    """The same, and what only a member with a leader tells. `past`: older revisions that are looked at too."""
+    """Return all facts, including the hash and keys at the revisions in `past`. This needs a leader."""
     return local_facts(asker) | {
         "past": {str(revision): [_hash(asker, revision), _keys_at(asker, revision)] for revision in past},
         "leases": _leases(asker),
@@ -83,7 +83,7 @@ def all_facts(asker: Asker, past: list[int]) -> dict[str, Any]:
 
 
 def _row(kv: Any) -> list[Any]:
-    """Keys are text or not; values may be long."""
+    """Summarize a KeyValue. Keys may be binary, and values may be large."""
     value = hashlib.sha256(kv.value).hexdigest()[:16]
     return [kv.key.hex(), kv.create_revision, kv.mod_revision, kv.version, f"{kv.lease:x}", len(kv.value), value]
 

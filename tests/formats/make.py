@@ -1,20 +1,13 @@
-"""Does: makes the data dirs of this folder, with the program of the release that is to have written them.
-
-`python -m tests.formats.make PROGRAM FOLDER`, as it was done for format 1, with `dualmode` of commit 98760eb:
+"""The generator of the archived data directories, which runs the release that is to have written them.
 
     git worktree add ../format1 98760eb && make -C ../format1 lint
     python -m tests.formats.make ../format1/.venv/bin/dualmode tests/formats/format1
 
-Format 2 stores large records once. Releases that write it have not the faults of the first one, so there are three:
+Later releases do not have the bugs that produce the `damaged-*` directories, so use `--only` for them. Format 2 has
+`closed`, `killed` and `of-three`; format 3 also has `upgraded`.
 
-    for name in closed killed of-three; do
-        python -m tests.formats.make .venv/bin/dualmode tests/formats/format2 --only $name
-    done
-
-Format 3 has records in a column family of their own; its data dirs were made in the same way.
-
-Each data dir is an archive (sparse, since a log is mostly zeros) beside a JSON file of what that program said is in it.
-A release that writes another format gets a folder of its own here; what is in this one stays as it is.
+Each data directory is stored as a sparse archive, next to a JSON file of what that release reported to be in it. A new
+format gets a new directory here; existing archives never change.
 """
 
 from __future__ import annotations
@@ -22,6 +15,7 @@ from __future__ import annotations
 import json
 import shutil
 import subprocess
+import tarfile
 import tempfile
 import time
 from collections.abc import Callable
@@ -38,15 +32,15 @@ from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
 from tests.interop.crash import Ledger, Writer
 from tests.interop.servers import Server, start_member
 
-#: RocksDB's own log is left out: it holds no data, and names folders of the machine that wrote it.
+#: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
 _PACK: Final = ("tar", "--sparse", "--owner=0", "--group=0", "--numeric-owner", "--exclude=LOG", "--exclude=LOG.old.*")
 _LONG_SECONDS: Final = 1_000_000_000
-#: Hashing a password takes a while on purpose; here nobody is to be kept out.
+#: Password hashing is deliberately slow, which these directories do not need.
 _FLAGS: Final = ("--bcrypt-cost=4",)
 
 
 def fill(asker: Asker, rounds: int = 3) -> None:
-    """Keys with a past, some of it compacted, deletions, transactions, leases."""
+    """Write keys with partly compacted history, deletions, transactions and leases."""
     for lease_id in (7, 0x7FFF_FFFF_0000_0001):
         asker.ask("Lease", "LeaseGrant", ID=lease_id, TTL=_LONG_SECONDS)
     for number in range(rounds):
@@ -66,7 +60,7 @@ def fill(asker: Asker, rounds: int = 3) -> None:
 
 
 def make_users(asker: Asker) -> None:
-    """Roles over a key, an interval and everything; users with and without a password. Authentication goes on."""
+    """Create roles for a key, a range and all keys, and users with and without a password; enable authentication."""
     for role, kind, key, end in (
         ("reader", authpb.Permission.READ, b"key/", b"key0"),
         ("writer", authpb.Permission.READWRITE, b"pair/1", b""),
@@ -90,14 +84,14 @@ def make_users(asker: Asker) -> None:
 
 
 def past_revisions(asker: Asker) -> list[int]:
-    """Two that are not compacted."""
+    """Return two past revisions that are not compacted."""
     header = asker.ask("KV", "Range", key=b"x").header
     compacted = asker.ask("Maintenance", "HashKV", revision=0).compact_revision
     return [max(1, compacted + 1), (max(1, compacted) + header.revision) // 2]
 
 
 def write_load(server: Server, seconds: float) -> None:
-    """Several clients at once, until the server is killed in the middle of it."""
+    """Write from several clients, and kill the server after `seconds`."""
     writers = [Writer(server, Ledger(f"writer{number}"), number) for number in range(4)]
     for writer in writers:
         writer.start()
@@ -111,7 +105,7 @@ def write_load(server: Server, seconds: float) -> None:
 
 
 def closed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """Stopped in order, with all there is: users, an alarm."""
+    """Create a directory with users and an alarm, after a graceful shutdown."""
     with start_member((program, "member"), "closed", work, flags=_FLAGS) as server:
         with Asker(server.target) as asker:
             fill(asker)
@@ -124,7 +118,7 @@ def closed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 
 def killed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """kill -9 while four clients write; the log was never cut."""
+    """Create a directory by killing the member while four clients write. Its log was never compacted."""
     with start_member((program, "member"), "killed", work, flags=_FLAGS) as server:
         with Asker(server.target) as asker:
             fill(asker)
@@ -133,7 +127,7 @@ def killed(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 
 def with_log_snapshots(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """A log snapshot every 50 entries, and a log of two segments (64 MB each); restarted, then killed under load."""
+    """Create a directory with log snapshots and two segments, restarted and then killed under load."""
     flags = (*_FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=20")
     with start_member((program, "member"), "log-snapshots", work, flags=flags) as server:
         with Asker(server.target) as asker:
@@ -146,8 +140,25 @@ def with_log_snapshots(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
         return _as_found(server, work)
 
 
+def upgraded(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
+    """Create a format 2 directory that the first format 3 release has used, with records in both column families."""
+    server = start_member((program, "member"), "closed", work, flags=_FLAGS)
+    server.stop()
+    shutil.rmtree(server.data_directory)
+    with tarfile.open(Path(__file__).parent / "format2" / "closed.tar.xz") as archive:
+        archive.extractall(server.data_directory, filter="data")
+    server.start()
+    with server, Asker(server.target) as asker:
+        asker.log_in(*ROOT)
+        own_id = asker.ask("Maintenance", "Status").header.member_id
+        asker.ask("Maintenance", "Alarm", action=pb.AlarmRequest.DEACTIVATE, memberID=own_id, alarm=pb.NOSPACE)
+        fill_more(asker, 30)
+        facts = all_facts(asker, past_revisions(asker))
+    return server.data_directory, facts
+
+
 def _as_found(server: Server, work: Path) -> tuple[Path, dict[str, Any]]:
-    """What the program itself finds after a kill. It looks at a copy: its start changes the log."""
+    """Return a copy of the killed member's directory, and what that release finds in it when it restarts."""
     left = work / "left"
     shutil.copytree(server.data_directory, left)
     server.start()
@@ -158,7 +169,7 @@ def _as_found(server: Server, work: Path) -> tuple[Path, dict[str, Any]]:
 
 
 def of_three(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """The last member that joined a cluster of three: its store came as a snapshot from the leader."""
+    """Create the directory of the last member to join a cluster of three. Its store came from a snapshot."""
     PROGRAMS["of a release"] = (program, "member")
     flags = (*_FLAGS, "--snapshot-count=50", "--snapshot-catchup-entries=5")
     with Cluster(work, flags) as cluster:
@@ -178,7 +189,7 @@ def of_three(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
 
 
 def fill_more(asker: Asker, count: int) -> None:
-    """So many entries."""
+    """Add `count` log entries."""
 
     def put(number: int) -> bool:
         try:
@@ -195,8 +206,7 @@ def fill_more(asker: Asker, count: int) -> None:
 
 
 def without_snapshot_record(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """Killed behind a log snapshot, started, stopped: the log snapshot that the store names is not in the log, and the
-    release that wrote this starts no more."""
+    """Create a directory whose store names a log snapshot that the log lacks. The first release cannot start it."""
     flags = (*_FLAGS, "--snapshot-count=1000")
     with start_member((program, "member"), "no-record", work, flags=flags) as server:
         with Asker(server.target) as asker:
@@ -207,7 +217,7 @@ def without_snapshot_record(program: str, work: Path) -> tuple[Path, dict[str, A
             applied = asker.ask("Maintenance", "Status").raftAppliedIndex
             fill_more(asker, 1000 - applied)
             facts = all_facts(asker, past_revisions(asker))
-            time.sleep(0.5)  # the snapshot is taken beside everything else, and nobody tells when
+            time.sleep(0.5)  # the log snapshot is taken in the background, without a signal
         server.kill()
         server.start()
         server.stop()
@@ -215,8 +225,7 @@ def without_snapshot_record(program: str, work: Path) -> tuple[Path, dict[str, A
 
 
 def without_members(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
-    """The first of three members, treated likewise: its log snapshot knows no other member, and the release that wrote
-    this would elect itself and acknowledge writes alone."""
+    """Create a directory whose log snapshot lacks the other two members. The first release would elect itself."""
     PROGRAMS["of a release"] = (program, "member")
     with Cluster(work, (*_FLAGS, "--snapshot-count=1000")) as cluster:
         cluster.start_new({"m0": "of a release"})
@@ -241,6 +250,7 @@ _MADE: Final[dict[str, Callable[[str, Path], tuple[Path, dict[str, Any]]]]] = {
     "killed": killed,
     "log-snapshots": with_log_snapshots,
     "of-three": of_three,
+    "upgraded": upgraded,
     "damaged-no-record": without_snapshot_record,
     "damaged-no-members": without_members,
 }
@@ -251,7 +261,7 @@ _MADE: Final[dict[str, Callable[[str, Path], tuple[Path, dict[str, Any]]]]] = {
 @click.argument("folder", type=click.Path(path_type=Path))
 @click.option("--only", type=click.Choice(list(_MADE)), help="this one alone")
 def main(program: str, folder: Path, only: str | None) -> None:
-    """Data dirs as PROGRAM writes them, into FOLDER."""
+    """Write data directories with PROGRAM and archive them in FOLDER."""
     folder.mkdir(parents=True, exist_ok=True)
     for name in [only] if only else list(_MADE):
         with tempfile.TemporaryDirectory(prefix="formats-") as work:

@@ -1,11 +1,15 @@
-"""Data dirs of each format hold for today's program what they held for the one that wrote them.
+"""Data directories of every released format still hold what they held for the release that wrote them.
 
-`make.py` says how they were made.
+`make.py` describes how they were created.
 """
 
 from __future__ import annotations
 
 import json
+import shutil
+import signal
+import subprocess
+import sys
 import tarfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -15,39 +19,43 @@ from typing import Any
 import grpc
 import pytest
 
+from dualmode.storage.backend import Backend
+from dualmode.storage.migration import FORMAT, STATE_ROW
+from dualmode.storage.rocksdb import open_families
 from tests.formats.facts import ROOT, Asker, all_facts
 from tests.interop.processes import ServerProcess, answers_http, free_port
 from tests.interop.servers import DUALMODE
+from tests.storage.killed_migration import STEPS
 
 FOLDER = Path(__file__).parent
-#: Of members that were alone.
+#: The directories of single-member clusters.
 ALONE = [
     *("format1/closed", "format1/killed", "format1/log-snapshots"),
     *("format2/closed", "format2/killed"),
-    *("format3/closed", "format3/killed"),
+    *("format3/closed", "format3/killed", "format3/upgraded"),
 ]
 
 pytestmark = pytest.mark.interop
 
 
 def recorded(name: str) -> dict[str, Any]:
-    """What the release that wrote the data dir said is in it."""
+    """Return the facts that the writing release reported for a directory."""
     facts: dict[str, Any] = json.loads((FOLDER / f"{name}.json").read_text())
     return facts
 
 
 def past(facts: dict[str, Any]) -> list[int]:
-    """The older revisions that were looked at."""
+    """Return the past revisions that the facts cover."""
     return [int(revision) for revision in facts["past"]]
 
 
 def as_recorded(facts: dict[str, Any]) -> Any:
-    """Tuples and lists are one in JSON."""
+    """Return `facts` as JSON would store them, with lists for tuples."""
     return json.loads(json.dumps(facts))
 
 
 def launched(name: str, work: Path, probe: Callable[[int, ServerProcess], bool], *flags: str) -> Any:
-    """Today's program on a copy of the data dir, and its client port. `probe` says when it is ready."""
+    """Return an unstarted member on a copy of the directory, and its client port. `probe` tests readiness."""
     data_dir, expected = work / name, recorded(name)
     work.mkdir(exist_ok=True)
     with tarfile.open(FOLDER / f"{name}.tar.xz") as archive:
@@ -64,20 +72,20 @@ def launched(name: str, work: Path, probe: Callable[[int, ServerProcess], bool],
 
 @contextmanager
 def opened(name: str, work: Path, *flags: str) -> Iterator[Asker]:
-    """A member that serves."""
+    """Run a member on a copy of the directory, and yield a connection to it."""
     process, port = launched(name, work, lambda port, _: answers_http("127.0.0.1", port, "/version"), *flags)
     with process, Asker(f"127.0.0.1:{port}") as asker:
         yield asker
 
 
 def has_tried_to_lead(port: int, process: ServerProcess) -> bool:
-    """Whether it leads, or has asked others for their votes again, since nobody answered."""
+    """Return whether the member has become leader or has started a second election."""
     text = process.log_path.read_text()
     return "became leader" in text or text.count("is starting a new election") > 1
 
 
 def leads_alone(name: str, work: Path) -> bool:
-    """Whether one of several members takes itself for the only one."""
+    """Return whether a member of a larger cluster elects itself without the others."""
     process, _ = launched(name, work, has_tried_to_lead)
     with process:
         return "became leader" in process.log_path.read_text()
@@ -105,6 +113,33 @@ def test_one_of_three_members_has_everything(name: str, tmp_path: Path) -> None:
         found = as_recorded(all_facts(asker, past(expected)))
     assert [one[0] for one in found.pop("members")] == [expected["member"]]
     assert found == {name: expected[name] for name in found}
+
+
+@pytest.mark.slow
+@pytest.mark.plain
+@pytest.mark.parametrize("name", ["format1/closed", "format2/closed", "format3/upgraded"])
+def test_a_migration_that_is_killed_at_any_step_starts_over(name: str, tmp_path: Path) -> None:
+    """The last copy is migrated without interruption, which the tests above have shown to be complete."""
+    with tarfile.open(FOLDER / f"{name}.tar.xz") as archive:
+        archive.extractall(tmp_path, [one for one in archive if "/store" in one.name], filter="data")
+    copies = [shutil.copytree(tmp_path / "member" / "store", tmp_path / str(step)) for step in range(STEPS)]
+    command = [sys.executable, "-m", "tests.storage.killed_migration", *copies]
+    codes = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True).stdout.split()
+    assert codes.count(str(-signal.SIGKILL)) >= 8
+    assert codes[-1] == "0"
+    for copy in copies:
+        families = open_families(copy, read_only=True)
+        assert families.records is None or families.main.get(STATE_ROW)[0] == FORMAT, "the format is recorded first"
+    found = [all_rows(copy) for copy in copies]
+    assert found == [found[-1]] * STEPS
+
+
+def all_rows(directory: Path) -> list[tuple[bytes, bytes]]:
+    backend = Backend.open(directory)
+    try:
+        return list(backend.scan(b"", b"\xff"))
+    finally:
+        backend.close()
 
 
 # --- Damaged by the release that wrote them ---------------------------------------------------------------------------

@@ -1,4 +1,4 @@
-"""Does: a store whose disk has become full without a sign: RocksDB takes nothing since a flush has failed."""
+"""A stand-in for a store whose disk filled up without warning, so that RocksDB refuses all writes."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ _NO_SPACE = "IO error: No space left on device: While appending to file"
 
 
 class _Stopped:
-    """What is left of RocksDB then: everything can be read."""
+    """A database that can be read but not written."""
 
     def __init__(self, database: Any) -> None:
         self._database = database
         self.refusals = 0
 
     def write(self, batch: Any) -> None:
-        batch.rows.clear()  # the binding has given it away
+        batch.rows.clear()  # the binding consumes a batch even if it fails
         self.refusals += 1
         raise Exception(_NO_SPACE)
 
@@ -38,7 +38,7 @@ class _Stopped:
 
 @contextmanager
 def full_disk(backend: Backend) -> Iterator[_Stopped]:
-    """While this lasts nothing is written."""
+    """Make the backend refuse writes for the duration of the block."""
     database = backend._database
     stopped = backend._database = backend.flushing._database = _Stopped(database)
     try:

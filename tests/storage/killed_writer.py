@@ -1,8 +1,6 @@
-"""Does: writes to a store without end, as a program of its own, to be killed.
+"""A program that writes to a store until it is killed, with frequent flushes and compactions.
 
-    python -m tests.storage.killed_writer FOLDER SEED
-
-Its memory is flushed after every quarter of a megabyte, from the loop and from a thread, and compactions go on.
+python -m tests.storage.killed_writer DIRECTORY SEED
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
-"""Does: a store on a disk of 100 MB that somebody else fills, as a program of its own.
+"""A program that checks that a store recovers after another process has filled its 100 MB disk.
 
-    unshare --map-root-user --mount python -m tests.storage.on_a_small_disk FOLDER
-
-A process in a mount namespace of its own may have a disk in memory without any right on the machine. It ends with an
-assertion, or in order.
+unshare --map-root-user --mount python -m tests.storage.on_a_small_disk DIRECTORY
 """
 
 from __future__ import annotations

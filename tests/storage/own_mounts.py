@@ -1,4 +1,4 @@
-"""Does: runs a module of the tests as a program that may mount disks in memory, which only it sees."""
+"""Running a test module in a private mount namespace, where it can mount small in-memory disks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _ALONE = ("unshare", "--map-root-user", "--mount")
 
 
 def run_with_own_mounts(module: str, folder: Path) -> None:
-    """Skips the test where nobody may do that without rights on the machine."""
+    """Run the module, or skip the test if unprivileged namespaces are not available."""
     if (
         shutil.which(_ALONE[0]) is None
         or subprocess.run([*_ALONE, "true"], check=False, capture_output=True).returncode

@@ -1,4 +1,4 @@
-"""Rows on disk: scans, snapshots, locks, and what a damaged disk does to reads."""
+"""The backend: scans, views, locking, damaged files and resource use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store's memory is flushed where there is room, and nothing is written that could get lost."""
+"""Memtables are flushed only if there is disk space, and no batch is written that a failed flush could lose."""
 
 from __future__ import annotations
 

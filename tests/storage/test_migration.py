@@ -1,12 +1,8 @@
-"""The migration of stores that have records in the main column family, also when it is killed."""
+"""The migration of stores that have records in the main column family. `tests/formats` also kills it."""
 
 from __future__ import annotations
 
 import os
-import shutil
-import signal
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
 from random import Random
@@ -20,7 +16,6 @@ from dualmode.storage.migration import FORMAT, needs_migration
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.rocksdb import RECORDS_FROM, flush_atomically, open_families
-from tests.storage.killed_migration import STEPS
 
 Rows = dict[bytes, bytes]
 Writer = Callable[[Path, Rows], None]
@@ -82,22 +77,6 @@ def format_of(directory: Path) -> int:
 def test_all_records_move_to_their_family(tmp_path: Path, content: Rows, write: Writer) -> None:
     write(tmp_path, content)
     assert_migrates_to(tmp_path, content)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("write", [write_single_family, write_mixed])
-@pytest.mark.plain
-def test_a_killed_migration_starts_over(tmp_path: Path, content: Rows, write: Writer) -> None:
-    write(tmp_path / "old", content)
-    command = [sys.executable, "-m", "tests.storage.killed_migration"]
-    copies = [shutil.copytree(tmp_path / "old", tmp_path / str(step)) for step in range(STEPS)]
-    ended = subprocess.run([*command, *copies], capture_output=True, text=True, timeout=120, check=True).stdout.split()
-    assert ended.count(str(-signal.SIGKILL)) >= 6
-    assert ended[-1] == "0", "the last copy is past the last step"
-    for copy in copies:
-        if open_families(copy, read_only=True).records is not None:
-            assert format_of(copy) == FORMAT, "the format is recorded before anything is written in it"
-        assert_migrates_to(copy, content)
 
 
 def test_copies_of_records_that_were_compacted_in_the_meantime_do_not_return(tmp_path: Path, content: Rows) -> None:

@@ -1,4 +1,4 @@
-"""The bytes of Raft entries, made once."""
+"""The encoding of Raft entries and its cache."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""Does: a member on a disk that takes no more files, though it has room for gigabytes, as a program of its own.
+"""A program that checks a member on a disk that has free space but no free inodes.
 
-    unshare --map-root-user --mount python -m tests.member.replica.on_a_disk_without_inodes FOLDER
+    unshare --map-root-user --mount python -m tests.member.replica.on_a_disk_without_inodes DIRECTORY
 
-So a flush of the store fails and nobody could have known, as with a quota. It ends with an assertion, or in order.
+A flush then fails without warning, as it does under a file system quota.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A disk that hangs is told of while it does, whoever waits for it."""
+"""A hanging disk is logged while it hangs, and again when it recovers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Writes are refused while the disk is nearly full, and accepted again by themselves."""
+"""Writes are refused while the disk is nearly full, and accepted again automatically."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Requests that delete very many keys: done in steps, seen at once, and done again after a restart in the middle."""
+"""Large deletions are prepared in steps, take effect atomically, and are repeated after a restart."""
 
 from __future__ import annotations
 

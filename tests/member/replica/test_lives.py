@@ -1,4 +1,4 @@
-"""What a member finds again after a kill, an orderly stop, a full disk, and all of them in turn."""
+"""A member's state after kills, graceful shutdowns and full disks, alone and in sequence."""
 
 from __future__ import annotations
 

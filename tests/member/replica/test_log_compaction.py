@@ -1,4 +1,4 @@
-"""The log is kept short, by entries and by bytes."""
+"""Raft log compaction, triggered by the number of entries and by their size."""
 
 from pathlib import Path
 

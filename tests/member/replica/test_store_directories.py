@@ -1,4 +1,4 @@
-"""The folders of a store, at every point where a crash may leave them."""
+"""A member's store directories, in every state in which a crash can leave them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides: the naive twin of the store: every version of every key in plain lists, obviously right and slow."""
+"""A slow and obviously correct model of the store, which keeps every version of every key in plain lists."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import google_crc32c
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.keyvalue import Fields
 
-ChangeSeen = tuple[bytes, Fields, bool, Fields | None]  #: key, what a watcher sees, is deletion, previous
+ChangeSeen = tuple[bytes, Fields, bool, Fields | None]  # Key, KeyValue as a watcher sees it, is deletion, previous.
 
 
 def matches(key: bytes, range_end: bytes, candidate: bytes) -> bool:
@@ -24,7 +24,7 @@ def matches(key: bytes, range_end: bytes, candidate: bytes) -> bool:
 class Version:
     main: int
     sub: int
-    fields: Fields | None  #: None: deleted
+    fields: Fields | None  # None for a deletion.
 
 
 def _creates(seen: Fields, is_delete: bool) -> bool:
@@ -36,9 +36,9 @@ class Model:
     revision: int = 1
     compacted: int = -1
     versions: dict[bytes, list[Version]] = field(default_factory=dict)
-    #: Revision -> sub-revision -> change, as far as compaction left them.
+    #: The changes that compaction has left, by revision and sub-revision.
     commits: dict[int, dict[int, ChangeSeen]] = field(default_factory=dict)
-    published: list[tuple[int, list[ChangeSeen]]] = field(default_factory=list)  #: as they were made, never compacted
+    published: list[tuple[int, list[ChangeSeen]]] = field(default_factory=list)  # Never compacted.
     transaction: list[ChangeSeen] | None = None
 
     # --- Writing
@@ -68,7 +68,7 @@ class Model:
         if changes:
             self.revision += 1
             self.commits[self.revision] = dict(enumerate(changes))
-            # Watchers hear of the record before the whole transaction, but of none where a put creates its key.
+            # Watchers receive the value from before the transaction, and none if a put creates its key.
             before: dict[bytes, Fields | None] = {}
             first = [before.setdefault(key, old) for key, _, _, old in changes]
             told = [
@@ -122,7 +122,7 @@ class Model:
         return found
 
     def _seen_late(self, revision: int, change: ChangeSeen) -> ChangeSeen:
-        """History gives as previous what was there before the revision, unless that is compacted."""
+        """Return changes as history has them: the previous value is that before the revision, unless compacted."""
         key, seen, is_delete, _ = change
         before = self._newest(key, revision - 1) if revision > self.compacted else None
         return key, seen, is_delete, before.fields if before and not _creates(seen, is_delete) else None
@@ -147,7 +147,7 @@ class Model:
     # --- Sums
 
     def records(self) -> list[tuple[int, int, bytes, bytes]]:
-        """(main, sub, revision key, record) of etcd's bucket `key`."""
+        """Return (main, sub, revision key, record) for each item of etcd's bucket `key`."""
         found = []
         for key, versions in self.versions.items():
             for version in versions:
@@ -159,7 +159,7 @@ class Model:
         return sorted(found)
 
     def hash(self, revision: int) -> int:
-        """HashKV from its definition."""
+        """Compute HashKV from its definition."""
         keep = set()
         for key in self.versions:
             newest = self._newest(key, revision)

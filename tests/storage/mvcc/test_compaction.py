@@ -1,4 +1,4 @@
-"""Compaction in steps, with ranges deleted and without, with its memory and without, against the naive twin."""
+"""Incremental compaction compared with the model, with and without range deletions and the survivor cache."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A compaction that a later one overtakes, before it has removed everything."""
+"""A compaction that is superseded by a later one before it has finished."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""HashKV against numbers of real etcd, and the cases of its definition that the model does not reach by chance."""
+"""HashKV compared with values from etcd, and the special cases that random tests do not reach."""
 
 from collections.abc import Iterator
 from pathlib import Path

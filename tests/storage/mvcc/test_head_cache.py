@@ -1,4 +1,4 @@
-"""The cache of newest versions: bounded, and never wrong."""
+"""The cache of newest versions stays within its budget and never returns a stale value."""
 
 from hypothesis import given
 from hypothesis import strategies as st

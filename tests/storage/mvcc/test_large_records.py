@@ -1,4 +1,4 @@
-"""Large records are stored once; whoever reads does not notice, and a store without any stays as it was."""
+"""Large records are stored once, transparently to readers."""
 
 from __future__ import annotations
 

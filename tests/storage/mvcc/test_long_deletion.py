@@ -1,5 +1,4 @@
-"""A deletion in steps: nobody sees it before it is done, a crash in the middle costs nothing, and what it leaves is
-what a deletion in one go leaves."""
+"""An incremental deletion is invisible until it completes, survives a crash, and equals a direct deletion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The store's calls one by one: what `test_store_model.py` takes for granted, limits, long histories, restarts."""
+"""The store's individual methods, limits, long histories and restarts."""
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The store against its naive twin, with crashes: any sequence of calls, compared after each."""
+"""Random sequences of calls and crashes, with the store compared to the model after each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is remembered of a compaction's way, and what is forgotten first."""
+"""The compaction's cache of surviving versions, and its eviction order."""
 
 from dualmode.storage.mvcc.survivors import ENTRY_OVERHEAD_BYTES, UNKNOWN, Survivor, Survivors
 

@@ -1,4 +1,4 @@
-"""A disk under a real log that refuses what it is told to refuse, and notes what it was asked for."""
+"""A wrapper around a real log's system calls that records them and injects errors."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ def is_broken() -> OSError:
 
 
 class TestedDisk:
-    """`calls` is for the log; the rest for the test."""
+    """A disk with injectable errors. Pass `calls` to the log."""
 
     __test__ = False
 
     def __init__(self, notes: list[str] | None = None) -> None:
         #: The names of all calls, in order.
         self.notes: list[str] = [] if notes is None else notes
-        #: Of the first record in what is being written: the byte behind its frame's length and the tag of the field.
+        #: The type of the first record in the latest write.
         self.record_type = 0
-        #: Asked before each call: what it fails with, if anything.
+        #: Functions by call name that return the error for the next call, or None.
         self.faults: dict[str, Callable[[], OSError | None]] = {}
-        #: (descriptor, offset, size) of what no sync has been for: one that fails drops it, as the kernel may.
+        #: The descriptor, offset and size of unsynced writes. A failed sync drops them, as the kernel may.
         self._unsynced: list[tuple[int, int, int]] = []
         self.calls = DiskCalls(new_segment=self._new_segment, write=self._write, sync=self._sync)
 
@@ -49,7 +49,7 @@ class TestedDisk:
         try:
             self._enter("write")
         except OSError:
-            os.pwrite(descriptor, data[: len(data) // 2], offset)  # a part of it may be there
+            os.pwrite(descriptor, data[: len(data) // 2], offset)  # a failed write may be partial
             raise
         KERNEL.write(descriptor, data, offset)
         self._unsynced.append((descriptor, offset, len(data)))

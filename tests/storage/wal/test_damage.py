@@ -1,4 +1,4 @@
-"""Every cut and every flipped bit of a small log: repaired as torn, or reported; never believed."""
+"""Truncations, flipped bits and zeroed sectors in a log are repaired as torn writes or reported, never accepted."""
 
 from __future__ import annotations
 

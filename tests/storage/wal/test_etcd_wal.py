@@ -1,4 +1,4 @@
-"""The log of a real etcd is read by ours, written again byte for byte, and what ours made of it is read by etcd."""
+"""dualmode reads etcd's log and rewrites it byte for byte, and etcd reads the result."""
 
 from __future__ import annotations
 

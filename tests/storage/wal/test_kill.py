@@ -1,4 +1,4 @@
-"""A child that appends and syncs is killed at any moment: what it said was synced is there afterwards."""
+"""Everything that a process has reported as synced is in the log after it is killed."""
 
 from __future__ import annotations
 

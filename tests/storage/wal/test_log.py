@@ -1,4 +1,4 @@
-"""The log's files: appended, synced, cut, released, locked, and what happens when the disk says no."""
+"""Appending, syncing, cutting, releasing and locking the log, also when the disk fails."""
 
 from __future__ import annotations
 

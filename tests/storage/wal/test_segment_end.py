@@ -1,4 +1,4 @@
-"""Zeros are written ahead of the log's end, many at a time, and never where there is no room for them."""
+"""Zeros are written ahead of the log's end in chunks, but only into preallocated space."""
 
 from __future__ import annotations
 

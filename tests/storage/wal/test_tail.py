@@ -1,7 +1,7 @@
-"""What a start read back is on the disk before anybody relies on it, whatever the kernel has forgotten to write.
+"""A start makes the log durable, including pages that the kernel dropped after a failed sync.
 
-The disk here keeps for each file the pages that a sync has written. As on Linux, a sync that fails marks them clean:
-they can still be read, and no later sync writes them.
+The simulated disk tracks the pages that a sync has written. As on Linux, a failed sync marks them clean: they can still
+be read, but no later sync writes them.
 """
 
 from __future__ import annotations
