@@ -14,7 +14,7 @@ import trio
 
 from dualmode.rpc.fair_queue import FairQueue, Party
 
-#: Answers that are put together at once: each keeps a view of the store alive, and some 2 MiB at most.
+#: Answers that are put together at once: each keeps a view of the store alive, and some 8 MiB at most.
 LONG_ANSWERS_AT_ONCE: Final = 16
 
 

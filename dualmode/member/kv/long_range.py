@@ -22,7 +22,7 @@ from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.view import View
 
 #: An answer up to this length is read once.
-KEPT_BYTES: Final = 2 * 1024 * 1024
+KEPT_BYTES: Final = 8 * 1024 * 1024
 #: Records that are sorted at once, in a millisecond or two; then the runs are merged.
 RUN_KEYS: Final = 2048
 
