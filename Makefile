@@ -16,7 +16,7 @@ SEEDS ?= 100
 FIRST ?= 0
 PYTEST = -m pytest -q -n $(JOBS) --dist worksteal
 
-.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled lint guard sim judge bench bench-proxies bench-large bench-all protos clean help
+.PHONY: member proxy wheel release can-compile test test-slow test-all test-compiled lint guard sim judge bench bench-workloads bench-proxies bench-large bench-all protos clean help
 
 help: ## list the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 16
@@ -80,8 +80,13 @@ judge: $(READY_DEV) ## check linearizability for an hour while members fail (ARG
 guard: $(READY_DEV) ## compare the CPU cost of the hot path with the recorded values
 	$(BIN)/python -m benchmarks.guard $(ARGS)
 
-# ETCD=path/to/etcd: another one than the wheel's. Measured is what a release's wheel has; `make bench ARGS="--ours dualmode"` measures the plain modules.
-bench: $(READY_DEV) ## side by side with etcd; prints a table of ratios (ARGS=--plot: draws docs/charts)
+# ETCD=path/to/etcd compares with that binary instead of etcd 3.5.1 from PyPI.
+bench: $(READY_DEV) ## compare three members with mutual TLS and authentication with etcd
+	$(if $(CAN_COMPILE),$(MAKE) wheel)
+	$(BIN)/python -m benchmarks.reference $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
+
+# Measures the compiled build if there is a C compiler; ARGS="--ours dualmode" measures plain Python.
+bench-workloads: $(READY_DEV) ## compare over 100 workloads with etcd, mostly on one member (30 minutes)
 	$(if $(CAN_COMPILE),$(MAKE) wheel)
 	$(BIN)/python -m benchmarks $(if $(CAN_COMPILE),--ours compiled) $(if $(ETCD),--etcd $(ETCD)) $(ARGS)
 
@@ -93,7 +98,7 @@ bench-large: $(READY_DEV) ## measure a million keys, a million revisions with co
 	$(BIN)/python -m benchmarks.history
 	$(BIN)/python -m benchmarks.snapshots
 
-bench-all: bench bench-proxies bench-large ## run all three benchmarks (nearly an hour)
+bench-all: bench bench-workloads bench-proxies bench-large ## run all four benchmarks (nearly an hour)
 
 release: $(READY_DEV) ## build and try the release packages in dist/ (ARGS=--plain skips the compiled wheels)
 	$(BIN)/python -m tools.release $(ARGS)

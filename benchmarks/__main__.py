@@ -11,17 +11,11 @@ import click
 
 from benchmarks import charts, report
 from benchmarks.cases import Case, plan
-from benchmarks.headline import MARK, headline
 from benchmarks.loaders import USUAL
 from benchmarks.measure import Bench
-from benchmarks.results import ETCD, MARKS, OURS, Results, markdown, replace_measured
+from benchmarks.results import ETCD, OURS, Results
 from benchmarks.targets import COMPILED, open_certificates, open_files, started
-from benchmarks.varied import REAL
 from benchmarks.workloads import TOPOLOGIES, Topology
-
-DOCS = Path(__file__).parents[1] / "docs"
-#: The long tables, and the page with the short one that is made from them.
-TABLES, PAGE = DOCS / "benchmark-tables.md", DOCS / "benchmarks.md"
 
 
 @click.command()
@@ -42,8 +36,7 @@ TABLES, PAGE = DOCS / "benchmark-tables.md", DOCS / "benchmarks.md"
     "--etcd", type=click.Path(exists=True, dir_okay=False), help="Another etcd than the wheel's, such as /usr/bin/etcd."
 )
 @click.option("--data", type=click.Path(file_okay=False, path_type=Path), help="Where data directories are made.")
-@click.option("--save", is_flag=True, help="Write the tables into docs/benchmark-tables.md and benchmarks.md.")
-@click.option("--plot", is_flag=True, help="Draw charts into docs/charts; with --save, show them on the page too.")
+@click.option("--plot", is_flag=True, help="Also draw charts into bench-results/charts.")
 def main(
     quick: bool,
     repetitions: int,
@@ -55,7 +48,6 @@ def main(
     ours: str,
     etcd: str | None,
     data: Path | None,
-    save: bool,
     plot: bool,
 ) -> None:
     """Loads etcd and dualmode in turns and prints what an operation costs on each."""
@@ -65,8 +57,6 @@ def main(
     chosen = possible([case for case in plan(only, shape_name) if case.is_real_use or not real_use])
     if ours == "compiled" and not COMPILED.exists():
         raise click.UsageError("there are no compiled modules yet: run `make wheel` first")
-    if save and ours == "etcd":
-        raise click.UsageError("the page compares dualmode with etcd")
     programs = {ETCD: etcd or "etcd", OURS: ours}
     if not chosen:
         raise click.UsageError(f"nothing to measure with {only!r} in its name, shape {shape_name or 'any'}")
@@ -79,23 +69,8 @@ def main(
                 measure(results, topology, programs, root, loader, cases, repetitions, seconds)
     report.show(results)
     report.keep("", results.as_json())
-    drawn = charts.draw(results) if plot else []
-    if save:
-        tables = with_results(TABLES.read_text(), results, ours, charts.links(drawn))
-        TABLES.write_text(tables)
-        PAGE.write_text(replace_measured(PAGE.read_text(), headline(tables), MARK))
-        print(f"written into {TABLES.name} and {PAGE.name}")
-
-
-def with_results(page: str, results: Results, ours: str, links: str) -> str:
-    """The page with these tables in place of the former ones. What it has no place for is left out."""
-    real_use = {row.name for row in REAL}
-    for is_real_use in (True, False):
-        part, mark = results.part(real_use, is_real_use), MARKS.get((is_real_use, ours))
-        if part.rows and mark:
-            page = replace_measured(page, "\n\n".join(filter(None, (markdown(part), links))), mark)
-            links = ""
-    return page
+    if plot:
+        charts.draw(results)
 
 
 def measure(

@@ -19,7 +19,7 @@ import click
 
 from benchmarks.results import Results, Row
 
-FOLDER: Final = Path(__file__).parents[1] / "docs" / "charts"
+FOLDER: Final = Path("bench-results") / "charts"
 #: The axis is logarithmic: twice as much is as far to the right as half is to the left.
 SMALLEST: Final = 0.25
 LARGEST: Final = 16.0
@@ -114,17 +114,12 @@ def _sooner(row: Row, share: str) -> float:
 
 def draw(results: Results, folder: Path = FOLDER) -> list[str]:
     """Writes them; the names of the files."""
-    folder.mkdir(exist_ok=True)
+    folder.mkdir(parents=True, exist_ok=True)
     made = charts(results)
     for name, text in made.items():
         (folder / name).write_text(text)
         print(f"drawn: {folder.name}/{name}")
     return list(made)
-
-
-def links(names: Iterable[str]) -> str:
-    """Markdown that shows them on a page beside the folder."""
-    return "\n\n".join(f"![{name.removesuffix('.svg')}]({FOLDER.name}/{name})" for name in names)
 
 
 @click.command()

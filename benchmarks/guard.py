@@ -15,13 +15,15 @@ import contextlib
 import json
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from random import Random
 from typing import Any, Final
 
 import click
 
+from benchmarks.reference.deployment import deployed
+from benchmarks.reference.loads import Load, Putter, Reader, Renewer, Updater
 from benchmarks.workloads import VALUE, span_key
 from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
@@ -40,6 +42,11 @@ from tests.member.state.conftest import Bench
 
 RECORD: Final = Path(__file__).with_name("guard.json")
 ROOM: Final = 1.6
+#: A cluster's cost includes the kernel's, which varies more between machines than the calibration loop shows.
+CLUSTER_ROOM: Final = 2.0
+CLUSTER_ROUNDS: Final = 5
+#: The disk's speed is not what is guarded, and a stalled machine must not cause an election.
+CLUSTER_FLAGS: Final = ("--unsafe-no-fsync", "--heartbeat-interval=1000", "--election-timeout=5000")
 REPETITIONS: Final = 7
 #: At what seems slower: two threads of one core take from each other for seconds at a time.
 SECOND_LOOKS: Final = 3
@@ -63,12 +70,31 @@ REQUEST_HEAD: Final = Fields(
 
 
 def in_loops(prepare: Prepared) -> float:
-    """How many calibration loops take as long, each at its quickest."""
+    """Return the best time of the work divided by the best time of the calibration loop."""
     turns = []
     for _ in range(REPETITIONS):
         with prepare() as work:
             turns.append((seconds_of(calibration), seconds_of(work)))
     return min(spent for _, spent in turns) / min(loop for loop, _ in turns)
+
+
+def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
+    """Measure loads of the reference deployment like `in_loops`, counting the CPU time of all three members.
+
+    Every client sends one request and all wait for the last response, so batch sizes depend little on timing.
+    """
+    found = {}
+    with tempfile.TemporaryDirectory() as folder, deployed(["dualmode"] * 3, Path(folder), CLUSTER_FLAGS) as cluster:
+        for name in names:
+            with CLUSTER_GUARDED[name].connected(cluster) as run:
+                turns = []
+                for _ in range(REPETITIONS):
+                    loop, before = seconds_of(calibration), cluster.cpu_seconds()
+                    for _ in range(CLUSTER_ROUNDS):
+                        run(0)
+                    turns.append((loop, cluster.cpu_seconds() - before))
+            found[name] = min(spent for _, spent in turns) / min(loop for loop, _ in turns)
+    return found
 
 
 def seconds_of(work: Callable[[], None]) -> float:
@@ -330,27 +356,41 @@ GUARDED: Final[dict[str, Prepared]] = {
 }
 
 
-def measured(names: Iterable[str]) -> dict[str, float]:
-    """Each thing's CPU time in calibration loops."""
-    return {name: in_loops(GUARDED[name]) for name in names}
+CLUSTER_GUARDED: Final = {
+    load.name: load
+    for load in (
+        Load("cluster: puts at a follower", Putter, 50, "follower"),
+        Load("cluster: ranges at a follower", Reader, 50, "follower"),
+        Load("cluster: keep-alives at a follower", Renewer, 50, "follower"),
+        Load("cluster: watched transactions", Updater, 21, "all", watchers=6),
+    )
+}
+
+
+def measured(names: Sequence[str]) -> dict[str, float]:
+    """Return the CPU time of each named workload in calibration loops."""
+    found = {name: in_loops(GUARDED[name]) for name in names if name in GUARDED}
+    in_cluster = [name for name in names if name in CLUSTER_GUARDED]
+    return found | cluster_in_loops(in_cluster) if in_cluster else found
 
 
 @click.command()
 @click.option("--record", is_flag=True, help="Take what is measured now for the figure to hold.")
 def main(record: bool) -> None:
     """Compares the hot path with what it was."""
-    now = measured(GUARDED)
+    now = measured([*GUARDED, *CLUSTER_GUARDED])
     if record:
         RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")
     recorded = json.loads(RECORD.read_text())
+    limit = {name: recorded[name] * (ROOM if name in GUARDED else CLUSTER_ROOM) for name in now}
     for _ in range(SECOND_LOOKS):
-        slower = [name for name, ratio in now.items() if ratio > recorded[name] * ROOM]
+        slower = [name for name, ratio in now.items() if ratio > limit[name]]
         if not slower:
             break
         now |= {name: min(ratio, now[name]) for name, ratio in measured(slower).items()}
     is_slower = False
     for name, ratio in now.items():
-        allowed = recorded[name] * ROOM
+        allowed = limit[name]
         verdict = "ok" if ratio <= allowed else "SLOWER"
         is_slower |= ratio > allowed
         click.echo(

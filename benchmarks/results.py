@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from statistics import median
 from typing import Any, Final
 
 ETCD: Final = "etcd"
 OURS: Final = "dualmode"
-#: Where a table stands on the page, by whether its rows are those of real use, and by whose they are.
-MARKS: Final = {
-    (True, "compiled"): "real use, compiled",
-    (True, "dualmode"): "real use, plain",
-    (False, "compiled"): "all else, compiled",
-}
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,10 +107,6 @@ class Results:
         self.rows.append(Row(workload, shape, bar, judges_p99))
         return self.rows[-1]
 
-    def part(self, names: Collection[str], is_in: bool) -> Results:
-        """The rows that have one of these names, or the others."""
-        return Results(self.machine, [row for row in self.rows if (row.workload in names) is is_in], self.resident_mib)
-
     def memory_verdict(self) -> str:
         return _verdict(self.resident_mib[OURS] < self.resident_mib[ETCD], "below etcd's")
 
@@ -155,25 +145,3 @@ def cells(row: Row) -> list[str]:
         f"{spread:.0%}",
         row.verdict(),
     ]
-
-
-def markdown(results: Results) -> str:
-    def line(parts: Iterable[str]) -> str:
-        return "| " + " | ".join(parts) + " |"
-
-    table = [line(COLUMNS), line("---" for _ in COLUMNS), *(line(cells(row)) for row in results.rows)]
-    memory = f"etcd {results.resident_mib[ETCD]:.0f} MiB, dualmode {results.resident_mib[OURS]:.0f} MiB"
-    machine = [f"- {name}: {value}" for name, value in results.machine.items()]
-    return "\n".join(
-        [*table, "", f"Memory after all of it (resident): {memory}: {results.memory_verdict()}", "", *machine]
-    )
-
-
-def replace_measured(page: str, measured: str, mark: str) -> str:
-    """The page with what stands between the marks replaced. Raises ValueError when it has no marks."""
-    mark_begin, mark_end = f"<!-- {mark}: begin -->", f"<!-- {mark}: end -->"
-    before, begin, rest = page.partition(mark_begin)
-    _, end, after = rest.partition(mark_end)
-    if not begin or not end:
-        raise ValueError(f"the page needs the lines {mark_begin} and {mark_end}")
-    return f"{before}{mark_begin}\n\n{measured}\n\n{mark_end}{after}"

@@ -36,7 +36,10 @@ from tests.interop.servers import Certificates
 
 #: How long etcd's client waits before it opens a new keep-alive stream.
 _RETRY_SECONDS: Final = 0.5
-_CONNECT_SECONDS: Final = 30.0
+#: gRPC's timeout for one connection attempt.
+_CONNECT_SECONDS: Final = 20.0
+#: How long the clients of the storm keep trying.
+_STORM_SECONDS: Final = 40.0
 _FAILURES: Final = (OSError, StreamEndedError, TimeoutError)
 
 
@@ -155,14 +158,18 @@ def storm(targets: list[str], tls: Certificates, connections: int) -> int:
     """Open all connections at the same time, read one key on each, and return how many succeeded."""
     context = tls.client_context()
     context.set_alpn_protocols(["h2"])
+    deadline = time.monotonic() + _STORM_SECONDS
 
     async def one(target: str) -> bool:
-        try:
-            async with asyncio.timeout(2 * _CONNECT_SECONDS), opened(target, context) as channel:
-                await channel.call_all("KV/Range", [pb.RangeRequest(key=key(0))])
-        except _FAILURES:
-            return False
-        return True
+        while time.monotonic() < deadline:
+            try:
+                async with asyncio.timeout(_CONNECT_SECONDS), opened(target, context) as channel:
+                    await channel.call_all("KV/Range", [pb.RangeRequest(key=key(0))])
+            except _FAILURES:
+                await asyncio.sleep(random.uniform(0.8, 1.2))  # gRPC's first back-off
+            else:
+                return True
+        return False
 
     async def every() -> int:
         return sum(await asyncio.gather(*(one(targets[number % len(targets)]) for number in range(connections))))
@@ -170,8 +177,13 @@ def storm(targets: list[str], tls: Certificates, connections: int) -> int:
     return asyncio.run(every())
 
 
-async def run(cluster: Deployment, leases: int, clients: int, ttl: int, seconds: float, storm_size: int) -> bool:
-    """Run the scenario, print what happens, and return whether every lease survived."""
+async def run(
+    cluster: Deployment, leases: int, clients: int, ttl: int, seconds: float, storm_size: int, settle_seconds: float
+) -> bool:
+    """Run the scenario, print what happens, and return whether every lease survived.
+
+    The run continues for at least `settle_seconds` after the storm, so that a neglected lease has time to expire.
+    """
     outcome, context = Outcome(), client_context(cluster)
     targets = [member.target for member in cluster.followers()]
     holders = [
@@ -208,8 +220,7 @@ async def run(cluster: Deployment, leases: int, clients: int, ttl: int, seconds:
     took = time.monotonic() - storm_began
     click.echo(f"storm: {connected:,} of {storm_size:,} connections served in {took:.1f} s, {elections} leader changes")
 
-    # A lease that went unrenewed in the storm needs a full TTL to expire.
-    await asyncio.sleep(max(began + seconds - time.monotonic(), ttl + 2))
+    await asyncio.sleep(max(began + seconds - time.monotonic(), settle_seconds))
     remaining = await asyncio.to_thread(_count_keys, cluster)
     for task in tasks:
         task.cancel()
@@ -250,7 +261,7 @@ def main(programs: tuple[str, ...], seconds: float, leases: int, clients: int, t
         raise click.UsageError("give --program once or three times")
     open_files()
     with tempfile.TemporaryDirectory(prefix="bench-") as root, deployed((programs * 3)[:3], Path(root)) as cluster:
-        if not asyncio.run(run(cluster, leases, min(clients, leases), ttl, seconds, storm_size)):
+        if not asyncio.run(run(cluster, leases, min(clients, leases), ttl, seconds, storm_size, ttl + 2)):
             raise SystemExit(1)
 
 

@@ -6,11 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.__main__ import PAGE, TABLES, with_results
 from benchmarks.h2load import _load
-from benchmarks.headline import MARK, headline
 from benchmarks.http2_client import Connection, StreamEndedError, frame
-from benchmarks.results import ETCD, OURS, Results, Row, Sample, percentile, replace_measured
+from benchmarks.results import ETCD, OURS, Row, Sample, percentile
 from benchmarks.workloads import WORKLOADS
 
 
@@ -49,26 +47,6 @@ def test_the_slowest_of_a_hundred_has_a_verdict_of_its_own() -> None:
 def test_a_slower_answer_falls_short_at_1x1() -> None:
     slow = Row("Put", "1x1", None, samples={ETCD: [sample(1, p50=100)], OURS: [sample(1, p50=101)]})
     assert slow.verdict() == "FALLS SHORT (p50 1.01x)"
-
-
-def test_markdown_goes_between_the_marks_and_nowhere_else() -> None:
-    results = Results({"etcd": "3.5.1"}, [row([30], [10])], {ETCD: 100.0, OURS: 50.0})
-    page = "head\n<!-- all else, compiled: begin -->\nold\n<!-- all else, compiled: end -->\ntail\n"
-    kept = with_results(page, results, "compiled", "")
-    assert kept.startswith("head\n")
-    assert kept.endswith("\ntail\n")
-    assert "old" not in kept
-    assert "| Put | 10x10 | 30.0 | 10.0 | 3.00 |" in kept
-    assert with_results(kept, results, "compiled", "") == kept
-    assert with_results(kept, results, "dualmode", "") == kept
-    with pytest.raises(ValueError, match="needs the lines"):
-        with_results("no marks", results, "compiled", "")
-
-
-def test_the_short_table_is_made_from_the_long_ones() -> None:
-    page = PAGE.read_text()
-    assert "| One key |" in page
-    assert replace_measured(page, headline(TABLES.read_text()), MARK) == page
 
 
 def test_percentiles() -> None:

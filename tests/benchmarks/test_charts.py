@@ -8,7 +8,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from benchmarks.charts import LARGEST, Measured, chart, charts, draw, links, x_of
+from benchmarks.charts import LARGEST, Measured, chart, charts, draw, x_of
 from benchmarks.results import ETCD, OURS, Results, Row, Sample
 
 SVG = "{http://www.w3.org/2000/svg}"
@@ -60,7 +60,6 @@ def test_one_chart_for_each_shape_and_for_what_has_bars_of_its_own() -> None:
 def test_what_is_drawn_is_shown(tmp_path: Path) -> None:
     names = draw(RESULTS, tmp_path)
     assert sorted(names) == sorted(path.name for path in tmp_path.iterdir())
-    assert links(["cpu-1x1.svg", "p99.svg"]) == "![cpu-1x1](charts/cpu-1x1.svg)\n\n![p99](charts/p99.svg)"
 
 
 def test_what_was_kept_is_drawn_alike() -> None:

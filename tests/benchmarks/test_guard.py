@@ -15,7 +15,7 @@ from benchmarks import guard
 def test_what_is_twice_as_slow_is_told(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, code: int
 ) -> None:
-    recorded = dict.fromkeys(guard.GUARDED, 3.0)
+    recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED], 3.0)
     monkeypatch.setattr(guard, "RECORD", tmp_path / "guard.json")
     monkeypatch.setattr(
         guard, "measured", lambda names: {name: 3.0 * (factor if name == "applied puts" else 1.0) for name in names}
