@@ -74,12 +74,12 @@ class IdleWait:
         if timeout_seconds <= 0:
             return False
         # Instruments that time the loop's iterations must not count the sleep.
-        instruments = runner.instruments
-        if "before_io_wait" in instruments:
-            instruments.call("before_io_wait", timeout_seconds)
+        hooks = runner.instruments.data
+        for instrument in hooks.get("before_io_wait", ()):
+            instrument.before_io_wait(timeout_seconds)
         ready = self._poll.poll(timeout_seconds * 1000)
-        if "after_io_wait" in instruments:
-            instruments.call("after_io_wait", timeout_seconds)
+        for instrument in hooks.get("after_io_wait", ()):
+            instrument.after_io_wait(timeout_seconds)
         return len(ready) == 1 and ready[0][0] == self._descriptor
 
 
@@ -93,7 +93,7 @@ def _find_runner() -> tuple[Any, int] | None:
         runner = core.GLOBAL_RUN_CONTEXT.runner
         if runner.is_guest or type(runner.clock) is not core.SystemClock:
             return None
-        _ = runner.runq, runner.waiting_for_idle, runner.deadlines.next_deadline, runner.instruments.call
+        _ = runner.runq, runner.waiting_for_idle, runner.deadlines.next_deadline, runner.instruments.data
         _ = core.GLOBAL_RUN_CONTEXT.task._cancel_status.effectively_cancelled
         return runner, runner.io_manager._epoll.fileno()
     except (AttributeError, KeyError):

@@ -34,6 +34,10 @@ class ChunkedBody:
         """What of the body is in there. Raises `PeerError`."""
         if self._rest:
             data, self._rest = self._rest + data, b""
+        if not self._is_in_chunk and not self.is_over and (whole := _HEAD.match(data)) is not None:
+            start, end_of_content = whole.end(), len(data) - 2
+            if 0 < int(whole[1], 16) == end_of_content - start and data.endswith(_END):
+                return data[start:end_of_content]  # The usual case: exactly one chunk.
         pieces: list[bytes] = []
         position = 0
         while not self.is_over:

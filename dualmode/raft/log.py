@@ -55,19 +55,20 @@ class Log:
         return snapshot.metadata.index + 1 if snapshot is not None else self.storage.first_index()
 
     def last_index(self) -> int:
-        last = self.unstable.last_index()
-        return last if last is not None else self.storage.last_index()
+        unstable = self.unstable
+        return unstable.offset + len(unstable.entries) - 1
 
     def term(self, index: int) -> int:
         """Raises `Compacted` or `Unavailable` where the log does not know it."""
-        known = self.unstable.term(index)
+        unstable = self.unstable
+        if index < unstable.offset and unstable.snapshot is None:
+            return self.storage.term(index)
+        known = unstable.term(index)
         if known is not None:
             return known
-        if index + 1 < self.first_index():
+        if index < unstable.offset:
             raise Compacted
-        if index > self.last_index():
-            raise Unavailable
-        return self.storage.term(index)
+        raise Unavailable
 
     def term_or_zero(self, index: int) -> int:
         try:
@@ -236,7 +237,7 @@ class Log:
         return self.commit if allow_unstable else min(self.commit, self.unstable.offset - 1)
 
     def has_next_committed(self, allow_unstable: bool) -> bool:
-        if self.applying_paused or self.is_held or self.unstable.snapshot is not None:
+        if self.applying >= self.commit or self.applying_paused or self.is_held or self.unstable.snapshot is not None:
             return False
         return self.applying < self._appliable_to(allow_unstable)
 

@@ -23,11 +23,6 @@ class Unstable:
         self.snapshot_in_progress = False
         self.logger = logger
 
-    def last_index(self) -> int | None:
-        if self.entries:
-            return self.offset + len(self.entries) - 1
-        return self.snapshot.metadata.index if self.snapshot is not None else None
-
     def term(self, index: int) -> int | None:
         """Term of an entry here, or of the snapshot's own index. None means: ask the storage."""
         position = index - self.offset

@@ -205,7 +205,7 @@ def test_acknowledgements_that_do_not_fit_are_ignored() -> None:
 def test_a_snapshot_stays_until_it_is_itself_acknowledged() -> None:
     tail, _ = _tail(entry(5))
     tail.restore(snapshot_of((1,), index=9))
-    assert (tail.offset, tail.entries, tail.last_index(), tail.term(9)) == (10, [], 9, 1)
+    assert (tail.offset, tail.entries, tail.term(9)) == (10, [], 1)
     assert tail.next_snapshot() is not None
     tail.accept_in_progress()
     assert tail.next_snapshot() is None

@@ -85,6 +85,11 @@ class LinearizableReads:
         self._asked_at = -READ_INDEX_RETRY_SECONDS
 
     @property
+    def has_unconfirmed(self) -> bool:
+        """Whether any read still lacks its read index."""
+        return bool(self._gathering or self._asking)
+
+    @property
     def is_waiting_to_begin(self) -> bool:
         """Whether `begin` would begin a round at once."""
         return bool(self._gathering) and not self._asking

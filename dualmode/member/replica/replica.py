@@ -163,14 +163,14 @@ class Replica:
         self._slow_apply_seconds = slow_apply_seconds
         #: The batch that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _Batch | None = None
-        #: Whether `_after_reads` may process: true while `run` is running and nothing has failed.
+        #: Whether `_process_inline` may process: true while `run` is running and nothing has failed.
         self._is_running = False
-        #: An exception from `_after_reads`, which the task raises.
+        #: An exception from `_process_inline`, which the task raises.
         self._error: Exception | None = None
         self._applied_term = store.applied_term
         self._client_switches = 0
         self._writes_until_alone = 0
-        self._after_reads_callback: Callable[[], None] = self._after_reads
+        self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
         #: What the transport and the node say to each other.
         self.peer_messages = PeerMessages(
@@ -227,11 +227,11 @@ class Replica:
 
     def _wake_up(self) -> None:
         """Have pending work processed: at the end of the current round of reads if there is one, else by the task."""
-        if not self._flusher.call_after_round(self._after_reads_callback):
+        if not self._flusher.call_after_round(self._round_callback):
             self._wake.set()
 
-    def _after_reads(self) -> None:
-        """Process what a round of reads has brought, without a task switch."""
+    def _process_inline(self) -> None:
+        """Process pending work in the calling task, and wake the replica's own task only for what is left."""
         if not self._is_running or self._blocked is not None:
             return  # The task looks for work when it starts and when it has completed the blocked batch.
         try:
@@ -278,12 +278,7 @@ class Replica:
             await self._prepare()
 
     def _has_work(self) -> bool:
-        if (
-            self.applying.long.is_preparing
-            or self._ticks_due
-            or self.peer_messages.has_arrived
-            or self.node.has_ready()
-        ):
+        if self.applying.long.is_preparing or self._ticks_due or self.peer_messages.has_arrived:
             return True
         return self.leadership.takes_proposals and (self.pending.has_work or self._may_change_members)
 
@@ -299,7 +294,7 @@ class Replica:
             # has not been heard yet, and a thousand ticks at once would be an election.
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
-            self._wake_up()
+            self._process_inline()
 
     # --- The write path ----------------------------------------------------------------------------------------
 
@@ -354,9 +349,10 @@ class Replica:
 
     def _handle_readies(self) -> None:
         """Persist, send and apply until Raft has nothing left or a batch has to wait."""
-        node = self.node
+        node, reads = self.node, self.pending.reads
         while True:
-            self._ask_for_reads()
+            if reads.has_unconfirmed:
+                self._ask_for_reads()
             if not node.has_ready():
                 return
             batch = self._begin(node.ready())
@@ -375,7 +371,8 @@ class Replica:
                 _AFTER_APPLY if ready.committed_entries and changes_members(ready.committed_entries) else _AFTER_WRITE
             )
         batch = _Batch(ready, stage)
-        self._send(batch, _BEFORE_WRITE)
+        if stage == _BEFORE_WRITE:
+            self._send(ready)
         return batch
 
     def _complete_now(self, batch: _Batch) -> bool:
@@ -417,7 +414,8 @@ class Replica:
         batch.is_written = True
         if ready.must_sync or ready.snapshot is not None:
             batch.trace.step("wrote and synced the log")
-        self._send(batch, _AFTER_WRITE)
+        if batch.send_stage == _AFTER_WRITE:
+            self._send(ready)
         if ready.read_states:
             for state in ready.read_states:
                 self.pending.reads.on_index(state.context, state.index)
@@ -426,7 +424,8 @@ class Replica:
     def _finish(self, batch: _Batch, applied: int | None) -> None:
         """Report `batch` to Raft as done; with `applied`, its committed entries only up to that index."""
         ready, trace = batch.ready, batch.trace
-        self._send(batch, _AFTER_APPLY)
+        if batch.send_stage == _AFTER_APPLY:
+            self._send(ready)
         trace.step("applied and answered")
         self.node.advance(ready, applied)
         self._note_leadership()
@@ -464,11 +463,11 @@ class Replica:
         with suppress(NoSpaceError):  # the store says when it takes something again
             if self.applying.long.step():
                 self.node.go_on_applying()
+                self._wake.set()
         await trio.lowlevel.checkpoint()
 
-    def _send(self, batch: _Batch, stage: int) -> None:
-        ready = batch.ready
-        if batch.send_stage == stage and ready.messages:
+    def _send(self, ready: Ready) -> None:
+        if ready.messages:
             self._flusher.is_gathering = True
             self.peer_messages.send(ready.messages, commit_moved=ready.hard_state is not None)
             self._flusher.flush()
