@@ -266,6 +266,7 @@ async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_w
         assert (member.store.revision, member.store.count(b"a", b"d")) == (4, 3)
 
 
+@pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_what_a_former_leader_has_decided_is_not_sent_to_its_successor(
     tmp_path: Path, start_member: StartMember
 ) -> None:
