@@ -34,33 +34,30 @@ class CallMetadata:
         self._fields = fields
         #: Why a call with this metadata cannot be served at all, or None.
         self.refusal: RpcError | None = None
-        self.has_leader = self.get("hasleader") == "true"
-        self.token = _token(self.get("token"), self.get("authorization"))
-        #: etcd's own mark of calls that came through its JSON gateway.
-        self.is_gateway = self._raw(b"grpcgateway-accept") is not None
-        #: `grpc-encoding`.
-        self.encoding = self._raw(b"grpc-encoding")
-        self.client_api_version = self._client_api_version()
-        self.timeout_seconds = self._timeout_seconds()
+        first = dict(fields[::-1])  # the first value of each name
+        self.has_leader = first.get(b"hasleader") == b"true"
+        self.token = _token(first.get(b"token"), first.get(b"authorization"))
+        #: Whether the call came through a JSON gateway. etcd's own gateway marks its calls with this header.
+        self.is_gateway = b"grpcgateway-accept" in first
+        #: The value of `grpc-encoding`.
+        self.encoding = first.get(b"grpc-encoding")
+        self.client_api_version = self._client_api_version(first.get(b"client-api-version"))
+        self.timeout_seconds = self._timeout_seconds(first.get(b"grpc-timeout"))
 
     @property
     def pairs(self) -> Pairs:
         """Names and values as they came."""
         return self._fields
 
-    def _raw(self, name: bytes) -> bytes | None:
-        for key, value in self._fields:
-            if key == name:
-                return value
-        return None
-
     def get(self, name: str) -> str | None:
         """The first value under a lower-case name."""
-        value = self._raw(name.encode())
-        return None if value is None else value.decode("utf-8", "surrogateescape")
+        wanted = name.encode()
+        for key, value in self._fields:
+            if key == wanted:
+                return value.decode("utf-8", "surrogateescape")
+        return None
 
-    def _client_api_version(self) -> str:
-        value = self._raw(b"client-api-version")
+    def _client_api_version(self, value: bytes | None) -> str:
         if value is None:
             return UNKNOWN_API_VERSION
         try:
@@ -69,8 +66,7 @@ class CallMetadata:
             self.refusal = errors.INVALID_CLIENT_API_VERSION
             return UNKNOWN_API_VERSION
 
-    def _timeout_seconds(self) -> float | None:
-        value = self._raw(b"grpc-timeout")
+    def _timeout_seconds(self, value: bytes | None) -> float | None:
         if value is None:
             return None
         try:
@@ -83,10 +79,10 @@ class CallMetadata:
         return seconds
 
 
-def _token(token: str | None, authorization: str | None) -> str | None:
+def _token(token: bytes | None, authorization: bytes | None) -> str | None:
     """etcd takes both names with and without "Bearer "."""
     given = token if token is not None else authorization
-    return given and given.removeprefix(_BEARER)
+    return None if given is None else given.decode("utf-8", "surrogateescape").removeprefix(_BEARER)
 
 
 def metadata_of(head: RequestHead) -> CallMetadata:

@@ -837,3 +837,24 @@ def test_remembered_resets_are_bounded() -> None:
     assert len(wire.server._table._resets) == HTTP2_REMEMBERED_RESETS  # type: ignore[attr-defined]
     wire.feed(window_update(1, 1), data(8001, b"dropped"))
     assert wire.ended is None
+
+
+def test_heads_that_differ_only_in_their_timeout_are_routed_once() -> None:
+    routed: list[RequestHead] = []
+
+    def classify(head: RequestHead) -> int:
+        routed.append(head)
+        head.route = head.get(b"token")
+        return 100
+
+    connection = ServerConnection(classify)
+    connection.start(0.0)
+    connection.receive(PREFACE + settings(), 0.0)
+    calls = [(b"1S", b"a"), (b"999m", b"a"), (b"5u", b"b"), (b"7u", b"a"), (b"soon", b"a")]
+    for number, (timeout, token) in enumerate(calls):
+        fields = (b"grpc-timeout", timeout), (b"token", token)
+        (event,) = connection.receive(headers(2 * number + 1, *fields), 0.0)
+        assert (event.head.fields, event.head.route, event.head.metadata) == (fields, token, None)
+        event.head.metadata = "belongs to this timeout"
+    assert [head.get(b"grpc-timeout") for head in routed] == [b"1S", b"5u", b"soon"]
+    assert connection.receive(headers(99, (b"grpc-timeout", b"1S\n"), (b"token", b"a")), 0.0) == []

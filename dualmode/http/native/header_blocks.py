@@ -66,8 +66,15 @@ class _WatchedTable(HeaderTable):
         self._current_size = size_bytes
 
     def add(self, name: bytes, value: bytes) -> None:
+        # The base class formats a debug message for each eviction, and every call with a deadline causes one.
         self.changes += 1
-        super().add(name, value)
+        entries = self.dynamic_entries
+        entries.appendleft((name, value))
+        size_bytes = self._current_size + len(name) + len(value) + _FIELD_OVERHEAD_BYTES
+        while size_bytes > self._maxsize:
+            old_name, old_value = entries.pop()
+            size_bytes -= len(old_name) + len(old_value) + _FIELD_OVERHEAD_BYTES
+        self._current_size = size_bytes
 
     @property
     def maxsize(self) -> int:

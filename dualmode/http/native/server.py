@@ -6,6 +6,7 @@ stream, `_on_body` takes the one DATA frame as the body, `respond` writes three 
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from dualmode import limits
@@ -19,6 +20,7 @@ from dualmode.http.interface import (
     DataReceived,
     ErrorCode,
     Fields,
+    Pairs,
     RequestHead,
     RequestReceived,
     RequestStarted,
@@ -28,7 +30,7 @@ from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
 from dualmode.http.native.connection import Connection
 from dualmode.http.native.faults import UNREAD, ConnectionFaultError, StreamFaultError
 from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, frame_start
-from dualmode.http.native.header_blocks import HeaderDecoder, block_of, date_field
+from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE, OPEN, RESET_BY_US
 from dualmode.http.native.stream import Stream
 from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
@@ -36,6 +38,11 @@ from dualmode.http.validation import MalformedError, request_head, trailer_field
 
 #: DATA frames of one stream and one read become one event up to this size.
 JOINED_DATA_BYTES: Final = 2 * 1024
+
+#: Heads with a deadline that one connection caches: a client calls only a few methods.
+_DEADLINE_HEADS: Final = 16
+_TIMEOUT_FIELD: Final = b"grpc-timeout"
+_TIMEOUT_VALUE: Final = re.compile(rb"[0-9]{1,8}[HMSmun]").fullmatch
 
 _NO_FIELDS: Final = ()
 #: A remembered request: head, what the classifier said, content-length.
@@ -49,6 +56,8 @@ class ServerConnection(Connection):
         super().__init__(options or Http2Options())
         self._classify = classify
         self._decoder: HeaderDecoder[Remembered] = HeaderDecoder(self._options.header_list_bytes)
+        #: Requests by their header list with the value of `grpc-timeout` left out.
+        self._deadline_heads: dict[Pairs, Remembered] = {}
         self._enforcement = PingEnforcement(self._options)
         #: Bytes of bodies being gathered, all streams together.
         self._gathered_bytes = 0
@@ -95,11 +104,24 @@ class ServerConnection(Connection):
         if self._goaway_last is not None:
             self._table.note_reset(stream_id, RESET_BY_US)
             return None
-        try:
-            head, content_length = request_head(pairs)
-        except MalformedError as error:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
-        known = (head, self._classify(head), content_length)
+        key = _without_timeout(pairs) if len(block) <= HTTP2_REMEMBERED_BLOCK_BYTES else None
+        similar = None if key is None else self._deadline_heads.get(key)
+        if similar is None:
+            try:
+                head, content_length = request_head(pairs)
+            except MalformedError as error:
+                raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
+            known = (head, self._classify(head), content_length)
+            if key is not None:
+                if len(self._deadline_heads) >= _DEADLINE_HEADS:
+                    self._deadline_heads.clear()
+                self._deadline_heads[key] = known
+        else:
+            # A client with deadlines sends a new timeout with every call. The rest was validated and routed before.
+            model, body_limit, content_length = similar
+            head = RequestHead(model.method, model.scheme, model.authority, model.path, pairs[-len(model.fields) :])
+            head.route = model.route
+            known = (head, body_limit, content_length)
         if is_repeatable:
             self._decoder.remember(block, known, head.fields)
         return known
@@ -328,3 +350,11 @@ class ServerConnection(Connection):
     def _judge_ping(self) -> None:
         if self._enforcement.is_too_many(self._now, bool(self._streams)):
             raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS.decode())
+
+
+def _without_timeout(pairs: Pairs) -> Pairs | None:
+    """Return a header list with the value of its `grpc-timeout` blanked, or None if it has no well-formed one."""
+    for position, (name, value) in enumerate(pairs):
+        if name == _TIMEOUT_FIELD:
+            return (*pairs[:position], (name, b""), *pairs[position + 1 :]) if _TIMEOUT_VALUE(value) else None
+    return None

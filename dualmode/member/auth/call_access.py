@@ -61,7 +61,8 @@ class Access:
         name = call.peer.common_name
         # Behind a gateway of etcd's the certificate is the gateway's, not that of who asks. Our own JSON gateway is the
         # listener itself, so there it is the caller's, and counts.
-        if name is None or not self._trusts_certificates or metadata.get(_FOREIGN_GATEWAY) is not None:
+        is_relayed = metadata.is_gateway and metadata.get(_FOREIGN_GATEWAY) is not None
+        if name is None or not self._trusts_certificates or is_relayed:
             return NOBODY
         return Caller(name, self._accounts.revision)
 
