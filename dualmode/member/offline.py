@@ -72,7 +72,7 @@ def stopped_member(data_dir: Path, wal_dir: Path | None = None) -> Iterator[Path
     try:
         lock = DirectoryLock(data_dir / Mode.MEMBER)
     except InUseError:
-        raise InUseError(f"{data_dir} is in use by a running member: stop that first") from None
+        raise InUseError(f"{data_dir} is in use by a running member: stop the member first") from None
     try:
         yield data_dir / Mode.MEMBER
     finally:

@@ -79,7 +79,7 @@ def test_restore_hands_over_what_the_flags_say(capsys: pytest.CaptureFixture[str
         "bump_revision": 5,
     }
     assert capsys.readouterr().err == (
-        "warning: keys name the lease a, which is not there: they will not expire\n"
+        "warning: some keys are attached to lease a, which does not exist; they will not expire\n"
         "restored 3 records up to revision 8 into b.etcd\n"
     )
 
@@ -104,7 +104,7 @@ def test_import(capsys: pytest.CaptureFixture[str]) -> None:
     assert asked.run("import", "old", "new", "--wal-dir=w") == 0
     assert asked.directories == (Path("old"), Path("new"), Path("w"), None)
     told = capsys.readouterr().err
-    assert "imported member ab of cluster cd into new: 3 records up to revision 8; 5 log" in told
+    assert "imported member ab of cluster cd into new: 3 records up to revision 8; 5 more log" in told
     assert "it is one of 3 members" in told
 
 
@@ -112,8 +112,8 @@ def test_import(capsys: pytest.CaptureFixture[str]) -> None:
     ("arguments", "complaint"),
     [
         (["restore"], "requires exactly one argument"),
-        (["restore", "s.db", "--bump-revision=1"], "go together"),
-        (["restore", "s.db", "--mark-compacted"], "go together"),
+        (["restore", "s.db", "--bump-revision=1"], "must be used together"),
+        (["restore", "s.db", "--mark-compacted"], "must be used together"),
         (["restore", "s.db", "--bump-revision=-1", "--mark-compacted"], "not in the range"),
         (["restore", "s.db", "--initial-cluster=nonsense"], 'invalid member "nonsense"'),
         (["restore", "s.db", "--initial-advertise-peer-urls=ftp://a:1"], "URL scheme must be"),

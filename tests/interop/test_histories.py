@@ -123,7 +123,7 @@ def test_a_member_is_restored_alone_while_the_others_go_on(cluster: Cluster) -> 
     restore(cluster, backup, "m3")
     alone = cluster.members["m3"]
     cluster.launch(alone)
-    ends_saying(alone, "other members of the cluster were not")
+    ends_saying(alone, "other members are still running the cluster from before")
     # Nobody was there to ask, and they come later: now they tell each other.
     cluster.kill("m1")
     cluster.kill("m2")
@@ -234,7 +234,7 @@ def test_a_lost_member_is_replaced_by_hand_as_its_log_says(cluster: Cluster) -> 
     initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
     cluster.members["m3"] = lost = replace(lost, flags=("--replace-lost-member",))
     cluster.launch(lost, initial)
-    told = ends_saying(lost, "users must log in here")
+    told = ends_saying(lost, "authentication is enabled")
     commands = re.findall(r"etcdctl (member [^;]+);", told)
     assert len(commands) == 2
     for command in commands:
@@ -257,6 +257,6 @@ def test_a_new_cluster_is_forced_once_however_long_the_flag_stays(tmp_path: Path
         cluster.promote("m4")
         cluster.stop("m1")
         start(cluster, "m1")
-        says(cluster.members["m1"], "--force-new-cluster has been done at an earlier start, and is ignored")
+        says(cluster.members["m1"], "ignoring --force-new-cluster because it took effect at an earlier start")
         assert len(cluster.list()) == 2
         assert keys(cluster, "m4") == ["kept"]

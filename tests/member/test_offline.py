@@ -46,7 +46,7 @@ async def test_a_copy_is_a_cluster_of_its_own_and_has_everything(tmp_path: Path)
         await member.log_compactor.wait_until_taken()
         shutil.copytree(running, killed)
         identity, revision = (member.opened.member_id, member.opened.cluster_id), member.store.revision
-        with pytest.raises(InUseError, match="running member: stop that first"):
+        with pytest.raises(InUseError, match="running member: stop the member first"):
             offline.copy_data_dir(running, copy, None, None, lambda *_: None)
     before = {path: path.read_bytes() for path in killed.rglob("*") if path.is_file()}
     copied = offline.copy_data_dir(killed, copy, None, tmp_path / "copied-log", lambda *_: None)

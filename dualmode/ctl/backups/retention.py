@@ -45,6 +45,6 @@ def parse_rule(text: str) -> KeepRule:
     for part in filter(None, (part.strip() for part in text.split(","))):
         match = _PART.fullmatch(part)
         if match is None:
-            raise ValueError(f"{part!r} is no number of hours, days or weeks: write 24h,7d,4w")
+            raise ValueError(f"{part!r} is not a number of hours, days or weeks; expected a list such as 24h,7d,4w")
         counts[match[2]] = int(match[1])
     return KeepRule(counts["h"], counts["d"], counts["w"])

@@ -117,7 +117,7 @@ def verified(snapshot: Path) -> int:
 def command_line(text: str) -> str:
     """A command that can be run, as far as its words go. Raises ValueError."""
     if text and not shlex.split(text):
-        raise ValueError("there is no command in it")
+        raise ValueError("the command is empty")
     return text
 
 
@@ -129,6 +129,8 @@ def _hand_over(snapshot: Path, command: str) -> None:
             raise StorageError(f"cannot run {command}: {error.strerror}") from None
         read_bytes, size_bytes = os.lseek(file.fileno(), 0, os.SEEK_CUR), os.fstat(file.fileno()).st_size
     if code:
-        raise StorageError(f"the backup was not taken over: {command} ended with {code}")
+        raise StorageError(f"--to-command did not store the backup: {command} exited with status {code}")
     if 0 < read_bytes < size_bytes:  # who has opened it anew, as /dev/stdin, has not moved this one
-        raise StorageError(f"the backup was not taken over: {command} has read {read_bytes} of {size_bytes} bytes")
+        raise StorageError(
+            f"--to-command did not store the backup: {command} read only {read_bytes} of {size_bytes} bytes"
+        )

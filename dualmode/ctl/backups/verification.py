@@ -22,11 +22,11 @@ def missing_part(backup: Backup) -> str:
     if backup.is_encrypted:
         size_bytes = plaintext_size(backup.path)
         if size_bytes is None:
-            return f"{backup.path}: no file of age"
-        return "" if has_hash(size_bytes) else f"{backup.path}: the file ends early"
+            return f"{backup.path}: not an age file"
+        return "" if has_hash(size_bytes) else f"{backup.path}: the file is truncated"
     try:
         with open_mapped(backup.path) as mapped:
-            return "" if mapped.has_hash else f"{backup.path}: its hash is missing, the file ends early"
+            return "" if mapped.has_hash else f"{backup.path}: the file is truncated and has no hash"
     except StorageError as error:
         return str(error)
 
@@ -50,7 +50,7 @@ def other_backup(backup: Backup, revision: int) -> str:
     """Whether a file with that newest revision has the name of another one; empty: it has its own."""
     if revision == backup.revision:
         return ""
-    return f"{backup.path}: it is another backup than its name says, with revision {revision} as the newest"
+    return f"{backup.path}: the file name does not match its contents, which end at revision {revision}"
 
 
 def newest_revision_in(path: Path) -> int:

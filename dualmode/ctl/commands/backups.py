@@ -42,7 +42,7 @@ _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 
 def _folder(words: Sequence[str]) -> Path:
     if len(words) != 1:
-        raise UsageError("it takes the FOLDER with the backups")
+        raise UsageError("expected one argument: the backup DIRECTORY")
     return Path(words[0])
 
 
@@ -50,7 +50,7 @@ def _folder(words: Sequence[str]) -> Path:
 def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, keep: KeepRule, encrypt_for: str) -> None:
     folder = _folder(words) if words else None
     if folder is None and not to_command:
-        raise bad_arguments("say where backups go: a FOLDER, --to-command, or both")
+        raise bad_arguments("no destination for the backup: specify a DIRECTORY, --to-command, or both")
     session = Session(call.options)
     if folder is not None:
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -63,7 +63,7 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
         except (DualmodeError, OSError) as error:
             if not every:
                 raise
-            session.warn(f"no backup was taken, the next try is soon: {error}")
+            session.warn(f"the backup failed and will be retried: {error}")
             pause_seconds = min(every, _RETRY_SECONDS)
         else:
             if fault := _tell_taken(taken, folder):
@@ -89,7 +89,7 @@ def _save(session: Session, path: Path) -> None:
                 raise
         else:
             if endpoint in without:
-                session.warn(f"warning: {endpoint} names no leader: the backup may lack what other members have")
+                session.warn(f"warning: {endpoint} has no leader, so the backup may lack recent writes")
             return
 
 
@@ -107,12 +107,12 @@ def _tell_taken(taken: Taken, folder: Path | None) -> CommandError | None:
     """Gives what went wrong besides: the backup counts all the same."""
     faults, code = [], Exit.ERROR
     if taken.undropped:
-        faults.append(f"an older one could not be deleted: {taken.undropped}")
+        faults.append(f"an older backup could not be deleted: {taken.undropped}")
     for tell_somebody in (_write_metrics, _print_taken):
         try:
             tell_somebody(taken, folder)
         except OSError as error:
-            faults.append(f"this could not be told: {error}")
+            faults.append(f"its result could not be written: {error}")
             code = Exit.IO
     return CommandError(f"the backup was taken, but {'; '.join(faults)}", code) if faults else None
 
@@ -148,16 +148,18 @@ def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, i
     folder = _folder(words)
     backups = listed(folder) if folder.is_dir() else []
     if not backups:
-        raise CommandError(f"{folder} has no backup")
+        raise CommandError(f"{folder} has no backups")
     if time.time() - backups[0].taken_at > max_age:
         raise CommandError(f"the newest backup is {_age(backups[0])} old: {backups[0].path.name}")
     if backups[0].taken_at - time.time() > _MOST_AHEAD_SECONDS:
         raise CommandError(
-            f"{backups[0].path.name} is dated ahead of this machine's clock: nobody can tell how old the newest backup "
-            "is. Set the clock, or give the file the time at which it was taken"
+            f"{backups[0].path.name} is dated ahead of this machine's clock, so its age is unknown. Correct the "
+            "clock, or rename the file to the time at which it was taken"
         )
     if read_all and backups[0].is_encrypted and identity is None:
-        raise bad_arguments(f"{backups[0].path.name} is encrypted: --read-all needs --identity, the file with its key")
+        raise bad_arguments(
+            f"{backups[0].path.name} is encrypted: --read-all needs the secret key file, given with --identity"
+        )
     if fault := missing_part(backups[0]) or (damage(backups[0], identity) if read_all else ""):
         raise CommandError(f"the newest backup is damaged: {fault}")
     print(f"{backups[0].path.name} is {_age(backups[0])} old")
@@ -166,19 +168,20 @@ def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, i
 @cleared_away()
 def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags: Any) -> None:
     if len(words) != 1:
-        raise UsageError("backup restore takes a folder with backups, or one file")
+        raise UsageError("backup restore takes one argument: a backup directory or a backup file")
     source = Path(words[0])
     if not source.is_dir():
         _restore_file(call, source, identity, **flags)
         return
     backups = listed(source)
     if changed := newer_but_changed(source):
-        other = f", or restore {backups[0].path} by its name" if backups else ""
+        other = f", or restore {backups[0].path} by name" if backups else ""
         raise CommandError(
-            f"{changed} is the newest backup, and not as it was taken: unpack it, or wait until it is whole{other}"
+            f"{changed} is the newest backup, but it is compressed or incomplete: decompress it, or wait for the "
+            f"copy to finish{other}"
         )
     if not backups:
-        raise CommandError(f"{source} has no backup")
+        raise CommandError(f"{source} has no backups")
     newest = backups[0]
     try:
         _restore_file(call, newest.path, identity, newest, **flags)
@@ -190,10 +193,10 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
             raise
         good = newest_whole(backups[1:], identity)
         if good is None:
-            raise CommandError(f"{newest.path} is damaged ({fault}), and {source} has no other that is whole") from None
+            raise CommandError(f"{newest.path} is damaged ({fault}), and {source} has no intact backup") from None
         raise CommandError(
-            f"{newest.path} is damaged ({fault}). The newest that is whole is {good.path}, {_age(good)} old: restore "
-            "all members from that one, by its name"
+            f"{newest.path} is damaged ({fault}). The newest intact backup is {good.path}, {_age(good)} old: "
+            "restore all members from that file"
         ) from None
 
 
@@ -206,7 +209,7 @@ def _restore_file(
         _restore_opened(call, source, expected, **flags)
         return
     if identity is None:
-        raise bad_arguments(f"{source.name} is encrypted: --identity names the file with the secret key")
+        raise bad_arguments(f"{source.name} is encrypted: specify the secret key file with --identity")
     with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
         opened = Path(scratch) / source.stem
         encryption.decrypt(source, opened, identity)
@@ -221,49 +224,54 @@ def _restore_opened(call: Call, opened: Path, expected: Backup | None, **flags: 
 
 BACKUP: Final = Command(
     "backup",
-    help="Backups: verified before they count, kept by rules.",
+    help="Take, verify, prune and restore backups.",
     commands=[
         Command(
             "take",
             _take,
-            "[FOLDER]",
-            help="Takes a snapshot of a running member, verifies it, and puts it into FOLDER.",
+            "[DIRECTORY]",
+            help="Take a snapshot of a running member, verify it, and store it in DIRECTORY.",
             flags=[
-                duration("every", "Go on, and take one each 1h, say."),
-                Flag("keep", parse_rule, parse_rule(""), "The newest of so many hours, days, weeks: 24h,7d,4w."),
+                duration("every", "Keep running and take a backup at this interval, such as 1h."),
+                Flag(
+                    "keep",
+                    parse_rule,
+                    parse_rule(""),
+                    "Keep one backup for each of the last N hours, days and weeks, such as 24h,7d,4w.",
+                ),
                 text(
                     "encrypt-for",
                     "Encrypt for this age public key, or for every key in this file. Repeatable.",
                     is_list=True,
                 ),
-                Flag("to-command", command_line, "", "Give each to this command's standard input."),
+                Flag("to-command", command_line, "", "Run this command with each backup on its standard input."),
             ],
         ),
         Command(
             "list",
             _list,
-            "FOLDER",
-            help="Lists the backups in FOLDER.",
+            "DIRECTORY",
+            help="List the backups in DIRECTORY.",
         ),
         Command(
             "check",
             _check,
-            "FOLDER",
-            help="Fails when FOLDER has no backup that is young enough, or the newest is cut off: for monitors.",
+            "DIRECTORY",
+            help="Fail if the newest backup in DIRECTORY is missing, too old or truncated. Intended for monitoring.",
             flags=[
-                duration("max-age", "How old it may be.", 26 * 3600.0),
-                switch("read-all", "Read the whole of the newest one, and compare its hash."),
-                path("identity", "File with the secret key of age, to read one that is encrypted."),
+                duration("max-age", "Maximum age of the newest backup.", 26 * 3600.0),
+                switch("read-all", "Read the newest backup completely and verify its hash."),
+                path("identity", "File with the age secret key, needed by --read-all for an encrypted backup."),
             ],
         ),
         copy_command("copy"),
         Command(
             "restore",
             _restore,
-            "FOLDER|FILE",
-            help="Makes a data dir of the newest backup in a folder, or of one file. Takes the flags of "
-            "`dualmode snapshot restore` too.",
-            flags=[path("identity", "File with the secret key of age."), *restore_command().flags],
+            "DIRECTORY|FILE",
+            help="Create a data dir from the newest backup in DIRECTORY, or from FILE. Accepts the flags of "
+            "`dualmode snapshot restore`.",
+            flags=[path("identity", "File with the age secret key of an encrypted backup."), *restore_command().flags],
         ),
     ],
 )

@@ -36,11 +36,11 @@ def _copy(
     with_v3: bool,
 ) -> None:
     if not with_v3:
-        raise CommandError("all data are v3 data: without them there is nothing to copy")
+        raise CommandError("--with-v3=false leaves nothing to copy: dualmode stores only v3 data")
     copied = data_dirs.copy_data_dir(data_dir, backup_dir, wal_dir, backup_wal_dir, Progress())
     tell(
-        f"copied {data_dir} to {backup_dir}: revision {copied.revision}, and {copied.waiting_entries} log entries that "
-        "are applied at the first start. It is a cluster of its own, with one member"
+        f"copied {data_dir} to {backup_dir} at revision {copied.revision}; {copied.waiting_entries} log entries "
+        "will be applied at the first start. The copy is a new single-member cluster"
     )
 
 
@@ -50,13 +50,13 @@ def copy_command(name: str) -> Command:
         name,
         _copy,
         flags=[
-            path("data-dir", "Of a member that has stopped.", is_required=True),
-            path("backup-dir", "Data dir to make.", is_required=True),
-            path("wal-dir", "Where the log is, when not in the data dir."),
-            path("backup-wal-dir", "Where it goes, when not into the new data dir."),
-            switch("with-v3", "Taken for etcdutl's sake: there are no other data.", default=True),
+            path("data-dir", "Data dir of the stopped member.", is_required=True),
+            path("backup-dir", "Data dir to create.", is_required=True),
+            path("wal-dir", "The member's WAL directory, if it is not in the data dir."),
+            path("backup-wal-dir", "WAL directory to create, if it should not be in the new data dir."),
+            switch("with-v3", "Accepted for compatibility with etcdutl; must be true.", default=True),
         ],
-        help="Copies the data dir of a stopped member. The copy starts as a new cluster with one member.",
+        help="Copy the data dir of a stopped member. The copy starts as a new single-member cluster.",
     )
 
 
@@ -76,39 +76,39 @@ def _migrate(data_dirs: DataDirs, words: tuple[str, ...], data_dir: Path, target
     if (int(found[1]), int(found[2])) < _OLDEST_TARGET:
         raise bad_arguments(f'target version "{target_version}" not supported. Minimal "3.5"')
     datadir.check_is_member(datadir.read_listing(data_dir, None))
-    tell(f"{data_dir} may stay as it is: it serves clients and members of {target_version} too")
+    tell(f"{data_dir} needs no migration: it is compatible with etcd {target_version} clients and members")
 
 
 DEFRAG_DATA_DIR: Final = Command(
     "defrag",
     lambda call, words, data_dir: defragment_data_dir(call, data_dir),
-    flags=[path("data-dir", "Of a member that has stopped.", is_required=True)],
-    help="Gives the disk back what a stopped member no longer uses.",
+    flags=[path("data-dir", "Data dir of the stopped member.", is_required=True)],
+    help="Reclaim unused disk space in the data dir of a stopped member.",
 )
 
 MIGRATE: Final = Command(
     "migrate",
     _migrate,
     flags=[
-        path("data-dir", "Of a member that has stopped.", is_required=True),
-        text("target-version", "Release of etcd that is to come, as 3.5.", is_required=True),
-        switch("force", "Taken for etcdutl's sake."),
+        path("data-dir", "Data dir of the stopped member.", is_required=True),
+        text("target-version", "The etcd version to migrate to, such as 3.5.", is_required=True),
+        switch("force", "Accepted for compatibility with etcdutl; has no effect."),
     ],
-    help="Makes a data dir fit for another release of etcd. One of ours fits all, and stays as it is.",
+    help="Accepted for compatibility with etcdutl. A dualmode data dir never needs migrating and is left unchanged.",
 )
 
 CHECK_DATA_DIR: Final = Command(
     "check",
-    help="What a data dir holds.",
+    help="Inspect a data dir.",
     commands=[
         Command(
             "v2store",
             _check_v2_store,
             flags=[
-                path("data-dir", "Of a member that has stopped.", is_required=True),
-                path("wal-dir", "Where the log is, when not in the data dir."),
+                path("data-dir", "Data dir of the stopped member.", is_required=True),
+                path("wal-dir", "The member's WAL directory, if it is not in the data dir."),
             ],
-            help="Whether there are data of etcd's old API, v2. Members of ours have none.",
+            help="Check for data of etcd's v2 API, which a dualmode member never has.",
         )
     ],
 )

@@ -89,7 +89,7 @@ def restore_snapshot(
 ) -> None:
     file = _one_file("restore", words)
     if bool(plan["bump_revision"]) != mark_compacted:
-        raise bad_arguments("--bump-revision and --mark-compacted go together")
+        raise bad_arguments("--bump-revision and --mark-compacted must be used together")
     try:
         cluster: Mapping[str, Any] = parse_initial_cluster(initial_cluster)
         urls = parse_urls(initial_advertise_peer_urls)
@@ -113,18 +113,18 @@ def restore_snapshot(
 @offline
 def _import(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None, new_wal_dir: Path | None) -> None:
     if len(words) != 2:
-        raise UsageError("snapshot import takes the data dir of an etcd, and the one to make")
+        raise UsageError("snapshot import takes two arguments: an etcd data dir and the data dir to create")
     etcd_data_dir, data_dir = map(Path, words)
     imported = data_dirs.import_data_dir(etcd_data_dir, data_dir, wal_dir, new_wal_dir, Progress())
     _warn_of_lost_leases(imported.loaded)
     state = imported.loaded.state
     tell(
         f"imported member {imported.member_id:x} of cluster {imported.cluster_id:x} into {data_dir}: "
-        f"{imported.loaded.records} records up to revision {state.revision}; "
-        f"{imported.waiting_entries} log entries behind that are applied at the first start"
+        f"{imported.loaded.records} records up to revision {state.revision}; {imported.waiting_entries} more log "
+        "entries will be applied at the first start"
     )
     if imported.members > 1:
-        tell(f"it is one of {imported.members} members: it leads, or follows, only together with them")
+        tell(f"it is one of {imported.members} members, and needs a quorum of them to serve requests")
 
 
 @offline
@@ -147,7 +147,7 @@ def _export(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None) -
 
 def _warn_of_lost_leases(loaded: Any) -> None:
     for lease in sorted(loaded.lost_leases):
-        tell(f"warning: keys name the lease {lease:x}, which is not there: they will not expire")
+        tell(f"warning: some keys are attached to lease {lease:x}, which does not exist; they will not expire")
 
 
 def restore_command(needs_data_dir: bool = False) -> Command:
@@ -158,18 +158,32 @@ def restore_command(needs_data_dir: bool = False) -> Command:
         restore_snapshot,
         "FILE",
         flags=[
-            path("data-dir", "Data dir to make, else NAME.etcd.", is_required=needs_data_dir),
-            path("wal-dir", "Where the log goes, when not into the data dir."),
-            text("name", "This member's name.", "default"),
-            text("initial-cluster", "NAME=URL of every member.", f"default={urls}"),
-            text("initial-cluster-token", "Tells clusters apart.", "etcd-cluster"),
-            text("initial-advertise-peer-urls", "Where the others reach this one.", urls),
-            switch("skip-hash-check", "The file has no hash: it was copied from a data dir."),
-            number("bump-revision", "Raise the newest revision by this.", 0, 0, _HIGHEST_BUMP),
-            switch("mark-compacted", "Mark all revisions up to there as compacted."),
-            number("initial-memory-map-size", "Taken for etcdutl's sake."),
+            path("data-dir", "Data dir to create (default NAME.etcd).", is_required=needs_data_dir),
+            path("wal-dir", "WAL directory to create, if it should not be in the data dir."),
+            text("name", "Name of the restored member.", "default"),
+            text(
+                "initial-cluster",
+                "NAME=PEER-URL of every member of the new cluster, separated by commas.",
+                f"default={urls}",
+            ),
+            text(
+                "initial-cluster-token", "Token that distinguishes the new cluster from other clusters.", "etcd-cluster"
+            ),
+            text(
+                "initial-advertise-peer-urls", "Peer URLs at which the other members reach the restored member.", urls
+            ),
+            switch("skip-hash-check", "Do not verify the SHA-256. Required for a file copied from an etcd data dir."),
+            number(
+                "bump-revision",
+                "Increase the latest revision by this amount. Requires --mark-compacted.",
+                0,
+                0,
+                _HIGHEST_BUMP,
+            ),
+            switch("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
+            number("initial-memory-map-size", "Accepted for compatibility with etcdutl; has no effect."),
         ],
-        help="Makes the data dir of a new cluster's member from FILE. Run it for every member of the cluster.",
+        help="Create the data dir of a new cluster's member from FILE. Run this once for each member.",
     )
 
 
@@ -177,26 +191,26 @@ STATUS: Final = Command(
     "status",
     _status,
     "FILE",
-    help="Checks FILE and prints its hash, newest revision, number of keys, and size.",
+    help="Verify FILE and print its hash, revision, number of keys and size.",
 )
 
 HASH_KV: Final = Command(
     "hashkv",
     _hash_kv,
     "FILE",
-    flags=[number("rev", "As of this revision.", 0, 0)],
-    help="The hash of the history in FILE: what `endpoint hashkv` says of the member that it is from.",
+    flags=[number("rev", "Revision to hash up to; 0 is the latest.", 0, 0)],
+    help="Print the hash of the keys in FILE, which is comparable with `endpoint hashkv`.",
 )
 
 SNAPSHOT: Final = Command(
     "snapshot",
-    help="Snapshots: the whole store in one file, which etcd restores too, as we do its.",
+    help="Save, inspect and restore snapshots, which are interchangeable with etcd's.",
     commands=[
         Command(
             "save",
             _save,
             "FILE",
-            help="Takes one of the member at the one endpoint, ours or etcd's, into FILE.",
+            help="Save a snapshot of one dualmode or etcd endpoint to FILE.",
         ),
         STATUS,
         restore_command(),
@@ -212,10 +226,10 @@ SNAPSHOT: Final = Command(
             _import,
             "DATA-DIR NEW-DATA-DIR",
             flags=[
-                path("wal-dir", "Where etcd kept its log, when not in the data dir."),
-                path("new-wal-dir", "Where it goes, when not into the new data dir."),
+                path("wal-dir", "etcd's WAL directory, if it is not in the data dir."),
+                path("new-wal-dir", "WAL directory to create, if it should not be in the new data dir."),
             ],
-            help="Takes over the data dir of an etcd that has stopped: the same member goes on as ours.",
+            help="Convert the data dir of a stopped etcd member, which keeps its identity in the cluster.",
         ),
     ],
 )

@@ -56,18 +56,18 @@ class AutopilotTask:
         outcome, kind = "refused", "promotion" if isinstance(decided, Promotion) else "removal"
         try:
             if isinstance(decided, Promotion):
-                _log.info("a learner has caught up: promoting it", member_id=f"{decided.member_id:x}")
+                _log.info("promoting a learner that has caught up", member_id=f"{decided.member_id:x}")
                 await self._cluster.promote_here(decided.member_id)
             else:
                 _log.warning(
-                    "a member has been away for longer than --autopilot-remove-after: removing it",
+                    "removing a member that has been unreachable for longer than --autopilot-remove-after",
                     member_id=f"{decided.member_id:x}",
                 )
                 await self._cluster.remove_here(decided.member_id)
             outcome = "done"
         except RpcError as error:
             _log.warning(
-                "a member was not promoted or removed, trying again",
+                "failed to promote or remove a member; retrying",
                 member_id=f"{decided.member_id:x}",
                 error=error.message,
             )

@@ -35,8 +35,8 @@ class DataDirTracker:
         at further starts it would forget members that have joined since."""
         if has_flag and self._record.forced_new_cluster:
             _log.warning(
-                "--force-new-cluster has been done at an earlier start, and is ignored: take it out of the "
-                "configuration. To do it again, start once without it"
+                "ignoring --force-new-cluster because it took effect at an earlier start: remove it from the "
+                "configuration. To force a new cluster again, first start once without it"
             )
         return has_flag and not self._record.forced_new_cluster
 
@@ -66,6 +66,6 @@ class DataDirTracker:
                 await self._run_blocking(write_record, self._member_dir, record)
             except StorageError as error:  # a full disk, mostly: it is all written with the next change
                 _log.warning(
-                    "cannot write down which data dirs the other members have, trying again with the next change",
+                    "cannot save the data dir IDs of the other members; retrying at the next change",
                     error=str(error),
                 )

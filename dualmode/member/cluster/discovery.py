@@ -67,10 +67,11 @@ async def members_by_srv(
             found[one] = (*found.get(one, ()), f"{scheme}://{host}:{port}")
             if is_own and scheme not in {url.scheme for url in advertised}:
                 raise StartError(
-                    f"the SRV record for this member is of {scheme}: {host}:{port} is advertised otherwise"
+                    f"the SRV record for this member ({host}:{port}) uses {scheme}, but "
+                    "--initial-advertise-peer-urls uses another scheme"
                 )
     if not found:
-        raise StartError("; ".join(faults) or f"there are no SRV records of members for {settings.srv_domain}")
+        raise StartError("; ".join(faults) or f"found no SRV records of etcd members for {settings.srv_domain}")
     if name not in found:
         raise StartError(f'cannot find local etcd member "{name}" in SRV records')
     return found
@@ -114,7 +115,7 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
             return outcome
         if isinstance(outcome, StartError):
             raise outcome
-        _log.warning("the discovery service does not answer, trying again", error=str(outcome), url=str(endpoint))
+        _log.warning("the discovery service request failed; retrying", error=str(outcome), url=str(endpoint))
         if trio.current_time() - began > DISCOVERY_PING_SECONDS:
             pause_seconds = 1.0  # it did answer, for a while
         await trio.sleep(pause_seconds)
@@ -193,7 +194,7 @@ def _decoded(found: list[Any]) -> Members:
             try:
                 members[name] = (*members.get(name, ()), str(parse_url(url)))
             except ValueError as error:
-                raise StartError(f"discovery: {one.key!r} holds no member: {error}") from None
+                raise StartError(f"discovery: {one.key!r} is not a valid member entry: {error}") from None
     if len(members) != len(found):
         raise StartError("discovery: found duplicate name: every member needs a --name of its own")
     return members

@@ -96,7 +96,7 @@ class EtcdMembers:
             try:
                 fields = await self._client.version(url)
             except PeerError as error:
-                _log.debug("a member does not tell its version", url=url, error=str(error))
+                _log.debug("cannot get a member's version", url=url, error=str(error))
                 continue
             release = None if OURS in fields else fields.get("etcdserver", said)
             self._known[member.id] = said, release
@@ -112,15 +112,15 @@ class EtcdMembers:
             self._replica.pending.propose_encoded(data, request_id, requests.MISSING_CHECKS_SET, checks, reply)
             await reply.result()
         except RpcError as error:
-            _log.debug("cannot say which checks members do not make", error=error.message)
+            _log.debug("failed to record the checks that etcd members omit", error=error.message)
 
 
 def _tell(member: Member, release: str) -> None:
     least = etcd_releases.least_of(release)
     if least is not None:
         _log.warning(
-            "a member of etcd lacks checks that later patches make, so its clients may do what they have no right to: "
-            "update it",
+            "an etcd member lacks checks that later patch releases make, so its clients can bypass permissions "
+            "or quotas: upgrade it",
             member_id=f"{member.id:x}",
             release=release,
             least_release=least,

@@ -133,23 +133,24 @@ async def _ask_for_members(urls: Sequence[str], client: PeerClient) -> tuple[int
             faults[url] = str(error)
     raise StartError(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs: "
-        + "; ".join(faults.values() or ["--initial-cluster names nobody else"])
+        + "; ".join(faults.values() or ["--initial-cluster lists no other member"])
     )
 
 
 def _how_to_replace(name: str, own: Member) -> str:
     return (
-        f"member {own.id:x} of this cluster has run before, and there is no data of it here: if its data is lost, the "
-        "member must be replaced, since it may have agreed to what it has forgotten. Start it with "
-        f"--replace-lost-member; or run, {replaced_by_hand(name, own)}"
+        f"member {own.id:x} of this cluster has run before, but its data is not in this data dir. If the data is "
+        "lost, the member must be replaced, because it has forgotten its votes and acknowledged writes. Start it "
+        f"with --replace-lost-member, or run {replaced_by_hand(name, own)}"
     )
 
 
 def replaced_by_hand(name: str, lost: Member, is_learner: bool = False) -> str:
     """What an operator types to replace a member."""
+    learner_flag = "--learner " if is_learner else ""
     return (
-        f"with the --endpoints of the others: etcdctl member remove {lost.id:x}; then: etcdctl member add {name} "
-        f"{'--learner ' if is_learner else ''}--peer-urls={','.join(lost.peer_urls)}; then start it again as now"
+        f"these commands with the --endpoints of the other members: etcdctl member remove {lost.id:x}; etcdctl "
+        f"member add {name} {learner_flag}--peer-urls={','.join(lost.peer_urls)}; then start this member again"
     )
 
 
@@ -161,7 +162,7 @@ async def _check_versions(urls: Sequence[str], client: PeerClient) -> None:
         try:
             version = (await client.version(url)).get("etcdcluster", "")
         except PeerError as error:
-            _log.warning("a member does not tell its version, asking the next", error=str(error))
+            _log.warning("cannot get a member's version; trying the next member", error=str(error))
             continue
         if version and version != "not_decided":
             known.append(version)
@@ -176,15 +177,15 @@ def _why_incompatible(known: Sequence[str]) -> str:
     """For a cluster whose members say these versions of it."""
     begin = "incompatible with current running cluster: "
     if not known:
-        return begin + "none of its members says which version the cluster has. Start this one again when they lead"
+        return begin + "no member reports the cluster version. Start this member again when the cluster has a leader"
     major, minor = release_of(ETCD_VERSION)
-    hint = f"this release joins clusters of 3.0 to {major}.{minor}"
+    hint = f"this release can join clusters of version 3.0 to {major}.{minor}"
     if max(map(release_of, known)) > (major, minor):
         hint += (
-            f". Update dualmode; or run `etcdctl downgrade enable {major}.{minor}` with the --endpoints of the others "
-            "(it goes down by one minor version at a time), and start this one again"
+            f". Upgrade dualmode, or run `etcdctl downgrade enable {major}.{minor}` with the --endpoints of the "
+            "other members (one minor version at a time) and start this member again"
         )
-    return f"{begin}it is of version {', '.join(sorted(set(known)))}, and {hint}"
+    return f"{begin}the cluster version is {', '.join(sorted(set(known)))}, and {hint}"
 
 
 async def _is_downgrading(urls: Sequence[str], client: PeerClient) -> bool:
@@ -193,7 +194,7 @@ async def _is_downgrading(urls: Sequence[str], client: PeerClient) -> bool:
             if await client.is_downgrade_enabled(url):
                 return True
         except PeerError as error:
-            _log.debug("a member does not say whether the cluster is downgraded", error=str(error))
+            _log.debug("cannot get a member's downgrade status", error=str(error))
     return False
 
 
@@ -216,8 +217,8 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
     known_at = await _who_knows(own_id, [url for one in others for url in one.peer_urls], client)
     if sum(not known_at.isdisjoint(one.peer_urls) for one in others) > len(members) // 2:
         raise StartError(
-            "this data dir was restored from a backup, and other members of the cluster were not: they run, and know "
-            f"this one from before. To have it back among them, {REPLACE}. To restore them all, stop them first"
+            "this data dir was restored from a backup, but other members are still running the cluster from "
+            f"before the restore. To rejoin them, {REPLACE}. To restore the whole cluster, stop them first"
         )
 
 

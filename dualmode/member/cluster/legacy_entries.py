@@ -82,5 +82,5 @@ class LegacyEntryCompactor:
                 return  # the store is behind: another time
             if storage.first_index() <= last:
                 storage.compact(last)
-            _log.info("the log begins behind entries that members of etcd would end at", index=last)
+            _log.info("compacted the Raft log past entries that would crash joining etcd members", index=last)
         self._done_for = version

@@ -72,7 +72,7 @@ class Overview:
             except RpcError as error:
                 faults.append(error.forget_raising().message)
         if patience.cancelled_caught:
-            faults.append("no majority of the members confirms a read")
+            faults.append("a linearizable read was not confirmed by a quorum")
 
     def _logged(self) -> dict[int, int]:
         """How far each member's log is, as the leader knows it; empty elsewhere."""
@@ -93,7 +93,7 @@ class Overview:
         """By member id: the answer, or why there is none."""
         answers: dict[int, Any] = {}
         others = [one for one in self._replica.applier.membership.members() if one.id != self._replica.node.id]
-        answers.update((one.id, f"no answer within {_PATIENCE_SECONDS:g} s") for one in others)
+        answers.update((one.id, f"no response within {_PATIENCE_SECONDS:g} s") for one in others)
         with trio.move_on_after(_PATIENCE_SECONDS):
             async with trio.open_nursery() as nursery:
                 for one in others:

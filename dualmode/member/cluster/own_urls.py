@@ -29,7 +29,9 @@ def difference(name: str, listed: Sequence[str], advertised: Sequence[str]) -> s
             f"--initial-advertise-peer-urls={','.join(sorted(advertised))}"
         )
         if set(advertised) < set(listed):
-            told += f": if another member is named {name}, this one needs a --name of its own, there too"
+            told += (
+                f": if another member is named {name}, give this one a unique --name and list it in --initial-cluster"
+            )
         return told
     unknown = [url for url in sorted(advertised) if url not in listed]
     if unknown:

@@ -21,7 +21,7 @@ from dualmode.rpc.calls import Reply
 
 #: An etcd 3.5 ends where one is raised.
 _UNKNOWN_ALARM: Final = RpcError(
-    Code.INVALID_ARGUMENT, "etcdserver: unknown type of alarm, which members of etcd before 3.6 do not survive"
+    Code.INVALID_ARGUMENT, "etcdserver: unknown type of alarm, which would crash etcd members before 3.6"
 )
 
 

@@ -26,14 +26,15 @@ def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
     needed = len(voters) // 2 + 1
     if len(voters) - len(missing) >= needed:
         return (
-            f"{len(voters) - len(missing)} of {len(voters)} voters are connected, enough to elect one, and do not: "
-            "their logs say why; mostly a disk or a network is too slow for --election-timeout"
+            f"{len(voters) - len(missing)} of {len(voters)} voters are connected, which is a quorum, but they "
+            "elect no leader: check their logs. The usual cause is a disk or network that is too slow for "
+            "--election-timeout"
         )
     names = ", ".join(f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})" for one in missing)
     return (
-        f"{needed} of {len(voters)} voters are needed, and these are not connected: {names}. Start them; `trouble with "
-        "a peer` says what else may be wrong. If too many are lost for good: start one member once with "
-        "--force-new-cluster, then add others"
+        f"{needed} of {len(voters)} voters are needed, and these are not connected: {names}. Start them, and "
+        "check this log for peer connection errors. If the quorum is permanently lost, start one member once "
+        "with --force-new-cluster, then add new members"
     )
 
 
@@ -64,4 +65,4 @@ class QuorumMonitor:
         voters = [one for one in members if not one.is_learner]
         missing = [one for one in voters if one.id != own_id and self._connected_since(one.id) is None]
         if voters:
-            _log.error("no leader: writes and linearizable reads wait", error=described(voters, missing))
+            _log.error("no leader: writes and linearizable reads are blocked", error=described(voters, missing))

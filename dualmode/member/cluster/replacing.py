@@ -41,26 +41,26 @@ def check_is_safe(lost: Member, members: Sequence[Member], answering: set[int]) 
     """`answering` are the ids of the members that answer, at their own addresses. Raises StartError."""
     if lost.id in answering:
         raise StartError(
-            f"member {lost.id:x} is not lost: it answers at {', '.join(lost.peer_urls)}. Start this one with addresses "
-            "of its own, or stop the other first"
+            f"member {lost.id:x} is not lost: it responds at {', '.join(lost.peer_urls)}. Give this member "
+            "different URLs, or stop the other one first"
         )
     if lost.is_learner:
         # The new one would have itself promoted, and the cluster another majority.
         raise StartError(
-            f"member {lost.id:x} was a learner, which is not replaced by itself. Run, "
+            f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
             f"{replaced_by_hand(lost.name, lost, is_learner=True)}, without --replace-lost-member"
         )
     if other := next((one for one in members if one.is_learner), None):
         raise StartError(
-            f"member {lost.id:x} cannot be replaced while there is a learner, {other.id:x}, since most clusters take "
-            "one at a time: promote or remove that first. Nothing was changed"
+            f"member {lost.id:x} cannot be replaced while there is a learner, {other.id:x}, because clusters "
+            "allow one learner by default: promote or remove it first. Nothing was changed"
         )
     voters = [one.id for one in members if not one.is_learner]
     there, needed = len(answering.intersection(voters)), len(voters) // 2 + 1
     if there < needed:
         raise StartError(
-            f"member {lost.id:x} cannot be replaced: only {there} of {len(voters)} voters answer, and {needed} are "
-            "needed. Start the others first; docs/clusters.md says what to do when they are lost for good"
+            f"member {lost.id:x} cannot be replaced: only {there} of {len(voters)} voters respond, and {needed} "
+            "are needed. Start the other members first; if they are permanently lost, see docs/clusters.md"
         )
 
 
@@ -97,14 +97,17 @@ class LostMemberReplacer:
             except (CallError, PeerError, OSError) as error:
                 if isinstance(error, CallError) and error.message in _NEED_A_USER:
                     raise StartError(
-                        f"member {lost.id:x} cannot be replaced by itself: users must log in here, and it is "
-                        f"none ({error.message}). Run, as root (--user) and {replaced_by_hand(lost.name, lost)}"
+                        f"member {lost.id:x} cannot be replaced automatically: authentication is enabled and this "
+                        f"member has no root credentials ({error.message}). As root (--user), run "
+                        f"{replaced_by_hand(lost.name, lost)}"
                     ) from None
                 faults.append(f"{one.client_urls[0]}: {error}")
                 continue
-            _log.warning("a new member takes the place of a lost one", lost=f"{lost.id:x}", member_id=f"{new_id:x}")
+            _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{new_id:x}")
             return await self._joined(one, new_id)
-        raise StartError(f"member {lost.id:x} cannot be replaced: " + "; ".join(faults or ["nobody has client URLs"]))
+        raise StartError(
+            f"member {lost.id:x} cannot be replaced: " + "; ".join(faults or ["no other member has client URLs"])
+        )
 
     async def _answering(self, members: Sequence[Member]) -> set[int]:
         found: set[int] = set()
@@ -150,8 +153,8 @@ class LostMemberReplacer:
             try:
                 cluster_id, members = await self._peers.members(url)
             except PeerError as error:
-                _log.warning("a member does not say who the others are, asking elsewhere", url=url, error=str(error))
+                _log.warning("cannot get the member list; trying the next URL", url=url, error=str(error))
                 continue
             if any(one.id == new_id for one in members):
                 return JoinedCluster(new_id, cluster_id, tuple(members))
-        raise StartError(f"member {new_id:x} was added, and its cluster does not say so: start again")
+        raise StartError(f"member {new_id:x} was added, but is not in the member list yet: start this member again")

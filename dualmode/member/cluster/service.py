@@ -139,8 +139,9 @@ class ClusterService:
                 told = f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})"
                 (away if self.connected_since(one.id) is None else new).append(told)
             _log.warning(
-                "refused to add or remove a member, which might leave the others without a majority: first start those "
-                f"that are not connected; when all have been there for {limits.HEALTHY_AFTER_SECONDS:g} s, try again",
+                "refused to add or remove a member because the cluster could lose its quorum: start the members "
+                "that are not connected, and retry once all have been connected for "
+                f"{limits.HEALTHY_AFTER_SECONDS:g} s",
                 error=error.message,
                 not_connected=away,
                 just_connected=new,
@@ -219,7 +220,7 @@ class ClusterService:
             try:
                 return await promote(url, member_id, token)
             except PeerError as error:
-                _log.warning("cannot ask the leader to promote a member, trying again", url=url, error=str(error))
+                _log.warning("cannot forward a promotion to the leader; retrying", url=url, error=str(error))
         return None
 
     async def promote_here(self, member_id: int) -> list[Member]:

@@ -74,9 +74,7 @@ class VersionMonitor:
             elif target and has_arrived(self.versions, target):
                 await self._announcer.end_downgrade()
         except RpcError as error:
-            _log.warning(
-                "failed to update the cluster version, trying again", cluster_version=wanted, error=error.message
-            )
+            _log.warning("failed to update the cluster version; retrying", cluster_version=wanted, error=error.message)
 
     async def _ask_all(self) -> None:
         own = counts_as(self._highest, self._replica.applier.membership.cluster_version)
@@ -94,4 +92,4 @@ class VersionMonitor:
                 versions[member.id] = (await self._client.version(url)).get("etcdserver")
                 return
             except PeerError as error:
-                _log.debug("a member does not tell its version", url=url, error=str(error))
+                _log.debug("cannot get a member's version", url=url, error=str(error))

@@ -9,8 +9,10 @@ from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
 from dualmode.runtime import log
 
 _NEXT_STEPS: Final = {
-    NOSPACE: "alarm raised: all members refuse what would make the store grow. Delete keys, compact, then disarm it",
-    CORRUPT: "alarm raised: all members refuse changes, since one has other data. Replace that one, then disarm it",
+    NOSPACE: "alarm raised: requests that need space are refused. Delete keys, compact, then disarm the alarm",
+    CORRUPT: (
+        "alarm raised: writes are refused because a member's data differs. Replace that member, then disarm the alarm"
+    ),
 }
 _NAMES: Final = {NOSPACE: "NOSPACE", CORRUPT: "CORRUPT"}
 

@@ -145,7 +145,8 @@ class Compactor:
                 await self._run_blocking(self._store.backend.flush)
             except NoSpaceError as error:  # reads are slower until there is room
                 _log.warning(
-                    "no room to flush the store during a compaction: reads are slower until there is", error=str(error)
+                    "no disk space to flush the store during a compaction; reads are slower until space is freed",
+                    error=str(error),
                 )
             compaction.flushed()
 

@@ -45,7 +45,8 @@ class SpaceGuard:
         self._is_raising = True
         alarm = etcdserverpb.AlarmRequest(action=_ACTIVATE, memberID=self._member_id, alarm=NOSPACE)
         _log.warning(
-            "the store has reached its quota: raising the alarm. Make room, or raise --quota-backend-bytes everywhere",
+            "the store has reached its quota: raising the alarm. Delete keys and compact, or increase "
+            "--quota-backend-bytes on every member",
             alarm="NOSPACE",
             size_bytes=self._store.total_size,
             quota_bytes=self._quota.limit_bytes,
@@ -67,14 +68,16 @@ class SpaceGuard:
         """It is not, or not known to be; the next request that finds no room tries again."""
         self._is_raising = False
         _log.warning(
-            "failed to raise alarm, the next write that finds no room tries again", alarm="NOSPACE", error=error.message
+            "failed to raise alarm; the next write that exceeds the quota will retry",
+            alarm="NOSPACE",
+            error=error.message,
         )
 
     def note_size(self) -> None:
         """A pass of the store has ended."""
         if self._quota.is_to_warn(self._store.state.record_bytes):
             _log.warning(
-                "store is close to its quota: compact it, or give it more (--quota-backend-bytes)",
+                "store is close to its quota: compact it, or increase --quota-backend-bytes",
                 size_bytes=self._store.total_size,
                 quota_bytes=self._quota.limit_bytes,
             )

@@ -24,4 +24,4 @@ def decode_conf_state(text: bytes) -> ConfState:
         lists = {name: tuple(int(one) for one in fields.get(name) or ()) for name in _LISTS}
         return ConfState(**lists, auto_leave=bool(fields.get("auto_leave", False)))
     except (ValueError, TypeError, AttributeError, RecursionError):
-        raise StorageError(f"bucket meta: confState is not what etcd writes: {text[:100]!r}") from None
+        raise StorageError(f"bucket meta: invalid confState: {text[:100]!r}") from None

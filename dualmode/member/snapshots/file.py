@@ -95,7 +95,7 @@ class SnapshotFiles:
             stack.enter_context(file)
             return file, await self._run_blocking(_write, view, encoded, file, self._breathe, readable_by)
         except OSError as error:
-            raise StorageError(f"cannot make a snapshot in {self._directory}: {error.strerror}") from error
+            raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         finally:
             view.close()
 
@@ -104,7 +104,7 @@ class SnapshotFiles:
         try:
             free = free_bytes(os.statvfs(self._directory))
         except OSError as error:
-            raise StorageError(f"cannot make a snapshot in {self._directory}: {error.strerror}") from error
+            raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         needed = self._store.total_size + self._reserve_bytes
         if free < needed:
             raise NoSpaceError(f"no space left on device: {free} bytes are free, {needed} needed")

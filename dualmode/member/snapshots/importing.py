@@ -103,14 +103,14 @@ def read_conf_state(path: Path, index: int, term: int) -> ConfState:
     try:
         outer = snappb.snapshot.FromString(path.read_bytes())
         if crc32c(outer.data) != outer.crc:
-            raise StorageError(f"{path}: the checksum does not fit")
+            raise StorageError(f"{path}: checksum mismatch")
         metadata = raftpb.Snapshot.FromString(outer.data).metadata
     except OSError as error:
         raise StorageError(f"cannot read {path}: {error.strerror}") from error
     except DecodeError:
-        raise StorageError(f"{path}: not a snapshot file of etcd") from None
+        raise StorageError(f"{path}: not an etcd snapshot file") from None
     if (metadata.index, metadata.term) != (index, term):
-        raise StorageError(f"{path}: it is of index {metadata.index}, term {metadata.term}")
+        raise StorageError(f"{path}: the file name does not match its index {metadata.index} and term {metadata.term}")
     return conf_state_of(metadata.conf_state)
 
 
@@ -127,7 +127,7 @@ def check_entries(opened: OpenMember, consistent_index: int) -> int:
             try:
                 requests.decode(entry.data)
             except DecodeError:
-                raise StorageError(f"entry {entry.index} of the write-ahead log is no request of etcd's") from None
+                raise StorageError(f"entry {entry.index} of the write-ahead log is not a valid etcd request") from None
     return len(entries)
 
 

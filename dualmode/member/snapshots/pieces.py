@@ -67,4 +67,4 @@ class _Ready:
         self.pieces.append(data)
 
     def seek(self, offset: int, /) -> None:
-        raise AssertionError(f"to {offset}: a file whose size is known is written from front to back")
+        raise AssertionError(f"cannot seek to {offset}: a file of known size is written sequentially")

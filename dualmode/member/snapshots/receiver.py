@@ -86,7 +86,7 @@ class SnapshotReceiver:
         """The database of a snapshot has arrived. Raises `StorageError` when it cannot be used; the file is gone
         afterwards in any case, and what was made of it as well unless Raft takes it."""
         snapshot = message.snapshot
-        assert snapshot is not None, "the transport hands in snapshots only"
+        assert snapshot is not None, "the transport passes only snapshot messages"
         try:
             async with self._loading:
                 await self._load(snapshot, file)
@@ -108,7 +108,9 @@ class SnapshotReceiver:
         metadata = snapshot.metadata
         incoming = store_directories.incoming(self._member_dir, metadata.index)
         if not incoming.exists():
-            raise StorageError(f"the database of the snapshot at index {metadata.index} is not there: {incoming}")
+            raise StorageError(
+                f"cannot install the snapshot at index {metadata.index}: its store {incoming} is missing"
+            )
         self.is_installing = True
         try:
             await self._install(ready, snapshot, incoming)
@@ -123,7 +125,7 @@ class SnapshotReceiver:
                 return result
             except NoSpaceError as error:
                 _log.error(
-                    "no room to open the store of a snapshot from the leader: this member waits until there is",
+                    "no disk space to open the snapshot from the leader; waiting until space is freed",
                     error=str(error),
                 )
                 await trio.sleep(SNAPSHOT_FULL_RETRY_SECONDS)
@@ -147,7 +149,7 @@ def _retire(former: Backend) -> None:
     try:
         former.close()
     except NoSpaceError:
-        _log.debug("a store that is dropped found no room to flush")
+        _log.debug("no disk space to flush a replaced store, which is being deleted anyway")
     shutil.rmtree(former.directory, ignore_errors=True)
 
 
@@ -163,7 +165,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
         loading.rename(incoming)
         sync_directory(member_dir)
     except OSError as error:
-        raise StorageError(f"cannot make a store of the snapshot {file}: {error}") from error
+        raise StorageError(f"cannot load the snapshot {file}: {error}") from error
     finally:
         shutil.rmtree(loading, ignore_errors=True)
 

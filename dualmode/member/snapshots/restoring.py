@@ -64,7 +64,7 @@ def restore_snapshot(source: Path, plan: RestorePlan, tell: Tell = lambda doing,
     check_is_free(plan.data_dir, wal_dir)
     with open_mapped(source) as mapped:
         if not plan.skip_hash_check:
-            tell("comparing the hash", None)
+            tell("verifying the hash", None)
             mapped.check_hash()
         check_file(mapped, tell)
         with made_or_removed(plan.data_dir, wal_dir) as member_dir:
@@ -124,7 +124,7 @@ def made_or_removed(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
         make_private_directory(member_dir)
         datadir.guard_against_etcd(member_dir)
     except OSError as error:
-        raise StartError(f"cannot make {member_dir}: {error.strerror}") from error
+        raise StartError(f"cannot create {member_dir}: {error.strerror}") from error
     try:
         yield member_dir
         datadir.claim(data_dir, Mode.MEMBER)

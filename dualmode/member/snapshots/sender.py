@@ -84,7 +84,7 @@ class SnapshotSender:
         except StorageError as error:
             stack.close()
             _log.error(
-                "cannot make a snapshot for a peer that has fallen behind, trying again",
+                "cannot create a snapshot for a lagging peer; retrying",
                 to=f"{peer:x}",
                 error=str(error),
             )

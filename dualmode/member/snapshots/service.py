@@ -79,7 +79,7 @@ class SnapshotService:
         except StorageError as error:
             if isinstance(error, MiscountError):
                 self._uncounted_pages += error.pages
-            _log.error("cannot make a snapshot for a client", error=str(error))
+            _log.error("cannot create a snapshot for a client", error=str(error))
             raise RpcError(Code.UNKNOWN, f"snapshot: {error}") from error
         finally:
             view.close()

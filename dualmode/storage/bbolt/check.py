@@ -50,7 +50,7 @@ def _check_buckets(file: BboltFile, seen: bytearray, told: Callable[[int], None]
             if count // _TOLD_ELEMENTS != (count := count + place.element_count) // _TOLD_ELEMENTS:
                 told(count)
             if is_top and not all(leaf.flags):
-                raise StorageError(f"page {place.page}: an item that is no bucket at the top")
+                raise StorageError(f"page {place.page}: a top-level item is not a bucket")
             if pages.IS_BUCKET in leaf.flags:
                 yield from [(start, length) for flags, _, start, length in leaf.elements() if flags]
 
@@ -62,7 +62,7 @@ def _check_buckets(file: BboltFile, seen: bytearray, told: Callable[[int], None]
             walks.pop()
             continue
         if len(walks) > BBOLT_BUCKET_DEPTH:
-            raise StorageError(f"page {bucket[0] // file.meta.page_size}: buckets lie too deep in each other")
+            raise StorageError(f"page {bucket[0] // file.meta.page_size}: buckets are nested too deeply")
         walks.append(buckets_in(file.bucket_leaves(*bucket, seen)))
 
 
@@ -71,12 +71,12 @@ def _take_freelist(file: BboltFile, seen: bytearray) -> None:
     page = file.meta.freelist
     flags, count, begin, end = file.open_page(page, seen)
     if flags != pages.FREELIST:
-        raise StorageError(f"page {page}: flags {flags:#x} in the place of the freelist")
+        raise StorageError(f"page {page}: flags {flags:#x} where the freelist was expected")
     if count == 0xFFFF:  # more than the field holds: the number stands in front of the list
         (count,) = struct.unpack("<Q", file.data[begin : begin + 8])
         begin += 8
     if count > (end - begin) // 8:
-        raise StorageError(f"page {page}: {count} free pages do not fit into it")
+        raise StorageError(f"page {page}: {count} free pages exceed the page size")
     for (free,) in struct.iter_unpack("<Q", file.data[begin : begin + 8 * count]):
         if not 2 <= free < file.meta.high_water:
             raise StorageError(f"page {free}: out of bounds, the file has {file.meta.high_water} pages")

@@ -64,7 +64,7 @@ class Dump:
         self._conf_state = conf_state
         stored = view.get(rows.STATE)
         if stored is None:
-            raise StorageError(f"the store in {view.directory} has no state row: nothing was ever applied to it")
+            raise StorageError(f"cannot create a snapshot: no entry was ever applied to the store in {view.directory}")
         self._state = rows.State.decode(stored)
         version = view.get(rows.bucket_prefix(b"cluster") + _CLUSTER_VERSION)
         self._version = None if version is None else _lowered(version, readable_by)

@@ -42,7 +42,7 @@ class Run:
         self._items = items
         self._key_bytes = [len(key) for key, _ in items]
         self._value_bytes = [len(value) for _, value in items]
-        assert max(self._value_bytes, default=0) <= MAX_VALUE_BYTES, "bbolt's bound of a value"
+        assert max(self._value_bytes, default=0) <= MAX_VALUE_BYTES, "a value exceeds bbolt's size limit"
         #: What the first 0, 1, 2 ... of them take, with their elements.
         sizes = map(add, map(add, self._key_bytes, self._value_bytes), repeat(ELEMENT_BYTES))
         self.ends = list(accumulate(sizes, initial=0))

@@ -77,7 +77,7 @@ class Leaf:
 
 
 def read_leaf(data: Data, place: LeafPlace) -> Leaf:
-    """Raises `StorageError` for an element that is not where it belongs, and for keys out of order."""
+    """Raises `StorageError` for an element that has an invalid offset or size, and for keys out of order."""
     _, count, begin, end, low, high = place
     items = begin + count * ELEMENT_BYTES
     numbers = unpack(f"<{4 * count}I", data[begin:items])
@@ -106,7 +106,7 @@ def _misplaced(data: Data, place: LeafPlace) -> StorageError:
             return StorageError(f"page {page}: element {number} has flags {flags:#x}")
         expected += key_size + value_size
         number += 1
-    return StorageError(f"page {page}: element {number} is not where it belongs")
+    return StorageError(f"page {page}: element {number} has an invalid offset or size")
 
 
 def _out_of_order(keys: list[bytes], place: LeafPlace) -> StorageError:

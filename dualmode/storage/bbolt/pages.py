@@ -78,9 +78,9 @@ def decode_meta(page: bytes, number: int) -> Meta:
     if version != VERSION:
         raise StorageError(f"page {number}: bbolt format {version}, this program reads {VERSION}")
     if checksum != fnv1a(body):
-        raise StorageError(f"page {number}: the checksum of the meta page does not fit")
+        raise StorageError(f"page {number}: meta page checksum mismatch")
     if page_size not in PAGE_SIZES:
-        raise StorageError(f"page {number}: a page size of {page_size} bytes")
+        raise StorageError(f"page {number}: unsupported page size of {page_size} bytes")
     return Meta(page_size, root, freelist, high_water, transaction)
 
 

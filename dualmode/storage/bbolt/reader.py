@@ -33,7 +33,8 @@ class BboltFile:
         page_size, high_water = self.meta.page_size, self.meta.high_water
         if high_water * page_size > self.size:
             raise StorageError(
-                f"the file ends early: {self.size} bytes where its meta page tells of {high_water} pages of {page_size}"
+                f"the file is truncated: it has {self.size} bytes, but its meta page declares {high_water} pages "
+                f"of {page_size} bytes"
             )
 
     def buckets(self) -> list[bytes]:
@@ -81,12 +82,12 @@ class BboltFile:
         """(root page, None), or (0, where the inline page begins)."""
         page = start // self.meta.page_size
         if length < pages.BUCKET_HEADER.size:
-            raise StorageError(f"page {page}: a bucket of {length} bytes")
+            raise StorageError(f"page {page}: a bucket of only {length} bytes")
         root, _ = pages.BUCKET_HEADER.unpack(self.data[start : start + pages.BUCKET_HEADER.size])
         if root:
             return root, None
         if length < pages.BUCKET_HEADER.size + HEADER_BYTES:
-            raise StorageError(f"page {page}: an inline bucket of {length} bytes")
+            raise StorageError(f"page {page}: an inline bucket of only {length} bytes")
         return 0, start + pages.BUCKET_HEADER.size
 
     def leaves(self, root: int, seen: bytearray | None = None) -> Iterator[LeafPlace]:
@@ -113,7 +114,7 @@ class BboltFile:
                     (child, depth + 1, key, upper) for (key, child), upper in zip(children, highs, strict=True)
                 ][::-1]
             else:
-                raise StorageError(f"page {page}: flags {flags:#x} in the place of a branch or leaf")
+                raise StorageError(f"page {page}: flags {flags:#x} where a branch or leaf was expected")
 
     def open_page(self, page: int, seen: bytearray) -> tuple[int, int, int, int]:
         """(flags, count, where its elements begin, where it ends) of a page; marks it and its overflow as met."""
@@ -123,16 +124,16 @@ class BboltFile:
         begin = page * page_size
         number, flags, count, overflow = pages.PAGE_HEADER.unpack(self.data[begin : begin + HEADER_BYTES])
         if number != page:
-            raise StorageError(f"page {page}: it says that it is page {number}")
+            raise StorageError(f"page {page}: its header has page ID {number}")
         if overflow >= high_water - page:
-            raise StorageError(f"page {page}: {overflow} overflow pages reach behind the end")
+            raise StorageError(f"page {page}: {overflow} overflow pages extend past the end of the file")
         for one in range(page, page + overflow + 1):
             if seen[one]:
                 raise StorageError(f"page {one}: multiple references")
             seen[one] = 1
         end = begin + (overflow + 1) * page_size
         if flags in (pages.LEAF, pages.BRANCH) and begin + HEADER_BYTES + count * ELEMENT_BYTES > end:
-            raise StorageError(f"page {page}: {count} elements do not fit into it")
+            raise StorageError(f"page {page}: {count} elements exceed the page size")
         return flags, count, begin + HEADER_BYTES, end
 
     def _inline_leaf(self, begin: int, end: int) -> Iterator[LeafPlace]:
@@ -140,11 +141,11 @@ class BboltFile:
         page = begin // self.meta.page_size
         first = begin + HEADER_BYTES
         if number or flags != pages.LEAF or overflow or first + count * ELEMENT_BYTES > end:
-            raise StorageError(f"page {page}: an inline bucket that is no leaf page")
+            raise StorageError(f"page {page}: an inline bucket is not a leaf page")
         place = LeafPlace(page, count, first, end, b"", None)
         left_bytes = end - (read_leaf(self.data, place).end if count else first)
         if left_bytes:
-            raise StorageError(f"page {page}: an inline bucket with {left_bytes} bytes too many")
+            raise StorageError(f"page {page}: an inline bucket has {left_bytes} trailing bytes")
         if count:
             yield place
 
@@ -158,7 +159,7 @@ class BboltFile:
         for offset, key_bytes, child in pages.BRANCH_ELEMENT.iter_unpack(data[begin:data_begin]):
             start = element + offset
             if start != expected or start + key_bytes > end or not key_bytes:
-                raise StorageError(f"page {page}: element {(element - begin) // 16} is not where it belongs")
+                raise StorageError(f"page {page}: element {(element - begin) // 16} has an invalid offset or size")
             key = data[start : start + key_bytes]
             if (children and key <= children[-1][0]) or key < low or (high is not None and key >= high):
                 raise StorageError(f"page {page}: key {(element - begin) // 16} is out of order")
@@ -194,6 +195,6 @@ def find_meta(head: bytes) -> Meta:
             found.append(meta)
             break
     if not found:
-        assert fault is not None, "page 0 is either good or bad"
+        assert fault is not None, "page 0 was either decoded or rejected"
         raise StorageError(f"invalid database: {fault}")
     return max(found, key=lambda meta: meta.transaction)

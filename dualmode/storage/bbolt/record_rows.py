@@ -109,4 +109,4 @@ class RecordRows:
 
 def _contradiction(name: bytes, record: bytes) -> StorageError:
     main, said = revision_of(name)[0], keyvalue.fields(record).mod_revision
-    return StorageError(f"bucket key: the record at revision {main} says that it is of {said}")
+    return StorageError(f"bucket key: the record at revision {main} has mod_revision {said}")

@@ -70,7 +70,9 @@ def write_at_once(
         with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _ignore_interrupts) as pool:
             return _gathered(_in_order(pool, processes, mapped.path, folder, runs), told)
     except BrokenProcessPool:
-        raise StorageError("a process that wrote records was killed; mostly there is too little memory") from None
+        raise StorageError(
+            "a worker process was killed while converting records, probably for lack of memory"
+        ) from None
 
 
 def _gathered(runs: Iterator[RunTables], told: Callable[[int], None]) -> list[RunTables]:

@@ -85,8 +85,8 @@ def revision_of(key: bytes) -> tuple[int, int, bool]:
     """(main, sub, is deletion) of a key of bucket `key`. Raises `StorageError` for one that is none."""
     is_deletion = len(key) == _REVISION_BYTES + 1
     if key[8:9] != b"_" or not (len(key) == _REVISION_BYTES or (is_deletion and key[17:] == rows.TOMBSTONE_MARK)):
-        raise StorageError(f"bucket key: {key.hex()} is no revision")
+        raise StorageError(f"bucket key: {key.hex()} is not a valid revision")
     main, sub = int.from_bytes(key[:8], "big"), int.from_bytes(key[9:17], "big")
     if main >> 63 or sub >> 63:
-        raise StorageError(f"bucket key: {key.hex()} is no revision")
+        raise StorageError(f"bucket key: {key.hex()} is not a valid revision")
     return main, sub, is_deletion

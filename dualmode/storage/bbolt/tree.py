@@ -68,9 +68,9 @@ class BucketWriter:
         if not items:
             return
         keys = [key for key, _ in items]
-        assert self._last_key < keys[0], "keys come in order, and none is empty"
-        assert all(map(lt, keys, islice(keys, 1, None))), "keys come in order"
-        assert max(map(len, keys)) <= MAX_KEY_BYTES, "bbolt's bound of a key"
+        assert self._last_key < keys[0], "keys must be non-empty and ascending"
+        assert all(map(lt, keys, islice(keys, 1, None))), "keys must be ascending"
+        assert max(map(len, keys)) <= MAX_KEY_BYTES, "a key exceeds bbolt's size limit"
         self._last_key = keys[-1]
         self._items += items
         run = Run(self._items)
@@ -86,10 +86,10 @@ class BucketWriter:
 
     def end(self) -> None:
         """Ends the bucket."""
-        assert not self._is_ended, "a bucket ends once"
+        assert not self._is_ended, "the bucket was already ended"
         self._is_ended = True
         parent = self._parent
-        assert parent is not None, "the top level ends with the file"
+        assert parent is not None, "the top-level bucket is ended by Writer.finish"
         parent._buckets.add(self._name)
         parent.put(self._name, self._value())
 

@@ -33,7 +33,7 @@ class MiscountError(StorageError):
     """A file of a given number of pages needs `pages` more."""
 
     def __init__(self, pages: int) -> None:
-        super().__init__(f"the store holds more than it has counted, {pages} pages of a snapshot: take another one")
+        super().__init__(f"the snapshot needs {pages} pages more than the store's size predicted: retry it")
         self.pages = pages
 
 
@@ -59,7 +59,7 @@ class Writer:
     def __init__(
         self, file: Sink, page_size: int = PAGE_BYTES, with_freelist: bool = False, page_count: int | None = None
     ) -> None:
-        assert page_size in pages.PAGE_SIZES, "no system has such a page size"
+        assert page_size in pages.PAGE_SIZES, "unsupported page size"
         self.page_size = page_size
         self._file = file
         self._given_pages = page_count
@@ -72,7 +72,7 @@ class Writer:
         if page_count is None:
             file.seek(2 * page_size)
         else:
-            assert not with_freelist, "what stays free is in no list"
+            assert not with_freelist, "a file of fixed size has free pages that a freelist would not list"
             self._write_metas(page_count - _ROOT_PAGES, page_count)
         if with_freelist:
             self._freelist = self.write_page(pages.FREELIST, 0, [], 0)

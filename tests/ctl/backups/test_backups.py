@@ -58,7 +58,7 @@ def test_of_damaged_ones_the_next_that_is_whole_is_named(member, tmp_path, capsy
     assert "the newest backup is damaged" in capsys.readouterr().err
     assert backup("restore", folder, "--data-dir", tmp_path / "restored") == 1
     told = capsys.readouterr().err
-    assert f"The newest that is whole is {good.path}, " in told
+    assert f"The newest intact backup is {good.path}, " in told
     assert not (tmp_path / "restored").exists()
     cut, flipped, _ = listed(folder)
     cut.path.unlink()
@@ -106,7 +106,7 @@ def test_of_an_encrypted_one_the_key_is_told_from_damage(member, tmp_path, capsy
         assert backup("check", folder, "--read-all", "--identity", key) == 1
         capsys.readouterr()
         assert backup("restore", folder, "--identity", key, "--data-dir", tmp_path / "r") == 1
-        assert f"The newest that is whole is {older.path}, " in capsys.readouterr().err
+        assert f"The newest intact backup is {older.path}, " in capsys.readouterr().err
 
 
 def test_the_folder_sees_nothing_that_is_not_encrypted(member, tmp_path, monkeypatch):
@@ -166,7 +166,7 @@ def test_who_was_cut_off_is_asked_last(member, tmp_path, capsys, monkeypatch, wi
     monkeypatch.setattr("dualmode.ctl.commands.backups.save", save_from)
     assert backup("take", tmp_path, "--endpoints", "a,b,c") == 0
     assert told == asked
-    assert ("names no leader" in capsys.readouterr().err) == warns
+    assert ("has no leader" in capsys.readouterr().err) == warns
 
 
 def test_a_command_gets_each_one(member, tmp_path, capfd):
@@ -174,13 +174,13 @@ def test_a_command_gets_each_one(member, tmp_path, capfd):
     assert (tmp_path / "copy").stat().st_size > 10_000
     capfd.readouterr()
     assert backup("take", tmp_path / "b", "--to-command", "false", "--endpoints", member.url) == 1
-    assert "false ended with 1" in capfd.readouterr().err
+    assert "false exited with status 1" in capfd.readouterr().err
     assert listed(tmp_path / "b") == []
 
 
 def test_a_command_that_has_read_a_part_has_no_backup(member, tmp_path, capfd):
     assert backup("take", "--to-command", "head -c 100", "--endpoints", member.url) == 1
-    assert "has read " in capfd.readouterr().err
+    assert "read only " in capfd.readouterr().err
     # Who opens it by its name reads all of it too.
     assert backup("take", "--to-command", f"cp /dev/stdin {tmp_path / 'copy'}", "--endpoints", member.url) == 0
 
@@ -220,7 +220,7 @@ def test_a_backup_counts_though_nobody_can_be_told(member, tmp_path, capsys, mon
     """One that goes on takes the next when it is due, and does not say that there was none."""
     (tmp_path / ".backup.prom").mkdir()
     assert backup("take", tmp_path, "--endpoints", member.url) == 6
-    assert "the backup was taken, but this could not be told: " in capsys.readouterr().err
+    assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
     pauses = []
 
     def sleep(seconds):
@@ -230,7 +230,7 @@ def test_a_backup_counts_though_nobody_can_be_told(member, tmp_path, capsys, mon
     monkeypatch.setattr("dualmode.ctl.commands.backups.time.sleep", sleep)
     with pytest.raises(SystemExit):
         backup("take", tmp_path, "--every", "1h", "--endpoints", member.url)
-    assert "no backup was taken" not in capsys.readouterr().err
+    assert "the backup failed" not in capsys.readouterr().err
     assert pauses[0] > 3000
     assert len(listed(tmp_path)) == 2
 
@@ -247,9 +247,9 @@ def test_of_two_whose_names_were_swapped_the_older_is_not_restored_for_the_newer
     taken.path.rename(tmp_path / "b" / name_of(taken.taken_at, taken.revision + 7, False))
     capsys.readouterr()
     assert backup("check", tmp_path / "b", "--read-all") == 1
-    assert "it is another backup than its name says" in capsys.readouterr().err
+    assert "the file name does not match its contents" in capsys.readouterr().err
     assert backup("restore", tmp_path / "b", "--data-dir", tmp_path / "restored") == 1
-    assert "it is another backup than its name says" in capsys.readouterr().err
+    assert "the file name does not match its contents" in capsys.readouterr().err
     assert not (tmp_path / "restored").exists()
     (renamed,) = listed(tmp_path / "b")
     assert backup("restore", renamed.path, "--data-dir", tmp_path / "restored") == 0  # somebody knows what it is
@@ -266,8 +266,8 @@ def test_no_older_one_is_restored_for_the_newest_when_that_was_changed(member, t
     capsys.readouterr()
     assert backup("restore", tmp_path, "--data-dir", tmp_path / "second") == 1
     told = capsys.readouterr().err
-    assert f"{changed} is the newest backup, and not as it was taken" in told
-    assert f"restore {whole.path} by its name" in told
+    assert f"{changed} is the newest backup, but it is compressed or incomplete" in told
+    assert f"restore {whole.path} by name" in told
     assert not (tmp_path / "second").exists()
 
 

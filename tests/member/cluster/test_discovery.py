@@ -78,9 +78,9 @@ async def test_secure_records_come_first_and_a_suffix_keeps_clusters_apart() -> 
     [
         ({}, "http://10.0.0.1:2380", "error querying DNS SRV records for _etcd-server-ssl._tcp.example"),
         ({HTTP: []}, "http://10.0.0.1:2380", "error querying DNS"),
-        ({HTTP: [], HTTPS: []}, "http://10.0.0.1:2380", "there are no SRV records of members for example"),
+        ({HTTP: [], HTTPS: []}, "http://10.0.0.1:2380", "found no SRV records of etcd members for example"),
         ({HTTP: [("b.example", 1)]}, "http://10.0.0.1:2380", 'cannot find local etcd member "me" in SRV records'),
-        ({HTTPS: [("a.example", 2380)]}, "http://10.0.0.1:2380", "is of https"),
+        ({HTTPS: [("a.example", 2380)]}, "http://10.0.0.1:2380", "uses https"),
     ],
 )
 async def test_what_cannot_be_said_clearly(records: dict[str, list[tuple[str, int]]], own: str, told: str) -> None:

@@ -74,7 +74,7 @@ async def test_what_an_etcd_does_not_check_is_said_once(caplog: pytest.LogCaptur
     assert await scene.looker.look()
     assert await scene.looker.look()
     assert scene.said == [NESTED_SPACE | RANGES]
-    told = [line for line in capsys.readouterr().out.splitlines() if "update it" in line]
+    told = [line for line in capsys.readouterr().out.splitlines() if "upgrade it" in line]
     assert len(told) == 1
     assert "3.6.13" in told[0]
     assert "3.6.14" in told[0]

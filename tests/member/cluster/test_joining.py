@@ -69,7 +69,7 @@ async def test_a_name_that_is_not_in_the_list_is_told_before_anybody_is_asked() 
 async def test_two_members_of_one_name() -> None:
     """`member add` prints both under it, and --initial-cluster takes them for one with two URLs."""
     initial = {"m": ("http://a:1", "http://b:1"), "other": ("http://c:1",)}
-    with pytest.raises(StartError, match="another member is named m, this one needs a --name of its own"):
+    with pytest.raises(StartError, match="another member is named m, give this one a unique --name"):
         await check_own_urls("m", initial, ["http://b:1"], resolve_nobody)
     with pytest.raises(StartError) as fault:
         await check_own_urls("m", initial, ["http://d:1"], resolve_nobody)
@@ -118,7 +118,7 @@ async def test_a_member_that_was_busy_is_asked_again(end: End, monkeypatch: pyte
 async def test_joining_when_nobody_answers() -> None:
     with pytest.raises(StartError, match="cannot fetch cluster info from peer urls"):
         await join("new", {"old": (NOBODY,), "new": ("http://new:1",)}, PeerClient(None))
-    with pytest.raises(StartError, match="names nobody else"):
+    with pytest.raises(StartError, match="lists no other member"):
         await join("new", {"new": ("http://new:1",)}, PeerClient(None))
 
 

@@ -19,7 +19,7 @@ VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), 
     ("missing", "told"),
     [
         (VOTERS[1:], "2 of 3 voters are needed, and these are not connected: two (http://b:1), c (http://c:1). Start"),
-        (VOTERS[1:2], "2 of 3 voters are connected, enough to elect one, and do not"),
+        (VOTERS[1:2], "2 of 3 voters are connected, which is a quorum, but they elect no leader"),
     ],
 )
 def test_what_is_said(missing: list[Member], told: str) -> None:
@@ -39,6 +39,6 @@ async def test_it_is_said_when_it_lasts_and_when_it_is_over(autojump_clock: Any)
                 await trio.sleep(seconds)
             nursery.cancel_scope.cancel()
     said = [line["event"] for line in lines]
-    lost = "no leader: writes and linearizable reads wait"
+    lost = "no leader: writes and linearizable reads are blocked"
     assert said == [lost, lost, "there is a leader again"]
     assert "two (http://b:1), c (http://c:1)" in lines[0]["error"]

@@ -23,13 +23,13 @@ def members(voters: int, learners: int = 0) -> list[Member]:
     ("voters", "learners", "answering", "fault"),
     [
         (3, 0, {2, 3}, None),
-        (3, 0, {2}, "only 1 of 3 voters answer, and 2 are needed"),
+        (3, 0, {2}, "only 1 of 3 voters respond, and 2 are needed"),
         (3, 1, {2, 3, 4}, "while there is a learner, 4,"),
         (5, 0, {2, 3, 4}, None),
         (5, 0, {2, 3}, "only 2 of 5"),
         (2, 0, {2}, "only 1 of 2"),
         (1, 0, set(), "only 0 of 1"),
-        (3, 0, {1, 2, 3}, "is not lost: it answers at http://one:1"),
+        (3, 0, {1, 2, 3}, "is not lost: it responds at http://one:1"),
     ],
 )
 def test_only_where_a_majority_goes_on_without_it(

@@ -146,7 +146,7 @@ async def test_hash_and_its_header_are_of_one_revision(member: MemberServer) -> 
             await call(member, "Put", key=b"later")
             return 5, revision
 
-    member.maintenance._hasher = SlowHasher()  # type: ignore[assignment]
+    member.maintenance.hasher = SlowHasher()  # type: ignore[assignment]
     answer = await call(member, "Hash")
     assert (answer.hash, answer.header.revision) == (5, 1)
 

@@ -70,7 +70,7 @@ async def test_a_disk_that_does_not_take_it(tmp_path: Path) -> None:
         files = SnapshotFiles(member.store, tmp_path / "nowhere", run_in_thread)
         with (
             ExitStack() as stack,
-            pytest.raises(StorageError, match=r"cannot make a snapshot in .*: No such file or directory"),
+            pytest.raises(StorageError, match=r"cannot create a snapshot in .*: No such file or directory"),
         ):
             await files.make(stack, lambda: member.replica.conf_state, None)
 

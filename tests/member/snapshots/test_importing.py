@@ -36,7 +36,7 @@ def target(tmp_path: Path) -> Iterator[Path]:
 )
 async def test_the_member_goes_on(etcd: EtcdDir, target: Path, applied: int, snapshot: int, waiting: int) -> None:
     """Entry 11 is in the log and not committed; a member alone commits it when it leads again, as etcd does. A log
-    snapshot that the database has not reached (the last case) is not where the log is read from."""
+    snapshot that the database has not reached (the last case) has an invalid offset the log is read from."""
     etcd.write(applied, 11, 10, snapshot)
     imported = import_data_dir(etcd.path, target)
     assert (imported.member_id, imported.cluster_id, imported.waiting_entries) == (MEMBER.id, 0xC0FFEE, waiting)
@@ -123,9 +123,12 @@ def test_a_log_without_its_beginning_needs_its_snapshot_file(etcd: EtcdDir, targ
 @pytest.mark.parametrize(
     ("content", "complaint"),
     [
-        (b"\xff\xff", "not a snapshot file of etcd"),
-        (snappb.snapshot(crc=1, data=b"x").SerializeToString(), "the checksum does not fit"),
-        (snappb.snapshot(crc=crc32c(b""), data=b"").SerializeToString(), "it is of index 0, term 0"),
+        (b"\xff\xff", "not an etcd snapshot file"),
+        (snappb.snapshot(crc=1, data=b"x").SerializeToString(), "checksum mismatch"),
+        (
+            snappb.snapshot(crc=crc32c(b""), data=b"").SerializeToString(),
+            "the file name does not match its index 0 and term 0",
+        ),
     ],
 )
 def test_a_damaged_snapshot_file_is_named(etcd: EtcdDir, target: Path, content: bytes, complaint: str) -> None:
@@ -144,7 +147,7 @@ def test_an_entry_that_nobody_can_apply_is_found_now(etcd: EtcdDir, target: Path
     log.append(entries, HardState(1, 0, 4))
     log.sync()
     log.close()
-    with pytest.raises(StorageError, match="entry 4 of the write-ahead log is no request of etcd's"):
+    with pytest.raises(StorageError, match="entry 4 of the write-ahead log is not a valid etcd request"):
         import_data_dir(etcd.path, target)
     assert not target.exists()
 
@@ -162,5 +165,5 @@ def test_who_votes_as_etcd_writes_it() -> None:
     assert encode_conf_state(ConfState(voters=(8634260996663806492,))) == text
     assert decode_conf_state(b'{"voters":null}') == ConfState()
     for damaged in (b"", b"[]", b'{"voters":1}', b'{"voters":["x"]}', b"[" * 100_000):
-        with pytest.raises(StorageError, match="confState is not what etcd writes"):
+        with pytest.raises(StorageError, match="invalid confState"):
             decode_conf_state(damaged)

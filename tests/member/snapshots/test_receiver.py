@@ -155,7 +155,7 @@ async def test_raft_never_takes_a_snapshot_whose_database_is_not_there(
     async with start_member(tmp_path) as member:
         snapshot = Snapshot(b"", SnapshotMetadata(ConfState((1,)), 1000, 5))
         ready: Any = None
-        with pytest.raises(StorageError, match="is not there"):
+        with pytest.raises(StorageError, match="is missing"):
             await member.replica.install(ready, snapshot)
 
 

@@ -57,7 +57,7 @@ async def test_a_member_starts_on_it(snapshot: Path, tmp_path: Path) -> None:
     told: list[tuple[str, int | None]] = []
     loaded = restore_snapshot(snapshot, plan(tmp_path), lambda doing, count: told.append((doing, count)))
     assert (loaded.records, loaded.state.revision) == (2, 3)
-    assert [doing for doing, _ in told] == ["comparing the hash", "checking the file", "restoring records"]
+    assert [doing for doing, _ in told] == ["verifying the hash", "checking the file", "restoring records"]
     assert datadir.identify(datadir.read_listing(tmp_path / "new")) is Mode.MEMBER
     async with running_member(tmp_path / "new") as member:
         store = member.opened.store
@@ -141,7 +141,7 @@ def test_damage_leaves_nothing_behind(snapshot: Path, tmp_path: Path, had_data_d
     place = data.index(b"\x0a\x01k\x10\x02\x18\x02")
     data[place + 6] = 9
     snapshot.write_bytes(data)
-    with pytest.raises(StorageError, match="at revision 2 says that it is of 9"):
+    with pytest.raises(StorageError, match="at revision 2 has mod_revision 9"):
         restore_snapshot(snapshot, plan(tmp_path, skip_hash_check=True))
     assert (tmp_path / "new").exists() is had_data_dir
     assert not had_data_dir or list((tmp_path / "new").iterdir()) == []

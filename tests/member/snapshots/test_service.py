@@ -158,7 +158,7 @@ async def test_a_store_that_counts_too_little_fails_once(tmp_path: Path) -> None
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(1_000_000))
         service = SnapshotService(member.replica, run_in_thread, uncounted_pages=-100)
-        with pytest.raises(RpcError, match="holds more than it has counted") as caught:
+        with pytest.raises(RpcError, match="more than the store's size predicted") as caught:
             await service.snapshot(Stream())  # type: ignore[arg-type]
         assert caught.value.code == Code.UNKNOWN
         stream = Stream()

@@ -93,5 +93,5 @@ def test_json_that_nests_without_end_is_refused() -> None:
 def test_a_version_that_is_no_text_is_refused() -> None:
     store = json.loads(encode([VOTER], [], "3.5.0", 1))
     store["Root"]["Children"]["0"]["Children"]["version"]["Value"] = 3.5
-    with pytest.raises(StorageError, match="no text"):
+    with pytest.raises(StorageError, match="not a string"):
         decode(json.dumps(store).encode())

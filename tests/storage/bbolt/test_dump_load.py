@@ -228,7 +228,7 @@ def test_an_empty_store_has_revision_one(tmp_path: Path) -> None:
 
 
 def test_nothing_was_ever_applied(store: Store) -> None:
-    with pytest.raises(StorageError, match="no state row"):
+    with pytest.raises(StorageError, match="no entry was ever applied"):
         dumped(store)
 
 
@@ -247,17 +247,17 @@ REVISION = rows.revision_row(2, 0)[1:]
 @pytest.mark.parametrize(
     ("tree", "complaint"),
     [
-        ({b"key": {b"short": b""}}, "is no revision"),
-        ({b"key": {REVISION + b"x": b""}}, "is no revision"),
-        ({b"key": {REVISION.replace(b"_", b"-"): b""}}, "is no revision"),
-        ({b"key": {b"\xff" + REVISION[1:]: b""}}, "is no revision"),
-        ({b"key": {REVISION[:9] + b"\xff" * 8: b""}}, "is no revision"),
+        ({b"key": {b"short": b""}}, "is not a valid revision"),
+        ({b"key": {REVISION + b"x": b""}}, "is not a valid revision"),
+        ({b"key": {REVISION.replace(b"_", b"-"): b""}}, "is not a valid revision"),
+        ({b"key": {b"\xff" + REVISION[1:]: b""}}, "is not a valid revision"),
+        ({b"key": {REVISION[:9] + b"\xff" * 8: b""}}, "is not a valid revision"),
         ({b"key": {REVISION: b"\xff\xff"}}, "stored key-value"),
-        ({b"key": {REVISION: b"\x0a\x01k\x10\x02\x18\x03\x20\x01"}}, "at revision 2 says that it is of 3"),
+        ({b"key": {REVISION: b"\x0a\x01k\x10\x02\x18\x03\x20\x01"}}, "at revision 2 has mod_revision 3"),
         ({b"lease": {bytes(8): b"\xff"}}, "stored lease"),
         ({b"meta": {b"consistent_index": b"1"}}, "consistent_index has 1 bytes"),
         ({b"meta": {b"term": bytes(9)}}, "term has 9 bytes"),
-        ({b"meta": {b"scheduledCompactRev": b""}}, "is no revision"),
+        ({b"meta": {b"scheduledCompactRev": b""}}, "is not a valid revision"),
     ],
 )
 def test_records_that_etcd_would_not_write_are_refused(tmp_path: Path, tree: Tree, complaint: str) -> None:

@@ -66,7 +66,7 @@ def test_any_bytes_in_place_of_some_end_in_a_tree_or_a_storage_error(data: st.Da
 def test_a_file_cut_anywhere_is_refused() -> None:
     data = written(TREE, PAGE)
     for size in range(0, len(data), 7):
-        with pytest.raises(StorageError, match=r"invalid database|ends early"):
+        with pytest.raises(StorageError, match=r"invalid database|is truncated"):
             BboltFile(data[:size])
 
 
@@ -112,18 +112,18 @@ def test_two_buckets_that_share_a_page_are_found_out() -> None:
 @pytest.mark.parametrize(
     ("offset", "replacement", "complaint"),
     [
-        (0, struct.pack("<Q", 99), "it says that it is page 99"),
+        (0, struct.pack("<Q", 99), "its header has page ID 99"),
         (8, struct.pack("<H", 7), "flags 0x7"),
         (8, struct.pack("<H", pages.META), "flags 0x4"),
-        (10, struct.pack("<H", 0xFFFF), "65535 elements do not fit"),
-        (12, struct.pack("<I", 0xFFFFFFFF), "reach behind the end"),
+        (10, struct.pack("<H", 0xFFFF), "65535 elements exceed"),
+        (12, struct.pack("<I", 0xFFFFFFFF), "extend past the end"),
         (16, struct.pack("<I", 2), "element 0 has flags 0x2"),
-        (20, struct.pack("<I", 0xFFFFFFFF), "element 0 is not where"),
-        (20, struct.pack("<I", 0), "element 0 is not where"),
-        (24, struct.pack("<I", 0), "element 0 is not where"),
-        (24, struct.pack("<I", 0xFFFFFFFF), "element 0 is not where"),
-        (28, struct.pack("<I", 0xFFFFFFFF), "element 0 is not where"),
-        (36, struct.pack("<II", 16 * 5, 1), "out of order|not where"),
+        (20, struct.pack("<I", 0xFFFFFFFF), "element 0 has an invalid offset"),
+        (20, struct.pack("<I", 0), "element 0 has an invalid offset"),
+        (24, struct.pack("<I", 0), "element 0 has an invalid offset"),
+        (24, struct.pack("<I", 0xFFFFFFFF), "element 0 has an invalid offset"),
+        (28, struct.pack("<I", 0xFFFFFFFF), "element 0 has an invalid offset"),
+        (36, struct.pack("<II", 16 * 5, 1), "out of order|invalid offset"),
     ],
 )
 def test_each_field_of_a_leaf_is_held_against_its_bounds(offset: int, replacement: bytes, complaint: str) -> None:
@@ -175,7 +175,7 @@ def test_the_freelist_is_held_against_the_tree() -> None:
     ):
         with pytest.raises(StorageError, match=complaint):
             checked(freelist(data, ids))
-    with pytest.raises(StorageError, match="page 2: 65534 free pages do not fit"):
+    with pytest.raises(StorageError, match="page 2: 65534 free pages exceed"):
         checked(freelist(data, [], 0xFFFE))
     # A count of 0xFFFF says that the number stands in front of the list.
     assert checked(freelist(data, [0], 0xFFFF)) == TREE
@@ -190,7 +190,7 @@ def test_buckets_nested_without_end_are_refused() -> None:
     tree: Tree = {}
     for _ in range(70):
         tree = {b"b": tree}
-    with pytest.raises(StorageError, match="buckets lie too deep"):
+    with pytest.raises(StorageError, match="buckets are nested too deeply"):
         checked(written(tree))
 
 
@@ -251,7 +251,7 @@ def test_pages_made_by_hand() -> None:
         ([branch_page(2, [(b"a", 3)]), leaf_page(3, [])], "page 3: an empty leaf below a branch"),
         ([branch_page(2, [(b"a", 3), (b"a", 4)])], "page 2: key 1 is out of order"),
         ([branch_page(2, [(b"b", 3), (b"a", 4)])], "page 2: key 1 is out of order"),
-        ([branch_page(2, [(b"", 3)])], "page 2: element 0 is not where it belongs"),
+        ([branch_page(2, [(b"", 3)])], "page 2: element 0 has an invalid offset or size"),
         ([branch_page(2, [(b"b", 3)]), leaf_page(3, [(b"a", b"")])], "page 3: key 0 is out of order"),
         (
             [branch_page(2, [(b"a", 3), (b"c", 4)]), leaf_page(3, [(b"d", b"")]), leaf_page(4, [(b"c", b"")])],
@@ -260,7 +260,7 @@ def test_pages_made_by_hand() -> None:
         ([branch_page(2, [(b"a", 3)]), branch_page(3, [(b"A", 4)])], "page 3: key 0 is out of order"),
         ([branch_page(2, [(b"a", 0)])], "page 0: out of bounds"),
         ([branch_page(2, [(b"a", 1 << 40)])], "page 1099511627776: out of bounds"),
-        ([leaf_page(2, [(b"", b"")])], "page 2: element 0 is not where it belongs"),
+        ([leaf_page(2, [(b"", b"")])], "page 2: element 0 has an invalid offset or size"),
         (
             [branch_page(page, [(b"a", page + 1)]) for page in range(2, 70)] + [leaf_page(70, [(b"a", b"")])],
             "page 66: the tree is deeper than 64 branches",
@@ -275,14 +275,14 @@ def test_trees_that_bbolt_would_not_make(bodies: list[bytes], complaint: str) ->
 @pytest.mark.parametrize(
     ("value", "complaint"),
     [
-        (b"", "a bucket of 0 bytes"),
-        (bytes(15), "a bucket of 15 bytes"),
-        (bytes(16), "an inline bucket of 16 bytes"),
-        (bytes(32), "an inline bucket that is no leaf page"),
-        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 1, 0), "an inline bucket that is no leaf page"),
-        (bytes(16) + pages.PAGE_HEADER.pack(1, pages.LEAF, 0, 0), "an inline bucket that is no leaf page"),
-        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 1), "an inline bucket that is no leaf page"),
-        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 0) + b"x", "an inline bucket with 1 bytes too many"),
+        (b"", "a bucket of only 0 bytes"),
+        (bytes(15), "a bucket of only 15 bytes"),
+        (bytes(16), "an inline bucket of only 16 bytes"),
+        (bytes(32), "an inline bucket is not a leaf page"),
+        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 1, 0), "an inline bucket is not a leaf page"),
+        (bytes(16) + pages.PAGE_HEADER.pack(1, pages.LEAF, 0, 0), "an inline bucket is not a leaf page"),
+        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 1), "an inline bucket is not a leaf page"),
+        (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 0) + b"x", "an inline bucket has 1 trailing bytes"),
     ],
 )
 def test_bucket_values_that_bbolt_would_not_make(value: bytes, complaint: str) -> None:
@@ -294,7 +294,7 @@ def test_bucket_values_that_bbolt_would_not_make(value: bytes, complaint: str) -
 
 def test_the_top_level_holds_buckets_only() -> None:
     metas = [pages.Meta(PAGE, 2, pages.NO_FREELIST, 3, 2 - number).encode(number) for number in (0, 1)]
-    with pytest.raises(StorageError, match="page 2: an item that is no bucket at the top"):
+    with pytest.raises(StorageError, match="page 2: a top-level item is not a bucket"):
         checked(b"".join((*metas, leaf_page(2, [(b"k", b"v")]))))
 
 

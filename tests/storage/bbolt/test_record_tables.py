@@ -88,7 +88,7 @@ def test_what_is_wrong_in_another_process_is_told_here(tmp_path: Path, monkeypat
     records[rows.revision_row(98, 0)[1:]] = keyvalue.encode(b"k", 2, 5, 1, b"", 0)
     file = tmp_path / "snapshot"
     file.write_bytes(written({b"key": dict(records)}))
-    with open_mapped(file) as mapped, pytest.raises(StorageError, match="at revision 98 says that it is of 5"):
+    with open_mapped(file) as mapped, pytest.raises(StorageError, match="at revision 98 has mod_revision 5"):
         write_at_once(mapped, tmp_path, records_for_process=10)
 
 
