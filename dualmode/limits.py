@@ -105,9 +105,8 @@ SEGMENT_OVERHEAD_BYTES: Final = 2 * KIB
 SEGMENT_KEY_OVERHEAD_BYTES: Final = 100
 #: Rows looked at in one step of a compaction at most; how many they really are goes by the time that steps take.
 COMPACTION_STEP_ROWS: Final = 1000
-#: Between two steps at least, and as a multiple of the step before: the rest of the loop's time is everybody else's.
+#: The default minimum pause between two compaction steps.
 COMPACTION_PAUSE_SECONDS: Final = 0.002
-COMPACTION_PAUSE_STEPS: Final = 3
 
 # --- Storage -------------------------------------------------------------------------------------------------
 
@@ -125,9 +124,6 @@ WAL_SEGMENTS_KEPT: Final = 5
 
 # --- Snapshots -----------------------------------------------------------------------------------------------
 
-#: Pages of a snapshot that are joined, hashed and queued at a time, and what is read of the store for them. Less costs
-#: more ways to a thread; a megabyte is memory that the system gives, and takes back, each time.
-SNAPSHOT_WRITE_BYTES: Final = 512 * KIB
 #: Read from the snapshot's file at a time, in a thread.
 SNAPSHOT_READ_BYTES: Final = 1 * MIB
 
@@ -195,8 +191,6 @@ PEER_READ_SECONDS: Final = 5.0
 PEER_CALL_SECONDS: Final = 5.0
 #: Body of a plain call between members: a lease request, a hash request, and their answers.
 PEER_BODY_BYTES: Final = 1 * MIB
-#: etcd's HealthInterval: a peer connected for so long is healthy enough for a change of members.
-HEALTHY_AFTER_SECONDS: Final = 5.0
 #: What needs the leader asks again after so long while none is known.
 LEADER_RETRY_SECONDS: Final = 0.05
 #: etcd's monitorVersionInterval.

@@ -15,7 +15,7 @@ from dualmode.member.replica.start_checks import StoredState
 from dualmode.member.snapshots.copying import Copied, copy_member
 from dualmode.member.snapshots.exporting import Exported, export_member
 from dualmode.member.snapshots.importing import import_data_dir
-from dualmode.member.snapshots.restoring import RestorePlan, Tell, restore_snapshot
+from dualmode.member.snapshots.restoring import ProgressCallback, RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.load import Loaded
 from dualmode.storage.directory_lock import DirectoryLock
@@ -31,21 +31,23 @@ class Sizes(NamedTuple):
     after_bytes: int
 
 
-def restore(source: Path, tell: Tell, **plan: Any) -> Loaded:
+def restore(source: Path, progress: ProgressCallback, **plan: Any) -> Loaded:
     """Makes the data dir of a new cluster's member from a snapshot: see `restore_snapshot`."""
-    return restore_snapshot(source, RestorePlan(**plan), tell)
+    return restore_snapshot(source, RestorePlan(**plan), progress)
 
 
-def copy_data_dir(source: Path, target: Path, wal_dir: Path | None, target_wal_dir: Path | None, tell: Tell) -> Copied:
+def copy_data_dir(
+    source: Path, target: Path, wal_dir: Path | None, target_wal_dir: Path | None, progress: ProgressCallback
+) -> Copied:
     """Makes the data dir of a new cluster's only member, with all that the one in `source` has: see `copy_member`."""
     with stopped_member(source, wal_dir) as member_dir:
-        return copy_member(member_dir, wal_dir or member_dir / "wal", target, target_wal_dir, tell)
+        return copy_member(member_dir, wal_dir or member_dir / "wal", target, target_wal_dir, progress)
 
 
-def export(data_dir: Path, target: Path, wal_dir: Path | None, tell: Tell) -> Exported:
+def export(data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback) -> Exported:
     """Write a stopped member's data to the etcd snapshot `target`; see `export_member`."""
     with stopped_member(data_dir, wal_dir) as member_dir:
-        return export_member(member_dir, wal_dir or member_dir / "wal", target, tell)
+        return export_member(member_dir, wal_dir or member_dir / "wal", target, progress)
 
 
 def defragment(data_dir: Path) -> Sizes:

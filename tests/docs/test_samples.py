@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.ctl.backups.metrics_file import metrics_text
-from dualmode.ctl.backups.taking import Taken
+from dualmode.ctl.backups.taking import Taken, metrics_text
 from dualmode.status.catalogue import FAMILIES
 
 CONF = Path(__file__).parents[2] / "conf"

@@ -38,21 +38,21 @@ def name_of(taken_at: float, revision: int, is_encrypted: bool) -> str:
     return f"{moment}-r{revision}.db{'.age' if is_encrypted else ''}"
 
 
-def listed(folder: Path) -> list[Backup]:
+def listed(directory: Path) -> list[Backup]:
     """The newest first; other files are nobody's business here."""
     return [
         Backup(path, taken_at, revision, path.stat().st_size)
-        for taken_at, revision, path, addition in _named(folder)
-        if not addition
+        for taken_at, revision, path, suffix in _named(directory)
+        if not suffix
     ]
 
 
-def newer_but_changed(folder: Path) -> Path | None:
+def newer_with_suffix(directory: Path) -> Path | None:
     """A backup newer than all that are listed, whose name somebody has added to: it was compressed, or is still being
     copied. None where there is none."""
-    found = _named(folder)
-    whole = next((one[:2] for one in found if not one.addition), None)
-    return found[0].path if found and found[0][:2] != whole else None
+    found = _named(directory)
+    newest_listed = next((one[:2] for one in found if not one.suffix), None)
+    return found[0].path if found and found[0][:2] != newest_listed else None
 
 
 class _Named(NamedTuple):
@@ -61,13 +61,13 @@ class _Named(NamedTuple):
     taken_at: float
     revision: int
     path: Path
-    addition: str
+    suffix: str
 
 
-def _named(folder: Path) -> list[_Named]:
+def _named(directory: Path) -> list[_Named]:
     """The newest first."""
     found = []
-    for path in folder.iterdir():
+    for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
         if match is not None:
             with suppress(ValueError):  # there is no such day: it is none of ours
@@ -76,25 +76,25 @@ def _named(folder: Path) -> list[_Named]:
     return sorted(found, key=lambda one: one[:2], reverse=True)
 
 
-def take_in(folder: Path, part: Path, name: str) -> Path:
+def publish(directory: Path, part: Path, name: str) -> Path:
     """Gives a verified file its name, for good."""
     with open(part, "rb") as file:
         platform.sync_file(file.fileno())
-    path = part.replace(folder / name)
-    sync_directory(folder)
+    path = part.replace(directory / name)
+    sync_directory(directory)
     return path
 
 
-def time_for_next(folder: Path, now: float) -> float:
+def next_timestamp(directory: Path, now: float) -> float:
     """When a backup of now is said to be taken: behind all others, also where the clock has gone back since. Else an
     older one would pass for the newest, and be restored."""
-    backups = listed(folder)
+    backups = listed(directory)
     return max(now, backups[0].taken_at + 1) if backups else now
 
 
-def drop_old(folder: Path, rule: KeepRule) -> list[Path]:
+def drop_old(directory: Path, rule: KeepRule) -> list[Path]:
     """Removes what the rule does not keep. To be called when a new backup is in. Raises `OSError`."""
-    backups = listed(folder)
+    backups = listed(directory)
     kept = rule.kept(backup.taken_at for backup in backups)
     dropped = [backup.path for backup in backups if backup.taken_at not in kept]
     for path in dropped:

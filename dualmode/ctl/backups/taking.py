@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.ctl.backups.directory import drop_old, name_of, take_in, time_for_next
+from dualmode.ctl.backups.directory import drop_old, name_of, next_timestamp, publish
 from dualmode.ctl.backups.encryption import encrypt
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.errors import StorageError
@@ -26,6 +26,7 @@ from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.summary import summarise
 
+METRICS_FILE_NAME: Final = "backup.prom"
 _SCRATCH: Final = ".taking-"
 #: What lies there for longer was left by a program that was killed.
 _STALE_SECONDS: Final = 24 * 3600.0
@@ -38,7 +39,7 @@ Save = Callable[[Path], object]
 class Plan:
     """Where backups go, and how."""
 
-    folder: Path | None
+    directory: Path | None
     #: Gets each backup on its standard input.
     command: str
     keep: KeepRule
@@ -55,52 +56,52 @@ class Taken:
     size_bytes: int
     took_seconds: float
     #: Why older ones that were to go are still there; empty: they are not.
-    undropped: str = ""
+    pruning_error: str = ""
 
 
 def take(plan: Plan, save: Save) -> Taken:
     """Raises StorageError, or what `save` raises; then nothing has changed."""
     taken_at, started = time.time(), time.monotonic()
-    if plan.folder is not None:
-        taken_at = time_for_next(plan.folder, taken_at)
-        _clear(plan.folder)
+    if plan.directory is not None:
+        taken_at = next_timestamp(plan.directory, taken_at)
+        _remove_stale_scratch(plan.directory)
     with ExitStack() as scratches:
 
-        def scratch(folder: Path | None) -> Path:
-            return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=_SCRATCH, dir=folder)))
+        def scratch(directory: Path | None) -> Path:
+            return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=_SCRATCH, dir=directory)))
 
         # Who encrypts trusts the folder with nothing that others could read, not for a moment.
-        snapshot = scratch(None if plan.recipients else plan.folder) / "snapshot"
+        snapshot = scratch(None if plan.recipients else plan.directory) / "snapshot"
         save(snapshot)
         revision = verified(snapshot)
         name = name_of(taken_at, revision, bool(plan.recipients))
         if plan.recipients:
-            encrypted = scratch(plan.folder) / "encrypted"
+            encrypted = scratch(plan.directory) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
             snapshot.unlink()
             snapshot = encrypted
         size_bytes = snapshot.stat().st_size
         if plan.command:
-            _hand_over(snapshot, plan.command)
-        if plan.folder is not None:
-            take_in(plan.folder, snapshot, name)
-    undropped = _drop_old(plan)
-    return Taken(name, revision, size_bytes, time.monotonic() - started, undropped)
+            _pipe_to(snapshot, plan.command)
+        if plan.directory is not None:
+            publish(plan.directory, snapshot, name)
+    pruning_error = _drop_old(plan)
+    return Taken(name, revision, size_bytes, time.monotonic() - started, pruning_error)
 
 
 def _drop_old(plan: Plan) -> str:
     """Why not, if it could not be done: the new one is there in any case."""
-    if plan.folder is not None:
+    if plan.directory is not None:
         try:
-            drop_old(plan.folder, plan.keep)
+            drop_old(plan.directory, plan.keep)
         except OSError as error:
             return f"{error.filename}: {error.strerror}"
     return ""
 
 
-def _clear(folder: Path) -> None:
+def _remove_stale_scratch(directory: Path) -> None:
     """Of what was left there when a program was killed."""
-    for path in folder.glob(f"{_SCRATCH}*"):
+    for path in directory.glob(f"{_SCRATCH}*"):
         with suppress(OSError):
             if time.time() - path.stat().st_mtime > _STALE_SECONDS:
                 shutil.rmtree(path)
@@ -121,7 +122,7 @@ def command_line(text: str) -> str:
     return text
 
 
-def _hand_over(snapshot: Path, command: str) -> None:
+def _pipe_to(snapshot: Path, command: str) -> None:
     with open(snapshot, "rb") as file:
         try:
             code = subprocess.run(shlex.split(command), stdin=file, check=False).returncode  # noqa: S603 - the operator's
@@ -134,3 +135,21 @@ def _hand_over(snapshot: Path, command: str) -> None:
         raise StorageError(
             f"--to-command did not store the backup: {command} read only {read_bytes} of {size_bytes} bytes"
         )
+
+
+def metrics_text(taken: Taken, at: float) -> str:
+    """An alert goes by the first one: `time() - dualmode_backup_last_success_timestamp_seconds`."""
+    rows = (
+        ("last_success_timestamp_seconds", "Unix time of the last successful backup.", round(at, 3)),
+        ("last_revision", "Revision of the last successful backup.", taken.revision),
+        ("last_size_bytes", "Size of the last successful backup.", taken.size_bytes),
+        (
+            "last_duration_seconds",
+            "Time spent taking and verifying the last successful backup.",
+            round(taken.took_seconds, 3),
+        ),
+    )
+    return "".join(
+        f"# HELP dualmode_backup_{name} {text}\n# TYPE dualmode_backup_{name} gauge\ndualmode_backup_{name} {value}\n"
+        for name, text, value in rows
+    )

@@ -17,7 +17,7 @@ from dualmode.storage.bbolt.leaf_reader import read_leaf
 from dualmode.storage.bbolt.summary import newest_revision
 
 
-def missing_part(backup: Backup) -> str:
+def truncation_error(backup: Backup) -> str:
     """Why it cannot be whole, from its size and its first pages alone; empty where nothing speaks against it."""
     if backup.is_encrypted:
         size_bytes = plaintext_size(backup.path)
@@ -31,22 +31,22 @@ def missing_part(backup: Backup) -> str:
         return str(error)
 
 
-def damage(backup: Backup, identity: Path | None) -> str:
+def verification_error(backup: Backup, identity: Path | None) -> str:
     """What is wrong with a file, of which all is read; empty: nothing. `identity` opens one that is encrypted."""
     try:
         if not backup.is_encrypted:
-            return other_backup(backup, verified(backup.path))
+            return name_mismatch_error(backup, verified(backup.path))
         if identity is not None:
             with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
-                opened = Path(scratch) / backup.path.stem
-                decrypt(backup.path, opened, identity)
-                return other_backup(backup, verified(opened))
+                plaintext = Path(scratch) / backup.path.stem
+                decrypt(backup.path, plaintext, identity)
+                return name_mismatch_error(backup, verified(plaintext))
     except StorageError as error:
         return str(error)
     return ""
 
 
-def other_backup(backup: Backup, revision: int) -> str:
+def name_mismatch_error(backup: Backup, revision: int) -> str:
     """Whether a file with that newest revision has the name of another one; empty: it has its own."""
     if revision == backup.revision:
         return ""
@@ -56,10 +56,10 @@ def other_backup(backup: Backup, revision: int) -> str:
 def newest_revision_in(path: Path) -> int:
     """Of a file that is not encrypted, from the end of its records alone. Raises StorageError."""
     with open_mapped(path) as mapped:
-        last = deque(mapped.bbolt.leaf_places(b"key"), maxlen=1)
+        last = deque(mapped.bbolt.leaf_locations(b"key"), maxlen=1)
         return newest_revision(read_leaf(mapped.data, last[0]).keys) if last else 0
 
 
-def newest_whole(backups: Iterable[Backup], identity: Path | None) -> Backup | None:
+def newest_intact(backups: Iterable[Backup], identity: Path | None) -> Backup | None:
     """The first of these that is whole."""
-    return next((one for one in backups if not damage(one, identity)), None)
+    return next((one for one in backups if not verification_error(one, identity)), None)

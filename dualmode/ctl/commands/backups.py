@@ -14,11 +14,16 @@ from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backups import encryption
-from dualmode.ctl.backups.directory import Backup, listed, newer_but_changed
-from dualmode.ctl.backups.metrics_file import FILE_NAME, metrics_text
+from dualmode.ctl.backups.directory import Backup, listed, newer_with_suffix
 from dualmode.ctl.backups.retention import KeepRule, parse_rule
-from dualmode.ctl.backups.taking import Plan, Taken, command_line, take
-from dualmode.ctl.backups.verification import damage, missing_part, newest_revision_in, newest_whole, other_backup
+from dualmode.ctl.backups.taking import METRICS_FILE_NAME, Plan, Taken, command_line, metrics_text, take
+from dualmode.ctl.backups.verification import (
+    name_mismatch_error,
+    newest_intact,
+    newest_revision_in,
+    truncation_error,
+    verification_error,
+)
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, duration, path, switch, text
@@ -36,11 +41,11 @@ from dualmode.errors import DualmodeError, StorageError
 #: After a backup that failed it is tried again so soon, if the next one is not due earlier.
 _RETRY_SECONDS: Final = 60.0
 #: A newest backup that is dated so far ahead says nothing of whether backups go on.
-_MOST_AHEAD_SECONDS: Final = 3600.0
+_MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
 _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 
 
-def _folder(words: Sequence[str]) -> Path:
+def _directory(words: Sequence[str]) -> Path:
     if len(words) != 1:
         raise UsageError("expected one argument: the backup DIRECTORY")
     return Path(words[0])
@@ -48,13 +53,13 @@ def _folder(words: Sequence[str]) -> Path:
 
 @cleared_away()
 def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, keep: KeepRule, encrypt_for: str) -> None:
-    folder = _folder(words) if words else None
-    if folder is None and not to_command:
+    directory = _directory(words) if words else None
+    if directory is None and not to_command:
         raise bad_arguments("no destination for the backup: specify a DIRECTORY, --to-command, or both")
     session = Session(call.options)
-    if folder is not None:
-        folder.mkdir(parents=True, exist_ok=True, mode=0o700)
-    plan = Plan(folder, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
+    if directory is not None:
+        directory.mkdir(parents=True, exist_ok=True, mode=0o700)
+    plan = Plan(directory, to_command, keep, encryption.read_recipients(encrypt_for) if encrypt_for else ())
     while True:
         started = time.monotonic()
         pause_seconds = every
@@ -66,10 +71,10 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
             session.warn(f"the backup failed and will be retried: {error}")
             pause_seconds = min(every, _RETRY_SECONDS)
         else:
-            if fault := _tell_taken(taken, folder):
+            if problem := _report(taken, directory):
                 if not every:
-                    raise fault
-                session.warn(str(fault))
+                    raise problem
+                session.warn(str(problem))
         if not every:
             return
         time.sleep(max(0.0, started + pause_seconds - time.monotonic()))
@@ -103,37 +108,37 @@ def _has_leader(session: Session, endpoint: str) -> bool:
         return False
 
 
-def _tell_taken(taken: Taken, folder: Path | None) -> CommandError | None:
+def _report(taken: Taken, directory: Path | None) -> CommandError | None:
     """Gives what went wrong besides: the backup counts all the same."""
-    faults, code = [], Exit.ERROR
-    if taken.undropped:
-        faults.append(f"an older backup could not be deleted: {taken.undropped}")
-    for tell_somebody in (_write_metrics, _print_taken):
+    problems, code = [], Exit.ERROR
+    if taken.pruning_error:
+        problems.append(f"an older backup could not be deleted: {taken.pruning_error}")
+    for report in (_write_metrics, _print_taken):
         try:
-            tell_somebody(taken, folder)
+            report(taken, directory)
         except OSError as error:
-            faults.append(f"its result could not be written: {error}")
+            problems.append(f"its result could not be written: {error}")
             code = Exit.IO
-    return CommandError(f"the backup was taken, but {'; '.join(faults)}", code) if faults else None
+    return CommandError(f"the backup was taken, but {'; '.join(problems)}", code) if problems else None
 
 
-def _print_taken(taken: Taken, folder: Path | None) -> None:
+def _print_taken(taken: Taken, directory: Path | None) -> None:
     took = format_duration(round(taken.took_seconds * 100) * SECOND // 100)
     print(f"{taken.name}: revision {taken.revision}, {in_words(taken.size_bytes)}, verified, in {took}", flush=True)
 
 
-def _write_metrics(taken: Taken, folder: Path | None) -> None:
-    if folder is not None:
-        part = folder / f".{FILE_NAME}"
+def _write_metrics(taken: Taken, directory: Path | None) -> None:
+    if directory is not None:
+        part = directory / f".{METRICS_FILE_NAME}"
         part.write_text(metrics_text(taken, time.time()))
-        part.replace(folder / FILE_NAME)
+        part.replace(directory / METRICS_FILE_NAME)
 
 
 def _list(call: Call, words: tuple[str, ...]) -> None:
-    folder = _folder(words)
-    backups = listed(folder)
+    directory = _directory(words)
+    backups = listed(directory)
     if not backups:
-        print(f"{folder} has no backups.")
+        print(f"{directory} has no backups.")
         return
     rows = [[it.path.name, str(it.revision), in_words(it.size_bytes), _age(it)] for it in backups]
     print(table(("NAME", "REVISION", "SIZE", "AGE"), rows))
@@ -145,13 +150,13 @@ def _age(backup: Backup) -> str:
 
 @cleared_away()
 def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, identity: Path | None) -> None:
-    folder = _folder(words)
-    backups = listed(folder) if folder.is_dir() else []
+    directory = _directory(words)
+    backups = listed(directory) if directory.is_dir() else []
     if not backups:
-        raise CommandError(f"{folder} has no backups")
+        raise CommandError(f"{directory} has no backups")
     if time.time() - backups[0].taken_at > max_age:
         raise CommandError(f"the newest backup is {_age(backups[0])} old: {backups[0].path.name}")
-    if backups[0].taken_at - time.time() > _MOST_AHEAD_SECONDS:
+    if backups[0].taken_at - time.time() > _MAX_CLOCK_SKEW_SECONDS:
         raise CommandError(
             f"{backups[0].path.name} is dated ahead of this machine's clock, so its age is unknown. Correct the "
             "clock, or rename the file to the time at which it was taken"
@@ -160,8 +165,8 @@ def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, i
         raise bad_arguments(
             f"{backups[0].path.name} is encrypted: --read-all needs the secret key file, given with --identity"
         )
-    if fault := missing_part(backups[0]) or (damage(backups[0], identity) if read_all else ""):
-        raise CommandError(f"the newest backup is damaged: {fault}")
+    if problem := truncation_error(backups[0]) or (verification_error(backups[0], identity) if read_all else ""):
+        raise CommandError(f"the newest backup is damaged: {problem}")
     print(f"{backups[0].path.name} is {_age(backups[0])} old")
 
 
@@ -174,7 +179,7 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
         _restore_file(call, source, identity, **flags)
         return
     backups = listed(source)
-    if changed := newer_but_changed(source):
+    if changed := newer_with_suffix(source):
         other = f", or restore {backups[0].path} by name" if backups else ""
         raise CommandError(
             f"{changed} is the newest backup, but it is compressed or incomplete: decompress it, or wait for the "
@@ -188,14 +193,14 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
     except StorageError:
         if not os.access(newest.path, os.R_OK):
             raise
-        fault = damage(newest, identity)
-        if not fault:
+        problem = verification_error(newest, identity)
+        if not problem:
             raise
-        good = newest_whole(backups[1:], identity)
+        good = newest_intact(backups[1:], identity)
         if good is None:
-            raise CommandError(f"{newest.path} is damaged ({fault}), and {source} has no intact backup") from None
+            raise CommandError(f"{newest.path} is damaged ({problem}), and {source} has no intact backup") from None
         raise CommandError(
-            f"{newest.path} is damaged ({fault}). The newest intact backup is {good.path}, {_age(good)} old: "
+            f"{newest.path} is damaged ({problem}). The newest intact backup is {good.path}, {_age(good)} old: "
             "restore all members from that file"
         ) from None
 
@@ -206,20 +211,20 @@ def _restore_file(
     """`expected` is what the file is taken for by its name; None: somebody has named it."""
     tell(f"restoring {source}")
     if source.suffix != ".age":
-        _restore_opened(call, source, expected, **flags)
+        _restore_plaintext(call, source, expected, **flags)
         return
     if identity is None:
         raise bad_arguments(f"{source.name} is encrypted: specify the secret key file with --identity")
     with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
-        opened = Path(scratch) / source.stem
-        encryption.decrypt(source, opened, identity)
-        _restore_opened(call, opened, expected, **flags)
+        plaintext = Path(scratch) / source.stem
+        encryption.decrypt(source, plaintext, identity)
+        _restore_plaintext(call, plaintext, expected, **flags)
 
 
-def _restore_opened(call: Call, opened: Path, expected: Backup | None, **flags: Any) -> None:
-    if expected is not None and (fault := other_backup(expected, newest_revision_in(opened))):
-        raise StorageError(fault)
-    restore_snapshot(call, (str(opened),), **flags)
+def _restore_plaintext(call: Call, plaintext: Path, expected: Backup | None, **flags: Any) -> None:
+    if expected is not None and (problem := name_mismatch_error(expected, newest_revision_in(plaintext))):
+        raise StorageError(problem)
+    restore_snapshot(call, (str(plaintext),), **flags)
 
 
 BACKUP: Final = Command(

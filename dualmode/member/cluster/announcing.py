@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 import trio
+from google.protobuf.message import Message
 
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
@@ -93,17 +94,17 @@ class Announcer:
             return membership.has_old_members
         return await is_any_before_3_5(membership, self._replica.node.id, self._server_version)
 
-    async def _announce(self, kind: int, request: Any, path: str, value: str) -> None:
+    async def _announce(self, kind: int, request: Message, path: str, value: str) -> None:
         reply = AwaitableReply()
-        if await self._needs_old_form():
+        if await self._needs_v2_request():
             request_id = self._next_request_id()
-            data = _old_form(request_id, path, value)
+            data = _v2_request(request_id, path, value)
             self._replica.pending.propose_encoded(data, request_id, kind, request, reply)
         else:
             self._replica.pending.propose(kind, request.SerializeToString(), request, reply)
         await reply.result()
 
-    async def _needs_old_form(self) -> bool:
+    async def _needs_v2_request(self) -> bool:
         membership, own_id = self._replica.applier.membership, self._replica.node.id
         # Who has just joined has not heard the log yet, which knows the version.
         while membership.get(own_id) is None:  # noqa: ASYNC110 - nobody tells
@@ -111,7 +112,7 @@ class Announcer:
         return await self.has_old_members()
 
 
-def _old_form(request_id: int, path: str, value: str) -> bytes:
+def _v2_request(request_id: int, path: str, value: str) -> bytes:
     """A write to etcd's v2 store, with all the fields that its encoder writes."""
     request = etcdserverpb.Request(
         ID=request_id,

@@ -16,7 +16,7 @@ from dualmode.config.settings import AutopilotSettings
 from dualmode.peer.member import Member
 
 #: Voters below which nobody is removed.
-_FEWEST_VOTERS: Final = 3
+_MIN_VOTERS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,9 +58,9 @@ class Autopilot:
         """What to ask for now. `connected` and `caught_up` are by member id, of all but this member."""
         others = [one for one in members if one.id != own_id]
         for one in others:
-            is_there = connected.get(one.id, False)
-            _note(self._dead_since, one.id, not is_there, now)
-            _note(self._ready_since, one.id, is_there and one.is_learner and caught_up.get(one.id, False), now)
+            is_connected = connected.get(one.id, False)
+            _note(self._dead_since, one.id, not is_connected, now)
+            _note(self._ready_since, one.id, is_connected and one.is_learner and caught_up.get(one.id, False), now)
         for gone in {*self._dead_since, *self._ready_since} - {one.id for one in others}:
             self._dead_since.pop(gone, None)
             self._ready_since.pop(gone, None)
@@ -87,8 +87,8 @@ class Autopilot:
 
     def _is_safe_without(self, dead: Member, others: Sequence[Member]) -> bool:
         voters = [one for one in others if not one.is_learner and one.id != dead.id]
-        is_everybody_there = all(one.id not in self._dead_since for one in voters)
-        return is_everybody_there and len(voters) + 1 >= _FEWEST_VOTERS
+        are_all_connected = all(one.id not in self._dead_since for one in voters)
+        return are_all_connected and len(voters) + 1 >= _MIN_VOTERS
 
 
 def _note(since: dict[int, float], member_id: int, holds: bool, now: float) -> None:

@@ -7,11 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 import trio
 
-from dualmode.api import etcdserverpb
+from dualmode.api import etcdserverpb, mvccpb
 from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.srv import Lookup, look_up, service_name
@@ -22,6 +22,7 @@ from dualmode.errors import PeerError, StartError
 from dualmode.http.native import ClientConnection, Http2Options
 from dualmode.member.cluster.resolver import Resolve, resolve_host
 from dualmode.runtime import log
+from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
 
 #: A discovery service that does not answer is asked again after ever longer pauses, up to this.
@@ -50,19 +51,19 @@ async def members_by_srv(
     """From the records `_etcd-server-ssl._tcp` (https) and `_etcd-server._tcp` (http) of the domain. The record that
     leads to one of our own peer URLs is us; the others have numbers for names, which is all that is needed. Raises
     StartError in etcd's words."""
-    ours: set[tuple[str, int]] = set()
+    own_addresses: set[tuple[str, int]] = set()
     for url in advertised:
-        ours |= await resolve(url.host, url.port)
+        own_addresses |= await resolve(url.host, url.port)
     found: Members = {}
-    faults: list[str] = []
+    problems: list[str] = []
     for service, scheme in (("etcd-server-ssl", "https"), ("etcd-server", "http")):
         try:
             records = await lookup(service_name(service, settings.srv_name, settings.srv_domain))
         except PeerError as error:
-            faults.append(str(error))
+            problems.append(str(error))
             continue
         for host, port in records:
-            is_own = not ours.isdisjoint(await resolve(host, port))
+            is_own = not own_addresses.isdisjoint(await resolve(host, port))
             one = name if is_own else _free_number(found)
             found[one] = (*found.get(one, ()), f"{scheme}://{host}:{port}")
             if is_own and scheme not in {url.scheme for url in advertised}:
@@ -71,7 +72,7 @@ async def members_by_srv(
                     "--initial-advertise-peer-urls uses another scheme"
                 )
     if not found:
-        raise StartError("; ".join(faults) or f"found no SRV records of etcd members for {settings.srv_domain}")
+        raise StartError("; ".join(problems) or f"found no SRV records of etcd members for {settings.srv_domain}")
     if name not in found:
         raise StartError(f'cannot find local etcd member "{name}" in SRV records')
     return found
@@ -101,7 +102,7 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
         keepalive_timeout_seconds=settings.keepalive_timeout_seconds,
     )
     make_http = partial(ClientConnection, keepalive)
-    pause_seconds, endpoints = 1.0, list(settings.endpoints)
+    backoff, endpoints = Backoff(1.0, DISCOVERY_PAUSE_SECONDS), list(settings.endpoints)
     while True:
         began = trio.current_time()
         endpoint = endpoints[0]
@@ -110,19 +111,18 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
             str(endpoint), tls, make_http=make_http, connect_seconds=settings.dial_timeout_seconds
         ) as channel:
             client = EtcdClient(channel, timeout=settings.request_timeout_seconds)
-            outcome = await _tried(client, settings, name, member_id, urls)
+            outcome = await _attempt(client, settings, name, member_id, urls)
         if isinstance(outcome, dict):
             return outcome
         if isinstance(outcome, StartError):
             raise outcome
         _log.warning("the discovery service request failed; retrying", error=str(outcome), url=str(endpoint))
         if trio.current_time() - began > DISCOVERY_PING_SECONDS:
-            pause_seconds = 1.0  # it did answer, for a while
-        await trio.sleep(pause_seconds)
-        pause_seconds = min(pause_seconds * 2, DISCOVERY_PAUSE_SECONDS)
+            backoff.reset()  # it did answer, for a while
+        await trio.sleep(backoff.next_delay_seconds())
 
 
-async def _tried(
+async def _attempt(
     client: EtcdClient, settings: DiscoverySettings, name: str, member_id: int, urls: Sequence[str]
 ) -> Members | StartError | CallError:
     """One try. What it ends with is given rather than raised, since the channel's nursery would wrap it up."""
@@ -136,8 +136,8 @@ async def _tried(
 async def _log_in(client: EtcdClient, settings: DiscoverySettings) -> None:
     if settings.user:
         request = etcdserverpb.AuthenticateRequest(name=settings.user, password=settings.password)
-        answer = await client.call("/etcdserverpb.Auth/Authenticate", request, etcdserverpb.AuthenticateResponse)
-        client.metadata = (("token", answer.token),)
+        response = await client.call("/etcdserverpb.Auth/Authenticate", request, etcdserverpb.AuthenticateResponse)
+        client.metadata = (("token", response.token),)
 
 
 class _Registry:
@@ -169,10 +169,10 @@ class _Registry:
             raise StartError(f"discovery: size key is bad: {text[:20]!r}")
         return int(text)
 
-    async def _registered(self, size: int) -> tuple[list[Any], int]:
+    async def _registered(self, size: int) -> tuple[list[mvccpb.KeyValue], int]:
         """The first `size` of those who are there, oldest first, and the revision they were read at."""
-        answer = await self._client.range(self._members_low, self._members_high)
-        return sorted(answer.kvs, key=lambda one: one.create_revision)[:size], answer.header.revision
+        response = await self._client.range(self._members_low, self._members_high)
+        return sorted(response.kvs, key=lambda one: one.create_revision)[:size], response.header.revision
 
     async def _wait(self, key: bytes, size: int) -> Members:
         while True:
@@ -186,7 +186,7 @@ class _Registry:
                 await anext(watch)
 
 
-def _decoded(found: list[Any]) -> Members:
+def _decoded(found: list[mvccpb.KeyValue]) -> Members:
     members: Members = {}
     for one in found:
         for part in one.value.decode("utf-8", "replace").split(","):

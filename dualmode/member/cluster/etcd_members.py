@@ -21,11 +21,11 @@ from dualmode.runtime import log
 _log = log.get("member")
 
 #: A member that was replaced by a newer release is noticed within this time; asking costs nothing while none was.
-LOOK_SECONDS: Final = 1.0
+CHECK_INTERVAL_SECONDS: Final = 1.0
 #: How long a member that starts waits for the log to say it, before it serves clients.
 SETTLE_SECONDS: Final = 2.0
 #: What a page /version of ours has, and etcd's has not.
-OURS: Final = "dualmode"
+DUALMODE_FIELD: Final = "dualmode"
 
 
 class EtcdMembers:
@@ -45,7 +45,7 @@ class EtcdMembers:
         self._next_request_id = next_request_id
         #: By member id: what it said when it was asked who it is, and its release if it is etcd's.
         self._known: dict[int, tuple[str, str | None]] = {}
-        self._was_less = False
+        self._had_fewer = False
 
     @property
     def compare_compaction_hashes(self) -> bool:
@@ -55,16 +55,16 @@ class EtcdMembers:
     async def run(self) -> None:
         """Works until cancelled."""
         while True:
-            await self.look()
-            await trio.sleep(LOOK_SECONDS)
+            await self.check()
+            await trio.sleep(CHECK_INTERVAL_SECONDS)
 
     async def settle(self) -> None:
         """Returns when the log says what is known of those that are connected, or after a moment."""
         with trio.move_on_after(SETTLE_SECONDS):
-            while not await self.look():  # noqa: ASYNC110 - a peer that gets connected tells nobody
-                await trio.sleep(LOOK_SECONDS / 10)
+            while not await self.check():  # noqa: ASYNC110 - a peer that gets connected tells nobody
+                await trio.sleep(CHECK_INTERVAL_SECONDS / 10)
 
-    async def look(self) -> bool:
+    async def check(self) -> bool:
         """Looks who is there, and has the log say what has changed. False when it does not say it yet."""
         own_id = self._replica.node.id
         others = [one for one in self._replica.applier.membership.members() if one.id != own_id]
@@ -77,20 +77,20 @@ class EtcdMembers:
         if not is_complete:
             missing |= counted.checks  # whoever is not heard may be why they are there
         if missing == counted.checks and (counted.is_kept or not missing):
-            self._was_less = False
+            self._had_fewer = False
             return True
         # Another member may have seen a newer release a moment later: checks begin to count when it has had the time.
-        is_less = not missing & ~counted.checks and counted.is_kept
-        if not is_less or self._was_less:
-            await self._say(missing)
-        self._was_less = is_less
+        has_fewer = not missing & ~counted.checks and counted.is_kept
+        if not has_fewer or self._had_fewer:
+            await self._propose(missing)
+        self._had_fewer = has_fewer
         return missing == counted.checks
 
     async def _is_known(self, member: Member) -> bool:
-        said = self._server_version(member.id)
-        if said is None:
+        reported = self._server_version(member.id)
+        if reported is None:
             return False
-        if member.id in self._known and self._known[member.id][0] == said:
+        if member.id in self._known and self._known[member.id][0] == reported:
             return True
         for url in member.peer_urls:
             try:
@@ -98,14 +98,14 @@ class EtcdMembers:
             except PeerError as error:
                 _log.debug("cannot get a member's version", url=url, error=str(error))
                 continue
-            release = None if OURS in fields else fields.get("etcdserver", said)
-            self._known[member.id] = said, release
+            release = None if DUALMODE_FIELD in fields else fields.get("etcdserver", reported)
+            self._known[member.id] = reported, release
             if release is not None:
-                _tell(member, release)
+                _warn_if_outdated(member, release)
             return True
         return False
 
-    async def _say(self, checks: int) -> None:
+    async def _propose(self, checks: int) -> None:
         request_id, reply = self._next_request_id(), AwaitableReply()
         data = missing_checks.encode(checks, request_id)
         try:
@@ -115,7 +115,7 @@ class EtcdMembers:
             _log.debug("failed to record the checks that etcd members omit", error=error.message)
 
 
-def _tell(member: Member, release: str) -> None:
+def _warn_if_outdated(member: Member, release: str) -> None:
     least = etcd_releases.least_of(release)
     if least is not None:
         _log.warning(

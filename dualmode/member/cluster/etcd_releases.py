@@ -29,7 +29,7 @@ _SINCE: Final[dict[int, tuple[tuple[int, int, int], ...]]] = {
 }
 
 
-def _makes(release: str, since: tuple[tuple[int, int, int], ...]) -> bool:
+def _has_check(release: str, since: tuple[tuple[int, int, int], ...]) -> bool:
     for major, minor, patch in since:
         if is_before(release, major, minor + 1, 0):
             return not is_before(release, major, minor, patch)
@@ -38,7 +38,7 @@ def _makes(release: str, since: tuple[tuple[int, int, int], ...]) -> bool:
 
 def missing_in(release: str) -> int:
     """The checks (`state.missing_checks`) that an etcd of this release does not make."""
-    return sum(check for check, since in _SINCE.items() if not _makes(release, since))
+    return sum(check for check, since in _SINCE.items() if not _has_check(release, since))
 
 
 def missing_in_any(releases: Iterable[str]) -> int:

@@ -19,7 +19,7 @@ UNKNOWN_MEMBER: Final = 0
 def differing(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
     """Return the IDs of the outvoted members, among those that have the same compacted revision as this one."""
     hashes = {own_id: own.hash} | {
-        one: answer.hash for one, answer in others.items() if answer.compact_revision == own.compact_revision
+        one: response.hash for one, response in others.items() if response.compact_revision == own.compact_revision
     }
     return outvoted(hashes, members)
 
@@ -40,6 +40,6 @@ def ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) ->
     leads after they answered, so they cannot have it from the log."""
     return sorted(
         one
-        for one, answer in others.items()
-        if answer.revision > revision or answer.compact_revision > compact_revision
+        for one, response in others.items()
+        if response.revision > revision or response.compact_revision > compact_revision
     )

@@ -13,7 +13,7 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import PeerError, StartError
-from dualmode.member.cluster import own_urls
+from dualmode.member.cluster import advertised_urls
 from dualmode.member.cluster.resolver import Resolve, resolve_host
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.state import identity
@@ -32,16 +32,20 @@ InitialCluster = Mapping[str, Sequence[str]]
 #: Puts a new member in the place of this one of these; gives the cluster with it.
 ReplaceLost = Callable[[Member, Sequence[Member]], Awaitable[JoinedCluster]]
 #: URL -> what it stands for. A URL that is not in there stands for itself.
-Places = Mapping[str, frozenset[object]]
+Addresses = Mapping[str, frozenset[object]]
 
 
 def match_members(
-    name: str, initial_cluster: InitialCluster, members: Sequence[Member], cluster_id: int, places: Places | None = None
+    name: str,
+    initial_cluster: InitialCluster,
+    members: Sequence[Member],
+    cluster_id: int,
+    addresses_of_url: Addresses | None = None,
 ) -> JoinedCluster:
     """Which of the cluster's members is which of those we were told of, by their peer URLs (etcd
     `ValidateClusterAndAssignIDs`). Raises StartError."""
-    places = places or {}
-    own_urls.listed_for(name, initial_cluster)
+    addresses_of_url = addresses_of_url or {}
+    advertised_urls.listed_for(name, initial_cluster)
     if len(initial_cluster) != len(members):
         raise StartError(
             f"error validating peerURLs {_described(members)}: member count is unequal: --initial-cluster names "
@@ -49,7 +53,7 @@ def match_members(
         )
     found: dict[str, Member] = {}
     for one, urls in initial_cluster.items():
-        member = next((known for known in members if _are_same(known.peer_urls, urls, places)), None)
+        member = next((known for known in members if _are_same_urls(known.peer_urls, urls, addresses_of_url)), None)
         if member is None:
             raise StartError(
                 f"error validating peerURLs {_described(members)}: unmatched member while checking PeerURLs "
@@ -59,12 +63,12 @@ def match_members(
     return JoinedCluster(found[name].id, cluster_id, tuple(members))
 
 
-def _are_same(some: Sequence[str], others: Sequence[str], places: Places) -> bool:
+def _are_same_urls(some: Sequence[str], others: Sequence[str], addresses_of_url: Addresses) -> bool:
     """Whether these URLs lead to the same places, one by one."""
-    left = [places.get(url, frozenset((url,))) for url in others]
+    left = [addresses_of_url.get(url, frozenset((url,))) for url in others]
     for url in some:
-        place = places.get(url, frozenset((url,)))
-        same = next((one for one in left if not one.isdisjoint(place)), None)
+        addresses = addresses_of_url.get(url, frozenset((url,)))
+        same = next((one for one in left if not one.isdisjoint(addresses)), None)
         if same is None:
             return False
         left.remove(same)
@@ -75,13 +79,13 @@ async def check_own_urls(
     name: str, initial_cluster: InitialCluster, advertised: Sequence[str], resolve: Resolve = resolve_host
 ) -> None:
     """That a member which begins now is where its cluster will look for it. Raises StartError."""
-    listed = own_urls.listed_for(name, initial_cluster)
-    fault = own_urls.difference(name, listed, advertised)
-    if fault and not _are_same(listed, advertised, await places_of(sorted({*listed, *advertised}), resolve)):
-        raise StartError(fault)
+    listed = advertised_urls.listed_for(name, initial_cluster)
+    problem = advertised_urls.difference(name, listed, advertised)
+    if problem and not _are_same_urls(listed, advertised, await resolve_urls(sorted({*listed, *advertised}), resolve)):
+        raise StartError(problem)
 
 
-async def places_of(urls: Sequence[str], resolve: Resolve) -> dict[str, frozenset[object]]:
+async def resolve_urls(urls: Sequence[str], resolve: Resolve) -> dict[str, frozenset[object]]:
     """Where these URLs lead to: members may be listed by address in one place and by name in another."""
     found: dict[str, frozenset[object]] = {}
     for text in urls:
@@ -110,8 +114,8 @@ async def join(
         joined = match_members(name, initial_cluster, members, cluster_id)
     except StartError:
         urls = {url for one in (*initial_cluster.values(), *(one.peer_urls for one in members)) for url in one}
-        places = await places_of(sorted(urls), resolve)
-        joined = match_members(name, initial_cluster, members, cluster_id, places)
+        addresses_of_url = await resolve_urls(sorted(urls), resolve)
+        joined = match_members(name, initial_cluster, members, cluster_id, addresses_of_url)
     await _check_versions(others, client)
     own = next(one for one in joined.members if one.id == joined.member_id)
     if not own.name and not own.client_urls:
@@ -125,15 +129,15 @@ async def join(
 async def _ask_for_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:
     """(cluster id, members) as the first peer that answers knows them. Each is asked twice: one that is busy with its
     disk may be silent for longer than a call may take, and there may be no other."""
-    faults: dict[str, str] = {}
+    problems: dict[str, str] = {}
     for url in (*urls, *urls):
         try:
             return await client.members(url)
         except PeerError as error:
-            faults[url] = str(error)
+            problems[url] = str(error)
     raise StartError(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs: "
-        + "; ".join(faults.values() or ["--initial-cluster lists no other member"])
+        + "; ".join(problems.values() or ["--initial-cluster lists no other member"])
     )
 
 
@@ -141,11 +145,11 @@ def _how_to_replace(name: str, own: Member) -> str:
     return (
         f"member {own.id:x} of this cluster has run before, but its data is not in this data dir. If the data is "
         "lost, the member must be replaced, because it has forgotten its votes and acknowledged writes. Start it "
-        f"with --replace-lost-member, or run {replaced_by_hand(name, own)}"
+        f"with --replace-lost-member, or run {manual_replacement(name, own)}"
     )
 
 
-def replaced_by_hand(name: str, lost: Member, is_learner: bool = False) -> str:
+def manual_replacement(name: str, lost: Member, is_learner: bool = False) -> str:
     """What an operator types to replace a member."""
     learner_flag = "--learner " if is_learner else ""
     return (
@@ -203,7 +207,7 @@ async def check_is_new(name: str, initial_cluster: InitialCluster, token: str, c
     not answer (they start like us) say nothing."""
     own_id = identity.member_id(initial_cluster.get(name, ()), token)
     others = [url for one, urls in initial_cluster.items() if one != name for url in urls]
-    if await _who_knows(own_id, others, client):
+    if await _urls_that_know(own_id, others, client):
         raise StartError(
             f"member {own_id:x} has already been bootstrapped: its data is lost; remove it from the cluster, add it "
             "again, and start it with --initial-cluster-state existing"
@@ -214,7 +218,7 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
     """Before the first start on a restored data dir: members that know us from before were not restored. Raises
     StartError where they are a majority, and go on with what was there; fewer are kept out."""
     others = [one for one in members if one.id != own_id]
-    known_at = await _who_knows(own_id, [url for one in others for url in one.peer_urls], client)
+    known_at = await _urls_that_know(own_id, [url for one in others for url in one.peer_urls], client)
     if sum(not known_at.isdisjoint(one.peer_urls) for one in others) > len(members) // 2:
         raise StartError(
             "this data dir was restored from a backup, but other members are still running the cluster from "
@@ -222,7 +226,7 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
         )
 
 
-async def _who_knows(own_id: int, urls: Sequence[str], client: PeerClient) -> set[str]:
+async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) -> set[str]:
     """At which of these somebody answers who knows a member that has run: it has told its client URLs then."""
     known_at = set[str]()
 

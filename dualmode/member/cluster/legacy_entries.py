@@ -22,7 +22,7 @@ from dualmode.raft import Entry, EntryType, MemoryStorage
 from dualmode.runtime import log
 
 _log = log.get("member")
-_LOOK_SECONDS: Final = 1.0
+_CHECK_INTERVAL_SECONDS: Final = 1.0
 _LAST_TO_WRITE_THEM: Final = (3, 5)
 #: Of the field of an InternalRaftRequest that has the cluster's version, and more than such an entry's length.
 _VERSION_TAG: Final = b"\xa2\x51"
@@ -44,8 +44,8 @@ def last_unreadable(entries: Sequence[Entry], version: str) -> int:
     last = 0
     if release > _LAST_TO_WRITE_THEM:
         last = max((entry.index for entry in entries if is_legacy(entry.data)), default=0)
-    versions = [(entry.index, release_of(said)) for entry in entries if (said := set_version(entry))]
-    if any(said > release for _, said in versions):
+    versions = [(entry.index, release_of(reported)) for entry in entries if (reported := set_version(entry))]
+    if any(reported > release for _, reported in versions):
         last = max(last, versions[-1][0])  # a snapshot of before would have the higher version
     return last
 
@@ -63,10 +63,10 @@ class LegacyEntryCompactor:
     async def run(self) -> None:
         """Works until cancelled."""
         while True:
-            await self.look()
-            await trio.sleep(_LOOK_SECONDS)
+            await self.check()
+            await trio.sleep(_CHECK_INTERVAL_SECONDS)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Returns when none is left, if the cluster has come so far."""
         version = self._membership.cluster_version
         if version is None or version == self._done_for:

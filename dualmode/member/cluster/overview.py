@@ -20,12 +20,12 @@ from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 
 #: A member that says nothing for so long is told of as silent. Pages promise to tell it within three seconds.
-_PATIENCE_SECONDS: Final = 1.5
+_TIMEOUT_SECONDS: Final = 1.5
 #: An answer serves all who ask within this time.
-_FRESH_SECONDS: Final = 0.5
+_CACHE_SECONDS: Final = 0.5
 
 #: What is asked of another member, by one of its peer URLs. Raises PeerError.
-Question = Callable[[str], Awaitable[Any]]
+Request = Callable[[str], Awaitable[Any]]
 
 
 class Overview:
@@ -35,44 +35,44 @@ class Overview:
         self._replica = replica
         self._client = client
         self._own = own
-        self._asking = trio.Lock()
+        self._lock = trio.Lock()
         self._found: dict[str, Any] = {}
-        self._found_at = -_FRESH_SECONDS
+        self._found_at = -_CACHE_SECONDS
 
     async def members(self) -> dict[str, Any]:
         """Leader, faults, alarms, and a row for each member."""
-        async with self._asking:
-            if trio.current_time() - self._found_at >= _FRESH_SECONDS:
-                self._found = await self._look()
+        async with self._lock:
+            if trio.current_time() - self._found_at >= _CACHE_SECONDS:
+                self._found = await self._check()
                 self._found_at = trio.current_time()
             return self._found
 
-    async def _look(self) -> dict[str, Any]:
-        faults: list[str] = []
+    async def _check(self) -> dict[str, Any]:
+        problems: list[str] = []
         committed = self._replica.node.committed  # what everybody should have who answers a moment later
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._try_to_read, faults)
-            answers = await self._ask_others(self._client.state)
+            nursery.start_soon(self._try_to_read, problems)
+            responses = await self._ask_others(self._client.state)
         node, applier = self._replica.node, self._replica.applier
-        answers[node.id] = self._own.state()
+        responses[node.id] = self._own.state()
         alarms = [{"id": f"{one.memberID:x}", "alarm": alarm_name(one.alarm)} for one in applier.alarms.raised()]
         return {
             "member_id": f"{node.id:x}",
             "leader": f"{node.leader:x}" if node.leader else "",
-            "fault": "".join(faults),
+            "fault": "".join(problems),
             "alarms": alarms,
-            "members": rows(applier.membership.members(), answers, node.id, node.leader, self._logged(), committed),
+            "members": rows(applier.membership.members(), responses, node.id, node.leader, self._logged(), committed),
         }
 
-    async def _try_to_read(self, faults: list[str]) -> None:
+    async def _try_to_read(self, problems: list[str]) -> None:
         """A majority has to confirm it."""
-        with trio.move_on_after(_PATIENCE_SECONDS) as patience:
+        with trio.move_on_after(_TIMEOUT_SECONDS) as timeout:
             try:
                 await self._replica.pending.wait_until_readable()
             except RpcError as error:
-                faults.append(error.forget_raising().message)
-        if patience.cancelled_caught:
-            faults.append("a linearizable read was not confirmed by a quorum")
+                problems.append(error.forget_raising().message)
+        if timeout.cancelled_caught:
+            problems.append("a linearizable read was not confirmed by a quorum")
 
     def _logged(self) -> dict[int, int]:
         """How far each member's log is, as the leader knows it; empty elsewhere."""
@@ -80,41 +80,41 @@ class Overview:
 
     async def watches(self) -> dict[str, Any]:
         """Who watches what, member by member; null where a member does not tell."""
-        answers: dict[int, list[ClientWatches] | str | None] = await self._ask_others(self._client.watches)
-        answers[self._replica.node.id] = self._own.watches()
+        responses: dict[int, list[ClientWatches] | str | None] = await self._ask_others(self._client.watches)
+        responses[self._replica.node.id] = self._own.watches()
         listed = []
         for member in self._replica.applier.membership.members():
-            answer = answers.get(member.id)
-            told = [one.to_json() for one in answer] if isinstance(answer, list) else None
-            listed.append({"id": f"{member.id:x}", "name": member.name, "watches": told})
+            response = responses.get(member.id)
+            text = [one.to_json() for one in response] if isinstance(response, list) else None
+            listed.append({"id": f"{member.id:x}", "name": member.name, "watches": text})
         return {"members": listed}
 
-    async def _ask_others(self, question: Question) -> dict[int, Any]:
+    async def _ask_others(self, request: Request) -> dict[int, Any]:
         """By member id: the answer, or why there is none."""
-        answers: dict[int, Any] = {}
+        responses: dict[int, Any] = {}
         others = [one for one in self._replica.applier.membership.members() if one.id != self._replica.node.id]
-        answers.update((one.id, f"no response within {_PATIENCE_SECONDS:g} s") for one in others)
-        with trio.move_on_after(_PATIENCE_SECONDS):
+        responses.update((one.id, f"no response within {_TIMEOUT_SECONDS:g} s") for one in others)
+        with trio.move_on_after(_TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:
                 for one in others:
-                    nursery.start_soon(_ask, one, question, answers)
-        return answers
+                    nursery.start_soon(_ask, one, request, responses)
+        return responses
 
 
-async def _ask(member: Member, question: Question, answers: dict[int, Any]) -> None:
-    fault = "it has no peer URL"
+async def _ask(member: Member, request: Request, responses: dict[int, Any]) -> None:
+    problem = "it has no peer URL"
     for url in member.peer_urls:
         try:
-            answers[member.id] = await question(url)
+            responses[member.id] = await request(url)
             return
         except PeerError as error:
-            fault = str(error)
-    answers[member.id] = fault
+            problem = str(error)
+    responses[member.id] = problem
 
 
 def rows(
     members: list[Member],
-    answers: dict[int, MemberState | str | None],
+    responses: dict[int, MemberState | str | None],
     own_id: int,
     leader: int,
     logged: dict[int, int],
@@ -123,21 +123,21 @@ def rows(
     """A row for each member. One that answers and has no such page is of etcd: of it the leader alone knows something.
     `committed` is the last entry that this member knew to be committed before it asked; the others may know of later
     ones, and then it is itself behind."""
-    newest = max(committed, *(one.applied_index for one in answers.values() if isinstance(one, MemberState)))
+    newest = max(committed, *(one.applied_index for one in responses.values() if isinstance(one, MemberState)))
     made = []
     for member in members:
-        answer = answers.get(member.id, "")
+        response = responses.get(member.id, "")
         row: dict[str, Any] = {
             "id": f"{member.id:x}",
             "name": member.name,
             "role": "learner" if member.is_learner else "leader" if member.id == leader else "follower",
             "client_urls": list(member.client_urls),
-            "fault": answer if isinstance(answer, str) else "",
+            "fault": response if isinstance(response, str) else "",
         }
-        if isinstance(answer, MemberState):
+        if isinstance(response, MemberState):
             wanted = newest if member.id == own_id else committed
-            row |= answer.to_json() | {"behind": max(0, wanted - answer.applied_index)}
-        elif answer is None and member.id in logged:
+            row |= response.to_json() | {"behind": max(0, wanted - response.applied_index)}
+        elif response is None and member.id in logged:
             row["behind"] = max(0, committed - logged[member.id])
         made.append(row)
     return made

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 
 from dualmode.member.cluster.cluster_version import counts_as
-from dualmode.member.cluster.etcd_members import OURS
+from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
 from dualmode.member.cluster.service import ClusterService
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.replica.replica import Replica
@@ -51,7 +51,7 @@ class MemberPeerService:
             "etcdserver": counts_as(self._highest_cluster_version, membership.cluster_version),
             "etcdcluster": membership.cluster_version or "not_decided",
             "storage": membership.storage_version or "unknown",
-            OURS: __version__,
+            DUALMODE_FIELD: __version__,
         }
 
     def state(self) -> MemberState:

@@ -44,11 +44,11 @@ class PrecheckingProposer:
             if self._pending.can_read_now:
                 raise
             error.forget_raising()  # this member may lag behind: it looks again when it knows all that was acknowledged
-            self._pending.when_readable(lambda: self._look_again(kind, message, request, reply, caller), reply)
+            self._pending.when_readable(lambda: self._check_again(kind, message, request, reply, caller), reply)
         else:
             self._propose(kind, message, request, reply, caller)
 
-    def _look_again(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller) -> None:
+    def _check_again(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller) -> None:
         self._check(kind, request, caller)
         self._propose(kind, message, request, reply, caller)
 
@@ -69,19 +69,19 @@ class PrecheckingProposer:
         applier = self._applier
         is_txn = kind == requests.TXN and applier.missing_checks.checks & RANGES
         if is_txn and nested_ranges.may_fail(request, applier.accounts.is_enabled):
-            asked = etcdserverpb.TxnRequest.FromString(message)
-            made = nested_ranges.nested(asked)
+            original = etcdserverpb.TxnRequest.FromString(message)
+            made = nested_ranges.nested(original)
             reader = request.range_reader
             message, request = made.SerializeToString(), take_apart(made)
             request.range_reader = reader
-            reply = _Unnested(reply, asked)
+            reply = _Unnested(reply, original)
         self._pending.propose(kind, message, request, reply, caller)
 
 
 class _Unnested:
     """Gives whoever asked the answer to what they asked."""
 
-    def __init__(self, reply: Reply, request: Any) -> None:
+    def __init__(self, reply: Reply, request: etcdserverpb.TxnRequest) -> None:
         self._reply = reply
         self._request = request
 

@@ -48,19 +48,19 @@ class QuorumMonitor:
 
     async def run(self) -> None:
         """Works until cancelled."""
-        led_at, told_at = trio.current_time(), -math.inf
+        led_at, logged_at = trio.current_time(), -math.inf
         while True:
             await trio.sleep(self._election_seconds)
             now = trio.current_time()
             if self._replica.has_leader:
-                if told_at > led_at:
+                if logged_at > led_at:
                     _log.info("there is a leader again", without_seconds=round(now - led_at))
                 led_at = now
-            elif now - led_at >= ELECTION_TIMEOUTS * self._election_seconds and now - told_at >= REPEAT_SECONDS:
-                told_at = now
-                self._tell()
+            elif now - led_at >= ELECTION_TIMEOUTS * self._election_seconds and now - logged_at >= REPEAT_SECONDS:
+                logged_at = now
+                self._log_no_leader()
 
-    def _tell(self) -> None:
+    def _log_no_leader(self) -> None:
         members, own_id = self._replica.applier.membership.members(), self._replica.node.id
         voters = [one for one in members if not one.is_learner]
         missing = [one for one in voters if one.id != own_id and self._connected_since(one.id) is None]

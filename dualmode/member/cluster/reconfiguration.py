@@ -10,11 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.peer.member import Member
 
 #: The share of the leader's log that a learner must have, as in etcd.
 LEARNER_READY_PERCENT: Final = 90
+#: How long a peer must have been connected to count as healthy for a membership change (etcd's `HealthInterval`).
+HEALTHY_AFTER_SECONDS: Final = 5.0
 
 #: Since when (the loop's clock) a member is connected; None when it is not.
 ConnectedSince = Callable[[int], float | None]
@@ -73,11 +75,7 @@ def _majority(count: int) -> int:
 def not_connected(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> list[Member]:
     """The voters that are not there, or not for long enough to be called healthy."""
     voters = [one for one in members if not one.is_learner and one.id != own_id]
-    return [
-        one
-        for one in voters
-        if (since := connected_since(one.id)) is None or now - since < limits.HEALTHY_AFTER_SECONDS
-    ]
+    return [one for one in voters if (since := connected_since(one.id)) is None or now - since < HEALTHY_AFTER_SECONDS]
 
 
 def _connected(voters: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> int:

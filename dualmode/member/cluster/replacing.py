@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final, TypeVar
 
 import trio
 
@@ -23,7 +23,8 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
-from dualmode.member.cluster.joining import replaced_by_hand
+from dualmode.member.cluster.joining import manual_replacement
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
@@ -31,15 +32,17 @@ from dualmode.runtime import log
 
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.5
-_NEED_A_USER: Final = frozenset(
+_AUTH_ERRORS: Final = frozenset(
     one.message for one in (errors.USER_EMPTY, errors.PERMISSION_DENIED, errors.INVALID_AUTH_TOKEN)
 )
-_HEALTHY_WITHIN_SECONDS: Final = 3 * limits.HEALTHY_AFTER_SECONDS
+_HEALTHY_WITHIN_SECONDS: Final = 3 * HEALTHY_AFTER_SECONDS
+
+Response = TypeVar("Response")
 
 
-def check_is_safe(lost: Member, members: Sequence[Member], answering: set[int]) -> None:
+def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int]) -> None:
     """`answering` are the ids of the members that answer, at their own addresses. Raises StartError."""
-    if lost.id in answering:
+    if lost.id in responding:
         raise StartError(
             f"member {lost.id:x} is not lost: it responds at {', '.join(lost.peer_urls)}. Give this member "
             "different URLs, or stop the other one first"
@@ -48,7 +51,7 @@ def check_is_safe(lost: Member, members: Sequence[Member], answering: set[int]) 
         # The new one would have itself promoted, and the cluster another majority.
         raise StartError(
             f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
-            f"{replaced_by_hand(lost.name, lost, is_learner=True)}, without --replace-lost-member"
+            f"{manual_replacement(lost.name, lost, is_learner=True)}, without --replace-lost-member"
         )
     if other := next((one for one in members if one.is_learner), None):
         raise StartError(
@@ -56,15 +59,15 @@ def check_is_safe(lost: Member, members: Sequence[Member], answering: set[int]) 
             "allow one learner by default: promote or remove it first. Nothing was changed"
         )
     voters = [one.id for one in members if not one.is_learner]
-    there, needed = len(answering.intersection(voters)), len(voters) // 2 + 1
-    if there < needed:
+    reachable, needed = len(responding.intersection(voters)), len(voters) // 2 + 1
+    if reachable < needed:
         raise StartError(
-            f"member {lost.id:x} cannot be replaced: only {there} of {len(voters)} voters respond, and {needed} "
+            f"member {lost.id:x} cannot be replaced: only {reachable} of {len(voters)} voters respond, and {needed} "
             "are needed. Start the other members first; if they are permanently lost, see docs/clusters.md"
         )
 
 
-async def when_healthy(change: Callable[[], Awaitable[Any]]) -> Any:
+async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
     """The answer to a change of members. It is asked for again while the cluster says that it is not healthy: members
     count as connected some seconds after they have started, and after a power cut all of them start together. Raises
     CallError."""
@@ -87,29 +90,29 @@ class LostMemberReplacer:
 
     async def replace(self, lost: Member, members: Sequence[Member]) -> JoinedCluster:
         """Gives the cluster with the new member, as which we start. Raises StartError."""
-        check_is_safe(lost, members, await self._answering(members))
-        faults: list[str] = []
+        check_is_safe(lost, members, await self._responding(members))
+        problems: list[str] = []
         for one in members:
             if one.id == lost.id or not one.client_urls:
                 continue
             try:
-                new_id = await self._exchange(lost, one.client_urls[0])
+                new_id = await self._remove_and_add(lost, one.client_urls[0])
             except (CallError, PeerError, OSError) as error:
-                if isinstance(error, CallError) and error.message in _NEED_A_USER:
+                if isinstance(error, CallError) and error.message in _AUTH_ERRORS:
                     raise StartError(
                         f"member {lost.id:x} cannot be replaced automatically: authentication is enabled and this "
                         f"member has no root credentials ({error.message}). As root (--user), run "
-                        f"{replaced_by_hand(lost.name, lost)}"
+                        f"{manual_replacement(lost.name, lost)}"
                     ) from None
-                faults.append(f"{one.client_urls[0]}: {error}")
+                problems.append(f"{one.client_urls[0]}: {error}")
                 continue
             _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{new_id:x}")
             return await self._joined(one, new_id)
         raise StartError(
-            f"member {lost.id:x} cannot be replaced: " + "; ".join(faults or ["no other member has client URLs"])
+            f"member {lost.id:x} cannot be replaced: " + "; ".join(problems or ["no other member has client URLs"])
         )
 
-    async def _answering(self, members: Sequence[Member]) -> set[int]:
+    async def _responding(self, members: Sequence[Member]) -> set[int]:
         found: set[int] = set()
 
         async def ask(member: Member) -> None:
@@ -128,7 +131,7 @@ class LostMemberReplacer:
                 nursery.start_soon(ask, member)
         return found
 
-    async def _exchange(self, lost: Member, url: str) -> int:
+    async def _remove_and_add(self, lost: Member, url: str) -> int:
         """Removes the old one, adds the new one and gives its id. Raises CallError."""
         pb = etcdserverpb
         outcome: list[int | CallError] = []
@@ -147,9 +150,9 @@ class LostMemberReplacer:
             raise outcome[0]
         return outcome[0]
 
-    async def _joined(self, helper: Member, new_id: int) -> JoinedCluster:
+    async def _joined(self, peer: Member, new_id: int) -> JoinedCluster:
         """As the member that has done it knows them."""
-        for url in helper.peer_urls:
+        for url in peer.peer_urls:
             try:
                 cluster_id, members = await self._peers.members(url)
             except PeerError as error:

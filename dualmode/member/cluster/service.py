@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
-from typing import Any, Protocol
+from typing import Protocol
 
 import trio
+from google.protobuf.message import Message
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError
 from dualmode.member.cluster import peer_urls, reconfiguration
-from dualmode.member.cluster.reconfiguration import ConnectedSince
+from dualmode.member.cluster.reconfiguration import HEALTHY_AFTER_SECONDS, ConnectedSince
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import identity
 from dualmode.member.state.cluster import conf_changes
@@ -97,17 +98,17 @@ class ClusterService:
         """Linearizable when asked so. The header carries no revision, as etcd has it for all member calls."""
         request = decode(etcdserverpb.MemberListRequest, message)
         if request.linearizable:
-            self._replica.pending.when_readable(lambda: self._answer_list(call), call)
+            self._replica.pending.when_readable(lambda: self._respond_with_list(call), call)
         else:
-            self._answer_list(call)
+            self._respond_with_list(call)
 
-    def _answer_list(self, call: Reply) -> None:
-        self._answer(call, etcdserverpb.MemberListResponse(members=self._messages()))
+    def _respond_with_list(self, call: Reply) -> None:
+        self._respond(call, etcdserverpb.MemberListResponse(members=self._messages()))
 
-    def _answer(self, call: Reply, answer: Any) -> None:
-        call.reply(self._replica.applier.headers.field(0) + bytes(answer.SerializeToString()))
+    def _respond(self, call: Reply, response: Message) -> None:
+        call.reply(self._replica.applier.headers.field(0) + bytes(response.SerializeToString()))
 
-    def _messages(self) -> list[Any]:
+    def _messages(self) -> list[etcdserverpb.Member]:
         return [member.to_message() for member in self.members]
 
     # --- Changing --------------------------------------------------------------------------------------------
@@ -136,12 +137,12 @@ class ClusterService:
             away: list[str] = []
             new: list[str] = []
             for one in missing:
-                told = f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})"
-                (away if self.connected_since(one.id) is None else new).append(told)
+                text = f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})"
+                (away if self.connected_since(one.id) is None else new).append(text)
             _log.warning(
                 "refused to add or remove a member because the cluster could lose its quorum: start the members "
                 "that are not connected, and retry once all have been connected for "
-                f"{limits.HEALTHY_AFTER_SECONDS:g} s",
+                f"{HEALTHY_AFTER_SECONDS:g} s",
                 error=error.message,
                 not_connected=away,
                 just_connected=new,
@@ -151,8 +152,8 @@ class ClusterService:
     async def _add(self, call: UnaryCall, member: Member) -> None:
         await self._change(conf_changes.add_change(self._next_change_id(), member))
         _log.info("added member", member_id=f"{member.id:x}", peer_urls=list(member.peer_urls))
-        answer = etcdserverpb.MemberAddResponse(member=member.to_message(), members=self._messages())
-        self._answer(call, answer)
+        response = etcdserverpb.MemberAddResponse(member=member.to_message(), members=self._messages())
+        self._respond(call, response)
 
     def member_remove(self, call: UnaryCall, message: bytes) -> None:
         """For ever. Raises MEMBER_NOT_FOUND, NOT_ENOUGH_STARTED, UNHEALTHY."""
@@ -168,7 +169,7 @@ class ClusterService:
 
     async def _remove(self, call: UnaryCall, member_id: int) -> None:
         await self.remove_here(member_id)
-        self._answer(call, etcdserverpb.MemberRemoveResponse(members=self._messages()))
+        self._respond(call, etcdserverpb.MemberRemoveResponse(members=self._messages()))
 
     def member_update(self, call: UnaryCall, message: bytes) -> None:
         """Other peer URLs. Raises MEMBER_NOT_FOUND; BAD_MEMBER_URLS where etcd would write them down as they are."""
@@ -182,7 +183,7 @@ class ClusterService:
 
     async def _update(self, call: UnaryCall, member: Member) -> None:
         await self._change(conf_changes.update_change(self._next_change_id(), member))
-        self._answer(call, etcdserverpb.MemberUpdateResponse(members=self._messages()))
+        self._respond(call, etcdserverpb.MemberUpdateResponse(members=self._messages()))
 
     def member_promote(self, call: UnaryCall, message: bytes) -> None:
         """A learner to a voter, at the leader, wherever it is. Raises MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER,
@@ -193,7 +194,7 @@ class ClusterService:
     async def _promote(self, call: UnaryCall, member_id: int) -> None:
         members = await self.promote_anywhere(member_id, call.metadata.token)
         messages = [member.to_message() for member in members]
-        self._answer(call, etcdserverpb.MemberPromoteResponse(members=messages))
+        self._respond(call, etcdserverpb.MemberPromoteResponse(members=messages))
 
     async def promote_anywhere(self, member_id: int, token: str | None = None) -> list[Member]:
         """Here or at the leader, for whoever has this token. Raises as `member_promote`."""

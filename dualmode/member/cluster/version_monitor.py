@@ -59,9 +59,9 @@ class VersionMonitor:
             with trio.move_on_after(self._downgrade_check_seconds if is_downgraded else limits.VERSION_CHECK_SECONDS):
                 await self._wake.wait()
             if self._replica.is_leader:
-                await self._look()
+                await self._check()
 
-    async def _look(self) -> None:
+    async def _check(self) -> None:
         await self._ask_all()
         applier = self._replica.applier
         decided, target = cluster_version_of(self.versions), applier.downgrade.target_version

@@ -3,12 +3,13 @@ at any of them."""
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
+from dualmode.api import etcdserverpb
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
 from dualmode.runtime import log
 
-_NEXT_STEPS: Final = {
+_MESSAGES: Final = {
     NOSPACE: "alarm raised: requests that need space are refused. Delete keys, compact, then disarm the alarm",
     CORRUPT: (
         "alarm raised: writes are refused because a member's data differs. Replace that member, then disarm the alarm"
@@ -21,14 +22,14 @@ _log = log.get("member")
 
 def log_alarms(alarms: Alarms) -> None:
     """Of those that are raised, and of all changes from now on."""
-    alarms.on_change = _tell
+    alarms.on_change = _log_alarm
     for one in alarms.raised():
-        _tell(one, True)
+        _log_alarm(one, True)
 
 
-def _tell(alarm: Any, is_raised: bool) -> None:
+def _log_alarm(alarm: etcdserverpb.AlarmMember, is_raised: bool) -> None:
     facts = {"alarm": _NAMES.get(alarm.alarm, str(alarm.alarm)), "member_id": f"{alarm.memberID:x}"}
     if is_raised:
-        _log.warning(_NEXT_STEPS.get(alarm.alarm, "alarm raised"), **facts)
+        _log.warning(_MESSAGES.get(alarm.alarm, "alarm raised"), **facts)
     else:
         _log.info("alarm disarmed", **facts)

@@ -9,7 +9,6 @@ from typing import Final
 
 import trio
 
-from dualmode import limits
 from dualmode.errors import NoSpaceError, RpcError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.rpc.calls import Reply
@@ -24,27 +23,29 @@ _log = log.get("maintenance")
 COMPACTION_STEP_SECONDS: Final = 0.002
 #: After a step that only took so long because others had the core, no longer than this: etcd rests as long.
 COMPACTION_LONGEST_PAUSE_SECONDS: Final = 0.01
+#: The pause after a step, as a multiple of the step's duration.
+COMPACTION_PAUSE_FACTOR: Final = 3
 
 _FIRST_ROWS: Final = 100
-_FEWEST_ROWS: Final = 20
+_MIN_ROWS: Final = 20
 
 
 class CompactionPace:
     """Asked for `rows` before each step and told, by `pause_seconds`, what it took."""
 
-    def __init__(self, most_rows: int, pause_seconds: float) -> None:
+    def __init__(self, max_rows: int, pause_seconds: float) -> None:
         """`pause_seconds` is the shortest pause (0: none is needed)."""
-        self._most_rows = most_rows
+        self._max_rows = max_rows
         self._shortest_seconds = pause_seconds
-        self.rows = min(_FIRST_ROWS, most_rows)
+        self.rows = min(_FIRST_ROWS, max_rows)
 
     def pause_seconds(self, step_seconds: float) -> float:
         """After a step that took so long."""
         if step_seconds > 2 * COMPACTION_STEP_SECONDS:
-            self.rows = max(self.rows // 2, min(_FEWEST_ROWS, self._most_rows))
+            self.rows = max(self.rows // 2, min(_MIN_ROWS, self._max_rows))
         elif step_seconds < COMPACTION_STEP_SECONDS:
-            self.rows = min(self.rows + self.rows // 8, self._most_rows)
-        pause = min(step_seconds * limits.COMPACTION_PAUSE_STEPS, COMPACTION_LONGEST_PAUSE_SECONDS)
+            self.rows = min(self.rows + self.rows // 8, self._max_rows)
+        pause = min(step_seconds * COMPACTION_PAUSE_FACTOR, COMPACTION_LONGEST_PAUSE_SECONDS)
         return max(pause, self._shortest_seconds)
 
 

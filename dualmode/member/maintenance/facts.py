@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica import Replica
 from dualmode.status.facts import Versions
 from dualmode.version import ETCD_VERSION, __version__
@@ -17,7 +18,7 @@ def alarm_name(alarm: int) -> str:
     return _ALARM_NAMES.get(alarm, str(alarm))
 
 
-def alarm_text(one: Any) -> str:
+def alarm_text(one: etcdserverpb.AlarmMember) -> str:
     """An AlarmMember as etcd's Status tells it: protobuf's text format, without what is zero."""
     member = f"memberID:{one.memberID} " if one.memberID else ""
     return f"{member}alarm:{alarm_name(one.alarm)} "

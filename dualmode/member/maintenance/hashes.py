@@ -20,7 +20,7 @@ HASH_STEP_SECONDS: Final = 0.002
 HASH_FIRST_ROWS: Final = 64
 HASH_STEP_ROWS: Final = 2048
 #: Hashes computed at once: each keeps a view of the store alive.
-HASHES_AT_ONCE: Final = 2
+MAX_CONCURRENT_HASHES: Final = 2
 
 #: Compaction hashes that are kept, as in etcd.
 KEPT_COMPACTION_HASHES: Final = 10
@@ -85,27 +85,27 @@ def _rows_of(bucket: bytes, revision: int) -> tuple[bytes, bytes]:
 class StepSize:
     """How many rows a step takes: as many as fit its time, since records may have ten bytes or a million."""
 
-    def __init__(self, most_rows: int = HASH_STEP_ROWS) -> None:
-        self._most_rows = most_rows
-        self.rows = min(HASH_FIRST_ROWS, most_rows)
+    def __init__(self, max_rows: int = HASH_STEP_ROWS) -> None:
+        self._max_rows = max_rows
+        self.rows = min(HASH_FIRST_ROWS, max_rows)
 
     def note(self, took_seconds: float) -> None:
         """A step has taken this long."""
         if took_seconds > HASH_STEP_SECONDS:
             self.rows = max(1, self.rows // 2)
         elif took_seconds < HASH_STEP_SECONDS / 4:
-            self.rows = min(self._most_rows, self.rows * 2)
+            self.rows = min(self._max_rows, self.rows * 2)
 
 
 class Hasher:
     """Runs a bounded number of hashes at once; others wait for their turn."""
 
-    def __init__(self, store: Store, most_rows: int = HASH_STEP_ROWS, turn: Turn = trio.lowlevel.checkpoint) -> None:
+    def __init__(self, store: Store, max_rows: int = HASH_STEP_ROWS, turn: Turn = trio.lowlevel.checkpoint) -> None:
         """`turn` is awaited between steps."""
         self._store = store
-        self._most_rows = most_rows
+        self._max_rows = max_rows
         self._turn = turn
-        self._turns = trio.Semaphore(HASHES_AT_ONCE)
+        self._slots = trio.Semaphore(MAX_CONCURRENT_HASHES)
         #: By compacted revision, oldest first.
         self._compaction_hashes: dict[int, StoreHash] = {}
 
@@ -113,7 +113,7 @@ class Hasher:
         """HashKV at a revision (0: now). Raises COMPACTED and FUTURE_REVISION."""
         if (kept := self._compaction_hashes.get(revision)) is not None:
             return kept._replace(current_revision=self._store.revision)
-        async with self._turns:
+        async with self._slots:
             run = self._store.start_hash(revision)
             await self._complete(run)
             return run.result()
@@ -138,13 +138,13 @@ class Hasher:
 
     async def everything(self) -> tuple[int, int]:
         """(the hash of all that this member has stored, the revision of that)."""
-        async with self._turns:
+        async with self._slots:
             run = BucketsRun(self._store.backend.view())
             await self._complete(run)
             return run.crc, run.revision
 
     async def _complete(self, run: Run) -> None:
-        size = StepSize(self._most_rows)
+        size = StepSize(self._max_rows)
         while True:
             began = time.perf_counter()
             if run.step(size.rows):

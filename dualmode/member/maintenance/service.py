@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import trio
+from google.protobuf.message import Message
 
 from dualmode import errors
 from dualmode.api import etcdserverpb, membershippb
@@ -75,9 +76,9 @@ class MaintenanceService:
             Method(_SERVICE, "Downgrade", Kind.UNARY, pb.DowngradeRequest, pb.DowngradeResponse, self.downgrade),
         ]
 
-    def _answer(self, call: UnaryCall, answer: Any) -> None:
+    def _respond(self, call: UnaryCall, response: Message) -> None:
         replica = self._replica
-        call.reply(replica.applier.headers.field(replica.store.revision) + bytes(answer.SerializeToString()))
+        call.reply(replica.applier.headers.field(replica.store.revision) + bytes(response.SerializeToString()))
 
     # --- Status and alarms -------------------------------------------------------------------------------------
 
@@ -89,7 +90,7 @@ class MaintenanceService:
         problems = [] if replica.has_leader else [errors.NO_LEADER.message]
         problems += [alarm_text(one) for one in applier.alarms.raised()]
         member = applier.membership.get(applier.headers.member_id)
-        answer = etcdserverpb.StatusResponse(
+        response = etcdserverpb.StatusResponse(
             version=ETCD_VERSION,
             dbSize=store.total_size,
             dbSizeInUse=store.in_use_size,
@@ -105,7 +106,7 @@ class MaintenanceService:
                 enabled=applier.downgrade.is_enabled, targetVersion=applier.downgrade.target_version
             ),
         )
-        self._answer(call, answer)
+        self._respond(call, response)
 
     def alarm(self, call: UnaryCall, message: bytes) -> None:
         """All of it goes through the log, asking too: who was refused for want of space finds the alarm raised."""
@@ -121,8 +122,8 @@ class MaintenanceService:
 
     async def _hash(self, call: UnaryCall) -> None:
         checksum, revision = await self.hasher.everything()
-        answer = etcdserverpb.HashResponse(hash=checksum)
-        call.reply(self._replica.applier.headers.field(revision) + bytes(answer.SerializeToString()))
+        response = etcdserverpb.HashResponse(hash=checksum)
+        call.reply(self._replica.applier.headers.field(revision) + bytes(response.SerializeToString()))
 
     def hash_kv(self, call: UnaryCall, message: bytes) -> None:
         """The hash over all revisions up to one of this member, equal on every member (etcd `HashByRev`)."""
@@ -135,10 +136,10 @@ class MaintenanceService:
 
     async def _hash_kv(self, call: UnaryCall, revision: int) -> None:
         checksum, compact_revision, current = await self.hasher.by_revision(revision)
-        answer = etcdserverpb.HashKVResponse(
+        response = etcdserverpb.HashKVResponse(
             hash=checksum, compact_revision=compact_revision, hash_revision=revision if revision > 0 else current
         )
-        call.reply(self._replica.applier.headers.field(current) + bytes(answer.SerializeToString()))
+        call.reply(self._replica.applier.headers.field(current) + bytes(response.SerializeToString()))
 
     # --- Defragmentation ---------------------------------------------------------------------------------------
 
@@ -227,8 +228,8 @@ class MaintenanceService:
             downgrade.check_target(target, version, state.is_enabled)
             if action == _ENABLE:
                 await self._set_downgrade(True, f"{target[0]}.{target[1]}.0")
-        answer = etcdserverpb.DowngradeResponse(version=downgrade.short_version(version or ""))
-        self._answer(call, answer)
+        response = etcdserverpb.DowngradeResponse(version=downgrade.short_version(version or ""))
+        self._respond(call, response)
 
     async def _set_downgrade(self, is_enabled: bool, target_version: str) -> None:
         request = membershippb.DowngradeInfoSetRequest(enabled=is_enabled, ver=target_version)

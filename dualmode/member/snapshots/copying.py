@@ -18,7 +18,7 @@ from dualmode.config.option import Mode
 from dualmode.errors import StorageError
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
-from dualmode.member.snapshots.restoring import Tell, check_is_free, made_or_removed
+from dualmode.member.snapshots.restoring import ProgressCallback, check_is_unused, creating_member_dir
 from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory
@@ -41,15 +41,19 @@ class Copied:
 
 
 def copy_member(
-    member_dir: Path, wal_dir: Path, target: Path, target_wal_dir: Path | None = None, tell: Tell = lambda *_: None
+    member_dir: Path,
+    wal_dir: Path,
+    target: Path,
+    target_wal_dir: Path | None = None,
+    progress: ProgressCallback = lambda *_: None,
 ) -> Copied:
     """The caller keeps others from `member_dir`. Raises StartError when `target` is taken, StorageError for what is
     damaged or a disk that is full; nothing is left in `target` then."""
     new_wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
-    check_is_free(target, new_wal_dir)
-    with made_or_removed(target, new_wal_dir) as new_member_dir:
+    check_is_unused(target, new_wal_dir)
+    with creating_member_dir(target, new_wal_dir) as new_member_dir:
         old_log = new_member_dir / "wal.copied"
-        opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, tell, alone_at=_PEER_URLS)
+        opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, progress, alone_at=_PEER_URLS)
         try:
             _begin_log(new_wal_dir, opened)
             waiting = opened.raft_storage.last_index() - opened.store.applied_index
@@ -64,7 +68,7 @@ def open_copy(
     wal_dir: Path,
     target: Path,
     target_wal_dir: Path,
-    tell: Tell,
+    progress: ProgressCallback,
     alone_at: tuple[str, ...] | None = None,
 ) -> OpenMember:
     """Copy a stopped member's store into `target` and its log to `target_wal_dir`, and open the copy.
@@ -75,10 +79,10 @@ def open_copy(
     if not segments:
         raise StorageError(f"there is no write-ahead log in {wal_dir}: specify --wal-dir if it is stored elsewhere")
     try:
-        tell("copying the store", None)
+        progress("copying the store", None)
         for directory in store_directories.in_use_or_waiting(member_dir):
             copy_files([path for path in directory.iterdir() if path.is_file()], target / directory.name)
-        tell("copying the write-ahead log", None)
+        progress("copying the write-ahead log", None)
         copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
         raise StorageError(f"cannot copy {member_dir}: {error}") from error

@@ -24,7 +24,7 @@ from dualmode.member.lease.lessor import Lessor, minimum_ttl_seconds
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.snapshots.copying import open_copy
-from dualmode.member.snapshots.restoring import Tell, check_file
+from dualmode.member.snapshots.restoring import ProgressCallback, check_file
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.applier import Applier
@@ -56,7 +56,7 @@ class Exported:
     unconfirmed_entries: int
 
 
-def export_member(member_dir: Path, wal_dir: Path, target: Path, tell: Tell) -> Exported:
+def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: ProgressCallback) -> Exported:
     """Write the member's data to the snapshot file `target`, which appears only once it is complete.
 
     The caller must hold the lock of `member_dir`. Raises StartError for an unusable `target`, and StorageError if the
@@ -67,13 +67,13 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, tell: Tell) -> 
     try:
         with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:
             file = Path(scratch, "snapshot")
-            opened = open_copy(member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), tell)
+            opened = open_copy(member_dir, wal_dir, Path(scratch), Path(scratch, "wal"), progress)
             try:
                 applied, last = opened.store.applied_index, opened.raft_storage.last_index()
                 is_sole_voter = opened.conf_state.voters == (opened.member_id,)
                 committed = last if is_sole_voter else max(applied, opened.raft_storage.initial_state()[0].commit)
-                _apply_log(opened, tell)
-                _write_snapshot(opened, file, tell)
+                _apply_log(opened, progress)
+                _write_snapshot(opened, file, progress)
                 state = opened.store.state
             finally:
                 opened.close()
@@ -84,7 +84,7 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, tell: Tell) -> 
     return Exported(state.revision, state.record_count, last - applied, last - committed)
 
 
-def _apply_log(opened: OpenMember, tell: Tell) -> None:
+def _apply_log(opened: OpenMember, progress: ProgressCallback) -> None:
     """Apply the requests that the store lacks. Membership changes are skipped, since a restore discards the members."""
     store, log = opened.store, opened.raft_storage
     lessor = Lessor(minimum_ttl_seconds(_ELECTION_TIMEOUT_SECONDS), None)
@@ -98,7 +98,7 @@ def _apply_log(opened: OpenMember, tell: Tell) -> None:
         make_management(store, AuthSettings(), time.monotonic),
     )
     first, end = store.applied_index + 1, log.last_index() + 1
-    tell("applying the write-ahead log", None)
+    progress("applying the write-ahead log", None)
     for index in range(first, end, _BATCH_ENTRIES):
         entries = log.entries(index, min(index + _BATCH_ENTRIES, end))
         store.begin_pass()
@@ -107,19 +107,19 @@ def _apply_log(opened: OpenMember, tell: Tell) -> None:
                 decoded = requests.decode(entry.data)
                 applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
         store.end_pass(entries[-1].index, entries[-1].term)
-        tell("applying the write-ahead log", store.applied_index - first + 1)
+        progress("applying the write-ahead log", store.applied_index - first + 1)
 
 
-def _write_snapshot(opened: OpenMember, path: Path, tell: Tell) -> None:
+def _write_snapshot(opened: OpenMember, path: Path, progress: ProgressCallback) -> None:
     """Write and sync the database and its SHA-256, then check the file."""
-    tell("writing the snapshot", None)
+    progress("writing the snapshot", None)
     path.touch(mode=0o600)
     view = opened.backend.view(rows.RECORDS)
     try:
         with path.open("r+b") as file:
             dump = Dump(view, encode_conf_state(opened.conf_state))
             for _ in dump.write(Writer(file)):
-                tell("writing the snapshot", dump.records_written)
+                progress("writing the snapshot", dump.records_written)
             file.seek(0)
             file.write(hashlib.file_digest(file, "sha256").digest())
             file.flush()
@@ -127,4 +127,4 @@ def _write_snapshot(opened: OpenMember, path: Path, tell: Tell) -> None:
     finally:
         view.close()
     with open_mapped(path) as mapped:
-        check_file(mapped, tell)
+        check_file(mapped, progress)

@@ -15,7 +15,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import IO, Any, Final
+from typing import IO, Final
 
 import trio
 
@@ -30,12 +30,13 @@ from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.disk_space import free_bytes
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.view import View
 
 #: How long it lets go for; the loop gets at least a third of the time even when it is busy.
 SNAPSHOT_PAUSE_SECONDS: Final = 0.0002
 
 
-def breathe() -> None:
+def pause() -> None:
     """Lets the loop have the interpreter for a moment, when called in a thread. Raises Cancelled there when nobody
     waits for the thread any more."""
     if _is_in_thread():
@@ -60,15 +61,15 @@ class SnapshotFiles:
         directory: Path,
         run_blocking: RunBlocking,
         reserve_bytes: int = limits.FREE_SPACE_BYTES,
-        breathe: Callable[[], None] = breathe,
+        pause: Callable[[], None] = pause,
     ) -> None:
         """So much room is left on the disk. `breathe` is called every few hundred rows."""
         self._store = store
         self._directory = directory
         self._run_blocking = run_blocking
         self._reserve_bytes = reserve_bytes
-        self._breathe = breathe
-        self._making = trio.Lock()
+        self._pause = pause
+        self._lock = trio.Lock()
         #: How long the files took, those of `snapshots/service.py` too.
         self.seconds = Histogram(exponential_buckets(0.01, 2, 17))
 
@@ -78,8 +79,8 @@ class SnapshotFiles:
         """The file, which `stack` closes, at its beginning, and its size in bytes. It is of the store as it is at the
         moment when `conf_state` is asked. `readable_by` is as `dump` has it. Raises `StorageError`, which for a disk
         without room is a `NoSpaceError`."""
-        async with self._making:
-            self._check_room()
+        async with self._lock:
+            self._check_free_space()
             began = time.monotonic()
             made = await self._make(stack, conf_state(), readable_by)
             self.seconds.observe(time.monotonic() - began)
@@ -93,13 +94,13 @@ class SnapshotFiles:
         try:
             file = tempfile.TemporaryFile(dir=self._directory, buffering=limits.SNAPSHOT_READ_BYTES)  # noqa: SIM115
             stack.enter_context(file)
-            return file, await self._run_blocking(_write, view, encoded, file, self._breathe, readable_by)
+            return file, await self._run_blocking(_write, view, encoded, file, self._pause, readable_by)
         except OSError as error:
             raise StorageError(f"cannot create a snapshot in {self._directory}: {error.strerror}") from error
         finally:
             view.close()
 
-    def _check_room(self) -> None:
+    def _check_free_space(self) -> None:
         """The file must not take the room that the log and the store need to go on."""
         try:
             free = free_bytes(os.statvfs(self._directory))
@@ -111,10 +112,10 @@ class SnapshotFiles:
 
 
 def _write(
-    view: Any, conf_state: bytes, file: IO[bytes], breathe: Callable[[], None], readable_by: tuple[int, int] | None
+    view: View, conf_state: bytes, file: IO[bytes], pause: Callable[[], None], readable_by: tuple[int, int] | None
 ) -> int:
     """Runs in a thread. Ends early, by raising Cancelled, when nobody wants it any more."""
-    dump(view, conf_state, Writer(file), breathe, readable_by)
+    dump(view, conf_state, Writer(file), pause, readable_by)
     size = file.seek(0, 2)
     file.seek(0)
     return size

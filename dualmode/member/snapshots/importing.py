@@ -22,7 +22,13 @@ from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.open_member import Bootstrap, OpenMember, open_member
 from dualmode.member.snapshots.conf_state import decode_conf_state
 from dualmode.member.snapshots.copying import copy_files
-from dualmode.member.snapshots.restoring import Tell, check_file, check_is_free, made_or_removed, write_records
+from dualmode.member.snapshots.restoring import (
+    ProgressCallback,
+    check_file,
+    check_is_unused,
+    creating_member_dir,
+    write_records,
+)
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.codec import conf_state_of
@@ -55,7 +61,7 @@ def import_data_dir(
     target: Path,
     source_wal_dir: Path | None = None,
     target_wal_dir: Path | None = None,
-    tell: Tell = lambda doing, count: None,
+    progress: ProgressCallback = lambda stage, count: None,
 ) -> Imported:
     """Raises StartError for directories that are not as they should be, StorageError for what is damaged or in use;
     nothing is left in `target` then, and `source` is never changed."""
@@ -64,15 +70,15 @@ def import_data_dir(
     wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
     if not (snap_dir / "db").is_file():
         raise StartError(f"{source} is not an etcd data dir: there is no database file {snap_dir / 'db'}")
-    check_is_free(target, wal_dir)
+    check_is_unused(target, wal_dir)
     with open_mapped(snap_dir / "db", lock=True) as mapped:
-        check_file(mapped, tell)
-        with made_or_removed(target, wal_dir) as member_dir:
+        check_file(mapped, progress)
+        with creating_member_dir(target, wal_dir) as member_dir:
             index = EtcdMeta.read(mapped.bbolt).consistent_index
             base = find_base(snap_dir, old_wal_dir, index)
-            records = write_records(mapped, member_dir, "importing records", tell)
+            records = write_records(mapped, member_dir, "importing records", progress)
             loaded = _make_store(mapped, store_directories.current(member_dir), records, base)
-            tell("copying the write-ahead log", None)
+            progress("copying the write-ahead log", None)
             _copy_log(old_wal_dir, wal_dir, base.index)
             # There is a log, so nothing of a bootstrap is looked at.
             opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""))

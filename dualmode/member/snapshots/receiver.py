@@ -8,7 +8,7 @@ crash finishes what it says (`member.replica.places`).
 from __future__ import annotations
 
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, TypeVar
@@ -59,7 +59,7 @@ class SnapshotReceiver:
         self._store_guard = store_guard
         self._reload = reload
         #: Stores that were replaced, and are not closed yet.
-        self._former: list[Backend] = []
+        self._replaced: list[Backend] = []
         self._wake = WakeUp()
         #: Held while a store is filled: a leader that gives up, and the next one, may send at the same time.
         self._loading = trio.Lock()
@@ -71,16 +71,16 @@ class SnapshotReceiver:
         try:
             while True:
                 await self._wake.wait()
-                await self._drop_former()
+                await self._close_replaced()
         finally:
             with trio.CancelScope(shield=True):
-                await self._drop_former()
+                await self._close_replaced()
 
-    async def _drop_former(self) -> None:
-        if self._former:
+    async def _close_replaced(self) -> None:
+        if self._replaced:
             async with self._store_guard:
-                while self._former:
-                    await self._run_blocking(_retire, self._former.pop(0))
+                while self._replaced:
+                    await self._run_blocking(_close_and_delete, self._replaced.pop(0))
 
     async def receive(self, message: Message, file: Path) -> None:
         """The database of a snapshot has arrived. Raises `StorageError` when it cannot be used; the file is gone
@@ -92,7 +92,7 @@ class SnapshotReceiver:
                 await self._load(snapshot, file)
         finally:
             with trio.CancelScope(shield=True):
-                await self._run_blocking(_forget, file)
+                await self._run_blocking(_delete_file, file)
         self._replica.peer_messages.receive(message)
 
     async def _load(self, snapshot: Snapshot, file: Path) -> None:
@@ -117,7 +117,7 @@ class SnapshotReceiver:
         finally:
             self.is_installing = False
 
-    async def _when_there_is_room(self, function: Callable[..., Result], *arguments: object) -> Result:
+    async def _retry_until_space(self, function: Callable[..., Result], *arguments: object) -> Result:
         """The log says that this is the store in use, so a full disk is waited for."""
         while True:
             try:
@@ -134,23 +134,23 @@ class SnapshotReceiver:
         metadata = snapshot.metadata
         await self._log_writer.install(ready, snapshot)
         store = self._replica.store
-        former = store.backend
-        directory = await self._when_there_is_room(store_directories.take, self._member_dir, metadata.index)
-        store.replace_backend(await self._when_there_is_room(Backend.open, directory))
-        self._former.append(former)
+        replaced = store.backend
+        directory = await self._retry_until_space(store_directories.take, self._member_dir, metadata.index)
+        store.replace_backend(await self._retry_until_space(Backend.open, directory))
+        self._replaced.append(replaced)
         self._wake.set()
         self._reload(LogSnapshot(metadata.index, metadata.term, metadata.conf_state))
         self._replica.applying.installed(metadata.conf_state)
         _log.info("applied snapshot", snapshot_index=metadata.index, revision=store.revision)
 
 
-def _retire(former: Backend) -> None:
+def _close_and_delete(replaced: Backend) -> None:
     """Who still reads in it keeps it alive as long as that takes; its folder is of no use to anyone else."""
     try:
-        former.close()
+        replaced.close()
     except NoSpaceError:
         _log.debug("no disk space to flush a replaced store, which is being deleted anyway")
-    shutil.rmtree(former.directory, ignore_errors=True)
+    shutil.rmtree(replaced.directory, ignore_errors=True)
 
 
 def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
@@ -201,11 +201,11 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
             backend.close()
 
 
-def _write_members(store: Store, snapshot: Snapshot, items: Callable[[bytes], object]) -> None:
+def _write_members(store: Store, snapshot: Snapshot, items: Callable[[bytes], Iterable[tuple[bytes, bytes]]]) -> None:
     """From the JSON of the v2 store, which is right in every release that sends it; from the database without one."""
     if not snapshot.data:
         for bucket in (b"members", b"members_removed"):
-            for key, value in items(bucket):  # type: ignore[attr-defined]
+            for key, value in items(bucket):
                 store.bucket_put(bucket, key, value)
         _keep_learners(Membership(store), snapshot)
         return
@@ -227,5 +227,5 @@ def _keep_learners(membership: Membership, snapshot: Snapshot) -> None:
             membership.put(replace(member, is_learner=True, is_promotable=False))
 
 
-def _forget(file: Path) -> None:
+def _delete_file(file: Path) -> None:
     file.unlink(missing_ok=True)

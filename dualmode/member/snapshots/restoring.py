@@ -20,7 +20,7 @@ from pathlib import Path
 from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
-from dualmode.member.cluster import own_urls
+from dualmode.member.cluster import advertised_urls
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.data_dir_record import new_record, write_record
 from dualmode.member.replica.log_snapshot import LogSnapshot
@@ -34,12 +34,12 @@ from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
 from dualmode.storage.bbolt.load import Loaded, load
-from dualmode.storage.bbolt.record_tables import RunTables, write_at_once
+from dualmode.storage.bbolt.record_tables import RunTables, write_in_parallel
 from dualmode.storage.mvcc.store import Store
 from dualmode.version import ETCD_VERSION
 
 #: Hears what is being done, and how far it has come (None: it begins).
-Tell = Callable[[str, int | None], None]
+ProgressCallback = Callable[[str, int | None], None]
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,19 +56,19 @@ class RestorePlan:
     bump_revision: int = 0
 
 
-def restore_snapshot(source: Path, plan: RestorePlan, tell: Tell = lambda doing, count: None) -> Loaded:
+def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback = lambda stage, count: None) -> Loaded:
     """Raises StartError for a plan that cannot be followed, StorageError for a file that is damaged or a disk that is
     full; nothing is left behind then."""
     check_members(plan)
     wal_dir = plan.wal_dir or plan.data_dir / Mode.MEMBER / "wal"
-    check_is_free(plan.data_dir, wal_dir)
+    check_is_unused(plan.data_dir, wal_dir)
     with open_mapped(source) as mapped:
         if not plan.skip_hash_check:
-            tell("verifying the hash", None)
+            progress("verifying the hash", None)
             mapped.check_hash()
-        check_file(mapped, tell)
-        with made_or_removed(plan.data_dir, wal_dir) as member_dir:
-            records = write_records(mapped, member_dir, "restoring records", tell)
+        check_file(mapped, progress)
+        with creating_member_dir(plan.data_dir, wal_dir) as member_dir:
+            records = write_records(mapped, member_dir, "restoring records", progress)
             members = {name: tuple(urls) for name, urls in plan.initial_cluster.items()}
             opened = open_member(member_dir, wal_dir, Bootstrap(plan.name, members, plan.cluster_token))
             try:
@@ -82,9 +82,9 @@ def restore_snapshot(source: Path, plan: RestorePlan, tell: Tell = lambda doing,
 def check_members(plan: RestorePlan) -> None:
     """That the member is one of its cluster, with the URLs that it advertises, and no two members have one URL: they
     would be one to Raft, which counts both. Raises StartError in etcd's words."""
-    ours = own_urls.listed_for(plan.name, plan.initial_cluster)
-    if fault := own_urls.difference(plan.name, ours, plan.advertise_peer_urls):
-        raise StartError(fault)
+    listed = advertised_urls.listed_for(plan.name, plan.initial_cluster)
+    if problem := advertised_urls.difference(plan.name, listed, plan.advertise_peer_urls):
+        raise StartError(problem)
     owners: dict[str, str] = {}
     for name, urls in plan.initial_cluster.items():
         for url in urls:
@@ -92,7 +92,7 @@ def check_members(plan: RestorePlan) -> None:
                 raise StartError(f"initial cluster has duplicate url: {url} is given to both {owners[url]} and {name}")
 
 
-def check_is_free(data_dir: Path, wal_dir: Path) -> None:
+def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
     """That nothing would be written over. Raises StartError in etcd's words."""
     try:
         is_empty = not os.listdir(data_dir)
@@ -106,17 +106,17 @@ def check_is_free(data_dir: Path, wal_dir: Path) -> None:
         raise StartError(f'wal-dir "{wal_dir}" exists')
 
 
-def check_file(mapped: MappedFile, tell: Tell) -> None:
+def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
     """That the whole file is as bbolt writes one. Raises StorageError."""
-    tell("checking the file", None)
+    progress("checking the file", None)
     try:
-        check(mapped.bbolt, lambda count: tell("checking the file", count))
+        check(mapped.bbolt, lambda count: progress("checking the file", count))
     except StorageError as error:
         raise StorageError(f"snapshot file integrity check failed: {mapped.path}: {error}") from None
 
 
 @contextmanager
-def made_or_removed(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
+def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
     """Makes the member's directory and, at the end, its mark; when something fails, what was made is removed."""
     made = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
     member_dir = data_dir / Mode.MEMBER
@@ -134,12 +134,12 @@ def made_or_removed(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
         raise
 
 
-def write_records(mapped: MappedFile, member_dir: Path, doing: str, tell: Tell) -> list[RunTables]:
+def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: ProgressCallback) -> list[RunTables]:
     """Most of the work, for the folder of a store that is not opened yet. Raises StorageError."""
-    tell(doing, None)
+    progress(stage, None)
     store_dir = store_directories.current(member_dir)
     store_dir.mkdir(mode=0o700)
-    return write_at_once(mapped, store_dir, lambda count: tell(doing, count))
+    return write_in_parallel(mapped, store_dir, lambda count: progress(stage, count))
 
 
 def _fill(opened: OpenMember, mapped: MappedFile, records: list[RunTables], bump_revision: int) -> Loaded:

@@ -39,8 +39,8 @@ class FileSource:
 
     async def chunks(self) -> AsyncIterator[bytes]:
         """All of it, once."""
-        while piece := await self._run_blocking(self._file.read, limits.SNAPSHOT_READ_BYTES):
-            yield piece
+        while chunk := await self._run_blocking(self._file.read, limits.SNAPSHOT_READ_BYTES):
+            yield chunk
 
     def close(self) -> None:
         self._stack.close()

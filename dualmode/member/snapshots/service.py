@@ -6,8 +6,9 @@ every millisecond or so, for the member's other clients.
 
 from __future__ import annotations
 
+import hashlib
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 import trio
@@ -17,22 +18,78 @@ from dualmode.errors import Code, RpcError, StorageError
 from dualmode.member.replica.environment import RunBlocking
 from dualmode.member.replica.replica import Replica
 from dualmode.member.snapshots.conf_state import encode_conf_state
-from dualmode.member.snapshots.file import breathe
-from dualmode.member.snapshots.pieces import SnapshotPieces
+from dualmode.member.snapshots.file import pause
 from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.rpc.grpc import framing
 from dualmode.runtime import log
 from dualmode.runtime.varints import varint
-from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE
-from dualmode.storage.bbolt.writer import MiscountError
+from dualmode.storage.bbolt.dump import OLDEST_RESTORING_RELEASE, Dump
+from dualmode.storage.bbolt.writer import PAGE_BYTES, MiscountError, Writer
 from dualmode.storage.mvcc import rows
+from dualmode.storage.view import View
 
 #: One message of a snapshot stream, as etcd has it.
 SNAPSHOT_BLOB_BYTES: Final = 32 * 1024
 
 _log = log.get("snapshot")
 _SERVICE: Final = "etcdserverpb.Maintenance"
+
+
+class SnapshotChunks:
+    """One snapshot. All of it is work for a thread, and `breathe` is called every few hundred rows. `spare_pages` are
+    added to those that the store seems to need. Raises `StorageError`, as `dump` does."""
+
+    def __init__(
+        self,
+        view: View,
+        conf_state: bytes,
+        readable_by: tuple[int, int] | None,
+        pause: Callable[[], None] = lambda: None,
+        spare_pages: int = 0,
+    ) -> None:
+        self._dump = Dump(view, conf_state, readable_by)
+        self._pause = pause
+        self._page_count = self._dump.page_count(pause) + spare_pages
+        self._digest = hashlib.sha256()
+        self._made = self._make()
+        self.size_bytes = self._page_count * PAGE_BYTES
+        #: Of these, what was not taken yet.
+        self.left_bytes = self.size_bytes
+
+    def take(self) -> bytes:
+        """The next piece, b"" behind the last one."""
+        chunk = next(self._made, b"")
+        self._digest.update(chunk)
+        self.left_bytes -= len(chunk)
+        return chunk
+
+    def digest(self) -> bytes:
+        """The SHA-256 of what was taken."""
+        return self._digest.digest()
+
+    def _make(self) -> Iterator[bytes]:
+        ready = _ChunkSink()
+        for _ in self._dump.write(Writer(ready, page_count=self._page_count)):
+            if ready.chunks:
+                yield from ready.chunks
+                ready.chunks.clear()
+            else:
+                self._pause()
+        yield from ready.chunks
+
+
+class _ChunkSink:
+    """What the writer takes for its file."""
+
+    def __init__(self) -> None:
+        self.chunks: list[bytes] = []
+
+    def write(self, data: bytes, /) -> None:
+        self.chunks.append(data)
+
+    def seek(self, offset: int, /) -> None:
+        raise AssertionError(f"cannot seek to {offset}: a file of known size is written sequentially")
 
 
 class SnapshotService:
@@ -52,7 +109,7 @@ class SnapshotService:
         #: Pages that the store had and did not count when a snapshot failed for it; the next one has room for them.
         self._uncounted_pages = uncounted_pages
         #: Whose turn it is to make a piece: several threads at Python's work would leave the loop little of it.
-        self._turn = trio.Lock()
+        self._lock = trio.Lock()
 
     def methods(self) -> list[Method]:
         """What the method table takes."""
@@ -71,11 +128,11 @@ class SnapshotService:
         conf_state = encode_conf_state(self._replica.conf_state)
         view = self._replica.store.backend.view(rows.RECORDS)
         try:
-            pieces = await self._in_turn(
-                SnapshotPieces, view, conf_state, OLDEST_RESTORING_RELEASE, breathe, self._uncounted_pages
+            chunks = await self._run_exclusively(
+                SnapshotChunks, view, conf_state, OLDEST_RESTORING_RELEASE, pause, self._uncounted_pages
             )
-            _log.info("sending database snapshot to client", total_bytes=pieces.size_bytes)
-            await self._send(stream, pieces)
+            _log.info("sending database snapshot to client", total_bytes=chunks.size_bytes)
+            await self._send(stream, chunks)
         except StorageError as error:
             if isinstance(error, MiscountError):
                 self._uncounted_pages += error.pages
@@ -87,33 +144,33 @@ class SnapshotService:
         self._observe_seconds(took_seconds)
         _log.info(
             "successfully sent database snapshot to client",
-            total_bytes=pieces.size_bytes,
+            total_bytes=chunks.size_bytes,
             took=f"{took_seconds:.3f}s",
         )
 
-    async def _in_turn(self, function: Callable[..., Any], *arguments: Any) -> Any:
-        async with self._turn:
+    async def _run_exclusively(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        async with self._lock:
             return await self._run_blocking(function, *arguments)
 
-    async def _send(self, stream: ServerStream, pieces: SnapshotPieces) -> None:
+    async def _send(self, stream: ServerStream, chunks: SnapshotChunks) -> None:
         """What is queued leaves while the next piece is made."""
         version = self._replica.applier.membership.storage_version or ""
         encoded_version = etcdserverpb.SnapshotResponse(version=version).SerializeToString()
-        while pieces.left_bytes:
-            data, count = await self._in_turn(_next_frames, pieces, encoded_version)
+        while chunks.left_bytes:
+            data, count = await self._run_exclusively(_next_frames, chunks, encoded_version)
             await stream.wait_for_room()
             stream.send_frames(data, count)
-        answer = etcdserverpb.SnapshotResponse(blob=pieces.digest(), version=version)
-        await stream.send(answer.SerializeToString())
+        response = etcdserverpb.SnapshotResponse(blob=chunks.digest(), version=version)
+        await stream.send(response.SerializeToString())
 
 
-def _next_frames(pieces: SnapshotPieces, version: bytes) -> tuple[bytes, int]:
+def _next_frames(chunks: SnapshotChunks, version: bytes) -> tuple[bytes, int]:
     """Messages with the blobs of the next piece, framed, and how many they are."""
-    left_bytes = pieces.left_bytes
-    piece = memoryview(pieces.take())
+    left_bytes = chunks.left_bytes
+    chunk = memoryview(chunks.take())
     parts: list[bytes | memoryview] = []
-    for start in range(0, len(piece), SNAPSHOT_BLOB_BYTES):
-        blob = piece[start : start + SNAPSHOT_BLOB_BYTES]
+    for start in range(0, len(chunk), SNAPSHOT_BLOB_BYTES):
+        blob = chunk[start : start + SNAPSHOT_BLOB_BYTES]
         left_bytes -= len(blob)
         head = (b"\x10" + varint(left_bytes) if left_bytes else b"") + b"\x1a" + varint(len(blob))
         parts += (framing.prefix(len(head) + len(blob) + len(version)), head, blob, version)

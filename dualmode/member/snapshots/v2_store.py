@@ -31,8 +31,8 @@ class ClusterState:
 def encode(members: Iterable[Member], removed: Iterable[int], version: str | None, index: int) -> bytes:
     """The JSON as of a log index."""
     cluster: dict[str, Any] = {
-        "members": _folder("/0/members", {f"{one.id:x}": _member_node(one) for one in members}),
-        "removed_members": _folder(
+        "members": _directory("/0/members", {f"{one.id:x}": _member_node(one) for one in members}),
+        "removed_members": _directory(
             "/0/removed_members", {f"{one:x}": _leaf(f"/0/removed_members/{one:x}", "") for one in removed}
         ),
     }
@@ -40,7 +40,7 @@ def encode(members: Iterable[Member], removed: Iterable[int], version: str | Non
         cluster["version"] = _leaf("/0/version", version)
     queue = {"Events": [None] * _EVENTS, "Size": 0, "Front": 0, "Back": 0, "Capacity": _EVENTS}
     store = {
-        "Root": _folder("/", {"0": _folder("/0", cluster), "1": _folder("/1", {})}),
+        "Root": _directory("/", {"0": _directory("/0", cluster), "1": _directory("/1", {})}),
         "WatcherHub": {"EventHistory": {"Queue": queue, "StartIndex": 0, "LastIndex": 0}},
         "CurrentIndex": index,
         "Stats": {},
@@ -53,7 +53,7 @@ def _node(path: str) -> dict[str, Any]:
     return {"Path": path, "CreatedIndex": 0, "ModifiedIndex": 0, "ExpireTime": _NEVER, "Value": ""}
 
 
-def _folder(path: str, children: dict[str, Any]) -> dict[str, Any]:
+def _directory(path: str, children: dict[str, Any]) -> dict[str, Any]:
     return _node(path) | {"Children": children}
 
 
@@ -72,7 +72,7 @@ def _member_node(member: Member) -> dict[str, Any]:
         if member.client_urls:
             attributes["clientURLs"] = list(member.client_urls)
         children["attributes"] = _leaf(f"{path}/attributes", json.dumps(attributes, separators=(",", ":")))
-    return _folder(path, children)
+    return _directory(path, children)
 
 
 def decode(data: bytes) -> ClusterState:

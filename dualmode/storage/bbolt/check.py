@@ -12,7 +12,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaf_reader import LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 
 #: Buckets within each other in a bbolt file; etcd's do not nest at all.
@@ -20,10 +20,10 @@ BBOLT_BUCKET_DEPTH: Final = 64
 
 _IN_USE, _FREE = 1, 2
 #: Told after so many, so that the telling costs nothing.
-_TOLD_ELEMENTS: Final = 4096
+_PROGRESS_ELEMENTS: Final = 4096
 
 
-def check(file: BboltFile, told: Callable[[int], None] = lambda elements: None) -> None:
+def check(file: BboltFile, progress: Callable[[int], None] = lambda elements: None) -> None:
     """Walks the whole file. Raises `StorageError` with the number of the first page that is wrong.
 
     `told` hears now and then how many elements were looked at.
@@ -32,25 +32,25 @@ def check(file: BboltFile, told: Callable[[int], None] = lambda elements: None) 
     seen[0] = seen[1] = _IN_USE
     if file.meta.freelist != pages.NO_FREELIST:
         _take_freelist(file, seen)
-    _check_buckets(file, seen, told)
+    _check_buckets(file, seen, progress)
     if file.meta.freelist != pages.NO_FREELIST:
         unreached = seen.find(0)
         if unreached >= 0:
             raise StorageError(f"page {unreached}: unreachable unfreed")
 
 
-def _check_buckets(file: BboltFile, seen: bytearray, told: Callable[[int], None]) -> None:
+def _check_buckets(file: BboltFile, seen: bytearray, progress: Callable[[int], None]) -> None:
     count = 0
 
-    def buckets_in(leaves: Iterator[LeafPlace], is_top: bool = False) -> Iterator[tuple[int, int]]:
+    def buckets_in(leaves: Iterator[LeafLocation], is_top: bool = False) -> Iterator[tuple[int, int]]:
         """Where the values of the buckets among their elements are (start, size)."""
         nonlocal count
-        for place in leaves:
-            leaf = read_leaf(file.data, place)
-            if count // _TOLD_ELEMENTS != (count := count + place.element_count) // _TOLD_ELEMENTS:
-                told(count)
+        for location in leaves:
+            leaf = read_leaf(file.data, location)
+            if count // _PROGRESS_ELEMENTS != (count := count + location.element_count) // _PROGRESS_ELEMENTS:
+                progress(count)
             if is_top and not all(leaf.flags):
-                raise StorageError(f"page {place.page}: a top-level item is not a bucket")
+                raise StorageError(f"page {location.page}: a top-level item is not a bucket")
             if pages.IS_BUCKET in leaf.flags:
                 yield from [(start, length) for flags, _, start, length in leaf.elements() if flags]
 

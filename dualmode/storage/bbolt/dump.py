@@ -12,16 +12,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final
 
-from dualmode import limits
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.tree import BucketWriter
-from dualmode.storage.bbolt.writer import Writer, most_pages
+from dualmode.storage.bbolt.writer import SNAPSHOT_WRITE_BYTES, Writer, max_pages
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 
 #: Rows that the snapshot's thread takes before it lets the loop have the interpreter: about 1 ms.
-SNAPSHOT_PIECE_ROWS: Final = 512
+SNAPSHOT_CHUNK_ROWS: Final = 512
 
 #: Snapshots for operators declare at most this version, so that etcd 3.5 and every later release can restore them.
 OLDEST_RESTORING_RELEASE: Final = (3, 5)
@@ -40,7 +39,7 @@ def dump(
     view: View,
     conf_state: bytes,
     writer: Writer,
-    breathe: Callable[[], None] = lambda: None,
+    pause: Callable[[], None] = lambda: None,
     readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE,
 ) -> None:
     """Writes all buckets. `breathe` is called every few hundred rows.
@@ -50,7 +49,7 @@ def dump(
     Raises `StorageError` when the view cannot be read or is of no store.
     """
     for _ in Dump(view, conf_state, readable_by).write(writer):
-        breathe()
+        pause()
 
 
 class Dump:
@@ -70,13 +69,13 @@ class Dump:
         self._version = None if version is None else _lowered(version, readable_by)
         self._is_lowered = self._version != version
 
-    def page_count(self, breathe: Callable[[], None] = lambda: None) -> int:
+    def page_count(self, pause: Callable[[], None] = lambda: None) -> int:
         """Pages that are enough for all of it, and not many more. The store counts its revisions; the small buckets are
         written to nowhere for it."""
-        writer = Writer(_Nowhere())
+        writer = Writer(_NullSink())
         for _ in self.write(writer, has_revisions=False):
-            breathe()
-        return writer.page_count + most_pages(self._state.record_bytes, _REVISION_BYTES)
+            pause()
+        return writer.page_count + max_pages(self._state.record_bytes, _REVISION_BYTES)
 
     def write(self, writer: Writer, has_revisions: bool = True) -> Iterator[None]:
         """Writes some hundred rows at each step."""
@@ -124,7 +123,7 @@ class Dump:
         return _chunks(self._view, prefix, prefix_end(prefix))
 
 
-class _Nowhere:
+class _NullSink:
     """A file that keeps nothing."""
 
     def write(self, data: bytes, /) -> None: ...
@@ -148,7 +147,7 @@ def meta_rows(state: rows.State, conf_state: bytes, cluster_version: bytes | Non
 def _chunks(view: View, prefix: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
     """Yield the rows from `prefix` to `end` in chunks of bounded size, without the prefix."""
     low, start = prefix, len(prefix)
-    while chunk := view.rows(low, end, SNAPSHOT_PIECE_ROWS, limits.SNAPSHOT_WRITE_BYTES):
+    while chunk := view.rows(low, end, SNAPSHOT_CHUNK_ROWS, SNAPSHOT_WRITE_BYTES):
         low = chunk[-1][0] + b"\x00"
         yield [(row[start:], value) for row, value in chunk]
 

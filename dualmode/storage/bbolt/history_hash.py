@@ -16,7 +16,7 @@ from dualmode.storage.bbolt.summary import revision_of
 from dualmode.storage.mvcc import keyvalue
 
 _BUCKET: Final = b"key"
-_TOLD_RECORDS: Final = 4096
+_PROGRESS_RECORDS: Final = 4096
 
 
 class HistoryHash(NamedTuple):
@@ -27,7 +27,9 @@ class HistoryHash(NamedTuple):
     compact_revision: int  #: -1: never compacted
 
 
-def hash_history(file: BboltFile, revision: int = 0, told: Callable[[int], None] = lambda records: None) -> HistoryHash:
+def hash_history(
+    file: BboltFile, revision: int = 0, progress: Callable[[int], None] = lambda records: None
+) -> HistoryHash:
     """Of everything up to `revision` (0: the newest). Raises `StorageError`. `told` hears of its progress."""
     compacted = _compacted(dict(file.items(b"meta")))
     #: Key -> the name of its newest record at that revision, if it is there then.
@@ -42,8 +44,8 @@ def hash_history(file: BboltFile, revision: int = 0, told: Callable[[int], None]
             alive.pop(keyvalue.key_of(record), None)
         else:
             alive[keyvalue.key_of(record)] = name
-        if not count % _TOLD_RECORDS:
-            told(count)
+        if not count % _PROGRESS_RECORDS:
+            progress(count)
     if revision and revision < compacted:
         raise StorageError("mvcc: required revision has been compacted")
     if revision > newest:

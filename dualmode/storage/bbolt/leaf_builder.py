@@ -21,14 +21,14 @@ from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES
 #: bbolt's bound.
 MAX_VALUE_BYTES: Final = (1 << 31) - 2
 #: The `count` of a page is 16 bits wide, and bbolt keeps the last value for itself.
-_MOST_ELEMENTS: Final = 0xFFFE
+_MAX_ELEMENTS: Final = 0xFFFE
 #: A leaf ends where no more than this part of its pages stays empty, so it has so many pages at most, or one item more.
 _EMPTY_PART: Final = 64
 
 Item = tuple[bytes, bytes]
 
 
-def most_leaf_pages(items_bytes: int, page_size: int) -> int:
+def max_leaf_pages(items_bytes: int, page_size: int) -> int:
     """Pages that are enough for the leaves of a tree, whose keys, values and elements have so many bytes."""
     # Where a leaf has ended, each of its pages has so many bytes of items at least; the last leaf has any number.
     filled = page_size - page_size // _EMPTY_PART - HEADER_BYTES
@@ -54,8 +54,8 @@ class Run:
         size = page_size
         while first + size < ends[-1]:
             end = bisect_right(ends, first + size, begin) - 1
-            if end - begin >= _MOST_ELEMENTS:
-                return begin + _MOST_ELEMENTS
+            if end - begin >= _MAX_ELEMENTS:
+                return begin + _MAX_ELEMENTS
             if end > begin and first + size - ends[end] <= size // _EMPTY_PART:
                 return end
             size += page_size
@@ -69,7 +69,7 @@ class Run:
         flags = [pages.IS_BUCKET if key in buckets else 0 for key, _ in items] if buckets else repeat(0, count)
         # From its element to its key: the elements from there on, and the keys and values before it.
         first = ELEMENT_BYTES * count - self.ends[begin]
-        behind = range(first, first - 2 * ELEMENT_BYTES * count, -2 * ELEMENT_BYTES)
-        offsets = map(add, self.ends[begin:end], behind)
+        offsets_from = range(first, first - 2 * ELEMENT_BYTES * count, -2 * ELEMENT_BYTES)
+        offsets = map(add, self.ends[begin:end], offsets_from)
         elements = zip(flags, offsets, self._key_bytes[begin:end], self._value_bytes[begin:end], strict=True)
         return [pack(f"<{4 * count}I", *chain.from_iterable(elements)), *chain.from_iterable(items)]

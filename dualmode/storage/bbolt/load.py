@@ -88,12 +88,12 @@ def load(
     state = rows.State()
     loaded = Loaded(state, meta)
     writer = _BatchWriter(backend)
-    newest, hang_on_leases = 0, False
+    newest, has_leases = 0, False
     for run in write_runs(file, backend.directory) if records is None else records:
         backend.take_in(run.records, run.others)
         writer.delete_all(run.gone)
         newest = run.newest
-        hang_on_leases = hang_on_leases or run.hang_on_leases
+        has_leases = has_leases or run.has_leases
         state.record_count += run.record_count
         state.record_bytes += run.record_bytes
     loaded.records = state.record_count
@@ -107,7 +107,7 @@ def load(
             writer.put(prefix + key, value)
     writer.flush()
     leases = _lease_ids(file.items(b"lease"))
-    if hang_on_leases:
+    if has_leases:
         loaded.lost_leases = _attach(backend, writer, leases)
     state.revision = max(1, newest, compacted)
     _set_compaction(state, meta, compacted)

@@ -15,7 +15,7 @@ from typing import Final
 
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaf_reader import Data, Element, LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import Data, Element, LeafLocation, read_leaf
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES, Meta
 
 #: Branches above a leaf of a bbolt tree: with two children each that is more leaves than there can be pages.
@@ -44,39 +44,39 @@ class BboltFile:
     def items(self, *path: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The (key, value) pairs of a bucket, found through the buckets it lies in, in key order; buckets in it are
         left out, a bucket that is not there has no items. Read as they are asked for."""
-        for place in self.leaf_places(*path):
-            yield from read_leaf(self.data, place).items()
+        for location in self.leaf_locations(*path):
+            yield from read_leaf(self.data, location).items()
 
-    def leaf_places(self, *path: bytes) -> Iterator[LeafPlace]:
+    def leaf_locations(self, *path: bytes) -> Iterator[LeafLocation]:
         """Where the leaves of that bucket are, in key order: `read_leaf` reads them."""
-        place = self.find_bucket(path)
-        return iter(()) if place is None else self.bucket_leaves(*place)
+        location = self.find_bucket(path)
+        return iter(()) if location is None else self.bucket_leaves(*location)
 
     def find_bucket(self, path: tuple[bytes, ...]) -> tuple[int, int] | None:
         """Where the value of that bucket stands (start, size), None when there is none."""
         walk = self._elements(self.leaves(self.meta.root))
-        place: tuple[int, int] | None = None
+        location: tuple[int, int] | None = None
         for name in path:
-            place = next(
+            location = next(
                 ((start, length) for flags, key, start, length in walk if key == name and flags & pages.IS_BUCKET), None
             )
-            if place is None:
+            if location is None:
                 return None
-            walk = self.walk_bucket(*place)
-        return place
+            walk = self.walk_bucket(*location)
+        return location
 
     def walk_bucket(self, start: int, length: int) -> Iterator[Element]:
         """The elements of the bucket whose value is there."""
         return self._elements(self.bucket_leaves(start, length))
 
-    def bucket_leaves(self, start: int, length: int, seen: bytearray | None = None) -> Iterator[LeafPlace]:
+    def bucket_leaves(self, start: int, length: int, seen: bytearray | None = None) -> Iterator[LeafLocation]:
         """The leaves of that bucket, in key order. `seen` marks pages that were met (one byte each)."""
         root, inline = self.bucket_root(start, length)
         return self.leaves(root, seen) if inline is None else self._inline_leaf(inline, start + length)
 
-    def _elements(self, places: Iterator[LeafPlace]) -> Iterator[Element]:
-        for place in places:
-            yield from read_leaf(self.data, place).elements()
+    def _elements(self, locations: Iterator[LeafLocation]) -> Iterator[Element]:
+        for location in locations:
+            yield from read_leaf(self.data, location).elements()
 
     def bucket_root(self, start: int, length: int) -> tuple[int, int | None]:
         """(root page, None), or (0, where the inline page begins)."""
@@ -90,7 +90,7 @@ class BboltFile:
             raise StorageError(f"page {page}: an inline bucket of only {length} bytes")
         return 0, start + pages.BUCKET_HEADER.size
 
-    def leaves(self, root: int, seen: bytearray | None = None) -> Iterator[LeafPlace]:
+    def leaves(self, root: int, seen: bytearray | None = None) -> Iterator[LeafLocation]:
         """The leaves below that page, likewise."""
         if seen is None:
             seen = bytearray(self.meta.high_water)
@@ -101,7 +101,7 @@ class BboltFile:
             flags, count, begin, end = self.open_page(page, seen)
             if flags == pages.LEAF:
                 if count:
-                    yield LeafPlace(page, count, begin, end, low, high)
+                    yield LeafLocation(page, count, begin, end, low, high)
                 elif page != root:
                     raise StorageError(f"page {page}: an empty leaf below a branch")
             elif flags == pages.BRANCH:
@@ -136,18 +136,18 @@ class BboltFile:
             raise StorageError(f"page {page}: {count} elements exceed the page size")
         return flags, count, begin + HEADER_BYTES, end
 
-    def _inline_leaf(self, begin: int, end: int) -> Iterator[LeafPlace]:
+    def _inline_leaf(self, begin: int, end: int) -> Iterator[LeafLocation]:
         number, flags, count, overflow = pages.PAGE_HEADER.unpack(self.data[begin : begin + HEADER_BYTES])
         page = begin // self.meta.page_size
         first = begin + HEADER_BYTES
         if number or flags != pages.LEAF or overflow or first + count * ELEMENT_BYTES > end:
             raise StorageError(f"page {page}: an inline bucket is not a leaf page")
-        place = LeafPlace(page, count, first, end, b"", None)
-        left_bytes = end - (read_leaf(self.data, place).end if count else first)
+        location = LeafLocation(page, count, first, end, b"", None)
+        left_bytes = end - (read_leaf(self.data, location).end if count else first)
         if left_bytes:
             raise StorageError(f"page {page}: an inline bucket has {left_bytes} trailing bytes")
         if count:
-            yield place
+            yield location
 
     def _children(
         self, page: int, count: int, begin: int, end: int, low: bytes, high: bytes | None
@@ -181,11 +181,11 @@ def find_meta(head: bytes) -> Meta:
     When page 0 is damaged nobody knows where page 1 begins, so it is looked for at every page size.
     """
     found: list[Meta] = []
-    fault: StorageError | None = None
+    problem: StorageError | None = None
     try:
         found.append(pages.decode_meta(head[:128], 0))
     except StorageError as error:
-        fault = error
+        problem = error
     for page_size in [found[0].page_size] if found else pages.PAGE_SIZES:
         try:
             meta = pages.decode_meta(head[page_size : page_size + 128], 1)
@@ -195,6 +195,6 @@ def find_meta(head: bytes) -> Meta:
             found.append(meta)
             break
     if not found:
-        assert fault is not None, "page 0 was either decoded or rejected"
-        raise StorageError(f"invalid database: {fault}")
+        assert problem is not None, "page 0 was either decoded or rejected"
+        raise StorageError(f"invalid database: {problem}")
     return max(found, key=lambda meta: meta.transaction)

@@ -11,14 +11,14 @@ from typing import Final
 from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.runtime.varints import varint
-from dualmode.storage.bbolt.leaf_reader import Data, LeafPlace, read_leaf
+from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.summary import are_puts, revision_of
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 
 Row = tuple[bytes, bytes]
 
 #: In place of a record's number: the key was deleted.
-_GONE: Final = -1
+_DELETED: Final = -1
 
 
 class RecordRows:
@@ -40,14 +40,14 @@ class RecordRows:
         self.record_bytes = 0
         #: The main revision of the last record.
         self.newest = 0
-        self.hang_on_leases = False
+        self.has_leases = False
 
-    def take(self, place: LeafPlace) -> Iterator[Row]:
+    def take(self, location: LeafLocation) -> Iterator[Row]:
         """The rows of the records in this leaf of bucket `key`. Raises `StorageError` for one that etcd could not have
         written."""
-        leaf = read_leaf(self._data, place)
+        leaf = read_leaf(self._data, location)
         names, records = leaf.keys, leaf.values()
-        begins, ends = leaf.value_places()
+        begins, ends = leaf.value_offsets()
         self._begins.extend(begins)
         self._ends.extend(ends)
         self._add(names, records)
@@ -61,25 +61,25 @@ class RecordRows:
         main = revision = b""
         for number, (name, record) in enumerate(zip(names, records, strict=True), self.record_count):
             is_deletion = not has_puts_only and revision_of(name)[2]
-            key, said_revision, lease = keyvalue.key_revision_and_lease(record)
+            key, recorded_revision, lease = keyvalue.key_revision_and_lease(record)
             row = rows.history_row_of(key, name)
             history.append(row)
             if is_deletion:
                 self._deletions.add(row)
-                heads[key] = _GONE
+                heads[key] = _DELETED
                 continue
             if not key:
                 continue  # it marks where `--bump-revision` of an earlier restore has led: nothing can be read of it
             if name[:8] != main:
                 main = name[:8]
                 revision = varint(int.from_bytes(main, "big"))
-            if said_revision != revision:
-                raise _contradiction(name, record)
+            if recorded_revision != revision:
+                raise _revision_mismatch(name, record)
             heads[key] = number
             if len(record) >= limits.STORE_ONCE_BYTES:
                 self._names[number] = name
             if lease:
-                self.hang_on_leases = True
+                self.has_leases = True
         self.record_count += len(names)
 
     def history(self) -> Iterator[Row]:
@@ -94,7 +94,7 @@ class RecordRows:
         data, heads, begins, ends = self._data, self._heads, self._begins, self._ends
         for key in sorted(heads):
             number = heads[key]
-            if number == _GONE:
+            if number == _DELETED:
                 continue
             head = data[begins[number] : ends[number]]
             if number in self._names:
@@ -104,9 +104,9 @@ class RecordRows:
 
     def gone(self) -> list[bytes]:
         """The head rows of keys that were deleted: the store may have some from before."""
-        return [rows.HEAD + key for key, number in self._heads.items() if number == _GONE]
+        return [rows.HEAD + key for key, number in self._heads.items() if number == _DELETED]
 
 
-def _contradiction(name: bytes, record: bytes) -> StorageError:
-    main, said = revision_of(name)[0], keyvalue.fields(record).mod_revision
-    return StorageError(f"bucket key: the record at revision {main} has mod_revision {said}")
+def _revision_mismatch(name: bytes, record: bytes) -> StorageError:
+    main, recorded = revision_of(name)[0], keyvalue.fields(record).mod_revision
+    return StorageError(f"bucket key: the record at revision {main} has mod_revision {recorded}")

@@ -19,7 +19,7 @@ from typing import Final
 from dualmode.errors import StorageError
 from dualmode.runtime import platform
 from dualmode.storage.bbolt.files import MappedFile, open_mapped
-from dualmode.storage.bbolt.leaf_reader import Data, LeafPlace
+from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_rows import RecordRows
 from dualmode.storage.table_files import TableFiles
@@ -44,57 +44,57 @@ class RunTables:
     record_count: int
     record_bytes: int
     newest: int  #: the main revision of the last record
-    hang_on_leases: bool
+    has_leases: bool
 
 
-def write_runs(file: BboltFile, folder: Path, most_records: int = RESTORE_RUN_RECORDS) -> Iterator[RunTables]:
+def write_runs(file: BboltFile, directory: Path, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[RunTables]:
     """One run after the other, each when it is asked for. Raises `StorageError`."""
-    for number, places in enumerate(_runs(file, most_records)):
-        yield _write_run(file.data, places, folder, number)
+    for number, locations in enumerate(_runs(file, max_records)):
+        yield _write_run(file.data, locations, directory, number)
 
 
-def write_at_once(
+def write_in_parallel(
     mapped: MappedFile,
-    folder: Path,
-    told: Callable[[int], None] = lambda records: None,
+    directory: Path,
+    progress: Callable[[int], None] = lambda records: None,
     records_for_process: int = RESTORE_PROCESS_RECORDS,
 ) -> list[RunTables]:
     """All runs, by several processes where there are so many records for each. They are forked, so no thread may be at
     work in this one. `told` hears how many records are done. Raises `StorageError`."""
-    record_count = sum(place.element_count for place in mapped.bbolt.leaf_places(b"key"))
+    record_count = sum(location.element_count for location in mapped.bbolt.leaf_locations(b"key"))
     processes = min(platform.usable_cpu_count(), RESTORE_PROCESSES, record_count // records_for_process)
     if processes < 2:
-        return _gathered(write_runs(mapped.bbolt, folder, RESTORE_LONG_RUN_RECORDS), told)
+        return _collect(write_runs(mapped.bbolt, directory, RESTORE_LONG_RUN_RECORDS), progress)
     runs = _runs(mapped.bbolt, min(RESTORE_LONG_RUN_RECORDS, record_count // processes + 1))
     try:
         with ProcessPoolExecutor(processes, multiprocessing.get_context("fork"), _ignore_interrupts) as pool:
-            return _gathered(_in_order(pool, processes, mapped.path, folder, runs), told)
+            return _collect(_in_order(pool, processes, mapped.path, directory, runs), progress)
     except BrokenProcessPool:
         raise StorageError(
             "a worker process was killed while converting records, probably for lack of memory"
         ) from None
 
 
-def _gathered(runs: Iterator[RunTables], told: Callable[[int], None]) -> list[RunTables]:
+def _collect(runs: Iterator[RunTables], progress: Callable[[int], None]) -> list[RunTables]:
     done: list[RunTables] = []
     for run in runs:
         done.append(run)
         if len(done) > 1:  # a single run is over when it could be told of
-            told(sum(run.record_count for run in done))
+            progress(sum(run.record_count for run in done))
     return done
 
 
 def _in_order(
-    pool: Executor, processes: int, path: Path, folder: Path, runs: Iterator[list[LeafPlace]]
+    pool: Executor, processes: int, path: Path, directory: Path, runs: Iterator[list[LeafLocation]]
 ) -> Iterator[RunTables]:
     """Each process has a run, and one more waits."""
-    begun: deque[Future[RunTables]] = deque()
-    for number, places in enumerate(runs):
-        begun.append(pool.submit(_write_run_of, path, places, folder, number))
-        if len(begun) > processes:
-            yield begun.popleft().result()
-    while begun:
-        yield begun.popleft().result()
+    pending: deque[Future[RunTables]] = deque()
+    for number, locations in enumerate(runs):
+        pending.append(pool.submit(_write_run_of, path, locations, directory, number))
+        if len(pending) > processes:
+            yield pending.popleft().result()
+    while pending:
+        yield pending.popleft().result()
 
 
 def _ignore_interrupts() -> None:
@@ -102,29 +102,31 @@ def _ignore_interrupts() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 
-def _runs(file: BboltFile, most_records: int) -> Iterator[list[LeafPlace]]:
-    run: list[LeafPlace] = []
+def _runs(file: BboltFile, max_records: int) -> Iterator[list[LeafLocation]]:
+    run: list[LeafLocation] = []
     record_count = 0
-    for place in file.leaf_places(b"key"):
-        if run and record_count + place.element_count > most_records:
+    for location in file.leaf_locations(b"key"):
+        if run and record_count + location.element_count > max_records:
             yield run
             run, record_count = [], 0
-        run.append(place)
-        record_count += place.element_count
+        run.append(location)
+        record_count += location.element_count
     if run:
         yield run
 
 
-def _write_run_of(path: Path, places: list[LeafPlace], folder: Path, number: int) -> RunTables:
+def _write_run_of(path: Path, locations: list[LeafLocation], directory: Path, number: int) -> RunTables:
     with open_mapped(path) as mapped:
-        return _write_run(mapped.data, places, folder, number)
+        return _write_run(mapped.data, locations, directory, number)
 
 
-def _write_run(data: Data, places: list[LeafPlace], folder: Path, number: int) -> RunTables:
+def _write_run(data: Data, locations: list[LeafLocation], directory: Path, number: int) -> RunTables:
     records = RecordRows(data)
-    revisions, history, heads = (TableFiles(folder, f"{number}-{kind}") for kind in ("revisions", "history", "heads"))
-    for place in places:
-        revisions.put_all(records.take(place))
+    revisions, history, heads = (
+        TableFiles(directory, f"{number}-{kind}") for kind in ("revisions", "history", "heads")
+    )
+    for location in locations:
+        revisions.put_all(records.take(location))
     revisions.finish()
     history.put_all(records.history())
     history.finish()
@@ -137,5 +139,5 @@ def _write_run(data: Data, places: list[LeafPlace], folder: Path, number: int) -
         records.record_count,
         records.record_bytes,
         records.newest,
-        records.hang_on_leases,
+        records.has_leases,
     )

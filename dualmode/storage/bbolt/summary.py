@@ -20,7 +20,7 @@ from dualmode.storage.mvcc import keyvalue, rows
 _REVISION_BYTES: Final = 17
 #: The keys of puts, one behind the other.
 _PUTS: Final = re.compile(rb"(?s:[\0-\x7f].{7}_[\0-\x7f].{7})+")
-_TOLD_ITEMS: Final = 4096
+_PROGRESS_ITEMS: Final = 4096
 
 
 class Summary(NamedTuple):
@@ -38,7 +38,7 @@ class Summary(NamedTuple):
 
 
 def summarise(
-    file: BboltFile, told: Callable[[int], None] = lambda items: None, counts_live_keys: bool = False
+    file: BboltFile, progress: Callable[[int], None] = lambda items: None, counts_live_keys: bool = False
 ) -> Summary:
     """Reads the whole file. Raises `StorageError`. `told` hears now and then how many items were read. It remembers
     all keys that are there, if it is to count them."""
@@ -47,15 +47,15 @@ def summarise(
     version = b""
     for name in file.buckets():
         crc = extend_crc(crc, name)
-        for place in file.leaf_places(name):
-            leaf = read_leaf(file.data, place)
+        for location in file.leaf_locations(name):
+            leaf = read_leaf(file.data, location)
             if any(leaf.flags):
                 for key, value in leaf.items():
                     crc = extend_crc(extend_crc(crc, key), value)
             else:
                 crc = extend_crc(crc, leaf.content)
-            if count // _TOLD_ITEMS != (count := count + leaf.flags.count(0)) // _TOLD_ITEMS:
-                told(count)
+            if count // _PROGRESS_ITEMS != (count := count + leaf.flags.count(0)) // _PROGRESS_ITEMS:
+                progress(count)
             if name == b"key":
                 revision = max(revision, newest_revision(leaf.keys))
                 if counts_live_keys:

@@ -12,25 +12,25 @@ from operator import lt
 from typing import Final, Protocol
 
 from dualmode.storage.bbolt import pages
-from dualmode.storage.bbolt.leaf_builder import Item, Run, most_leaf_pages
+from dualmode.storage.bbolt.leaf_builder import Item, Run, max_leaf_pages
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES
 
 #: bbolt's bound.
 MAX_KEY_BYTES: Final = 32_768
 #: A branch with one child makes bbolt panic when that child runs empty, so a full branch keeps this many back.
 _KEPT_BACK: Final = 1
-_FEWEST_CHILDREN: Final = 2
+_MIN_CHILDREN: Final = 2
 #: Of branches, in a file of less than 2 ** 64 bytes.
-_MOST_LEVELS: Final = 10
+_MAX_LEVELS: Final = 10
 
 
-def most_tree_pages(items_bytes: int, key_bytes: int, page_size: int) -> int:
+def max_tree_pages(items_bytes: int, key_bytes: int, page_size: int) -> int:
     """Pages that are enough for a tree. `items_bytes` is the sum of its keys, values and elements; `key_bytes` is the
     longest key, a short one."""
-    leaves = most_leaf_pages(items_bytes, page_size)
+    leaves = max_leaf_pages(items_bytes, page_size)
     # A full branch keeps some children back, and has branches above it.
-    children = (page_size - HEADER_BYTES) // (ELEMENT_BYTES + key_bytes) - _KEPT_BACK - _FEWEST_CHILDREN - 1
-    return leaves + leaves // (children - 1) + _MOST_LEVELS
+    children = (page_size - HEADER_BYTES) // (ELEMENT_BYTES + key_bytes) - _KEPT_BACK - _MIN_CHILDREN - 1
+    return leaves + leaves // (children - 1) + _MAX_LEVELS
 
 
 class PageWriter(Protocol):
@@ -93,7 +93,7 @@ class BucketWriter:
         parent._buckets.add(self._name)
         parent.put(self._name, self._value())
 
-    def root_page(self, place: int | None = None) -> int:
+    def root_page(self, location: int | None = None) -> int:
         """Writes what is left and gives the page that the tree hangs on. `place` is where that has to be."""
         run = Run(self._items)
         if self._branches:
@@ -103,8 +103,8 @@ class BucketWriter:
             branch = self._branches[level]
             level += 1
             self._push(level, branch.first_key, branch.write(self._writer, len(branch.children)))
-        if place is not None:
-            self._writer.skip_to(place)
+        if location is not None:
+            self._writer.skip_to(location)
         if self._branches:
             return self._branches[level].write(self._writer, len(self._branches[level].children))
         return self._write_leaf(run, 0, len(self._items))
@@ -137,7 +137,7 @@ class BucketWriter:
         branch = self._branches[level]
         branch.add(key, page)
         ready = len(branch.children) - _KEPT_BACK - 1
-        if branch.bytes > self._writer.page_size and ready >= _FEWEST_CHILDREN:
+        if branch.bytes > self._writer.page_size and ready >= _MIN_CHILDREN:
             first_key = branch.first_key
             written = branch.write(self._writer, ready)
             self._push(level + 1, first_key, written)

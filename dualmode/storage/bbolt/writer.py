@@ -15,14 +15,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol
 
-from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.pages import HEADER_BYTES, Meta
-from dualmode.storage.bbolt.tree import BucketWriter, most_tree_pages
+from dualmode.storage.bbolt.tree import BucketWriter, max_tree_pages
 
 #: Of a file that nobody wants otherwise: that of the systems etcd runs on.
 PAGE_BYTES: Final = 4096
+#: Bytes read from the store and written at a time. Smaller chunks cost more thread switches; from 1 MiB on, the
+#: allocator requests every chunk from the kernel and returns it afterwards.
+SNAPSHOT_WRITE_BYTES: Final = 512 * 1024
 #: Kept at the end of a file whose size is given beforehand, for the root of the top level: etcd's buckets are few.
 _ROOT_PAGES: Final = 8
 #: A snapshot has one transaction behind it; the other meta page carries the one before.
@@ -37,10 +39,10 @@ class MiscountError(StorageError):
         self.pages = pages
 
 
-def most_pages(items_bytes: int, key_bytes: int) -> int:
+def max_pages(items_bytes: int, key_bytes: int) -> int:
     """What to add to the pages of a file, as `page_count` of another one, for a bucket that is not in that one. See
     `most_tree_pages`."""
-    return most_tree_pages(items_bytes, key_bytes, PAGE_BYTES) + _ROOT_PAGES
+    return max_tree_pages(items_bytes, key_bytes, PAGE_BYTES) + _ROOT_PAGES
 
 
 class Sink(Protocol):
@@ -111,7 +113,7 @@ class Writer:
             raise MiscountError(-left)
         self._write_parts()
         self._next_page = page
-        empty = bytes(min(left * self.page_size, limits.SNAPSHOT_WRITE_BYTES))
+        empty = bytes(min(left * self.page_size, SNAPSHOT_WRITE_BYTES))
         left_bytes = left * self.page_size
         while left_bytes:
             self._file.write(empty[:left_bytes])
@@ -127,7 +129,7 @@ class Writer:
         self._parts += parts
         self._parts.append(bytes(whole - size))
         self._parts_bytes += whole
-        if self._parts_bytes >= limits.SNAPSHOT_WRITE_BYTES:
+        if self._parts_bytes >= SNAPSHOT_WRITE_BYTES:
             self._write_parts()
         self._next_page = page + overflow + 1
         return page

@@ -296,7 +296,7 @@ def test_nothing_decrypted_or_half_made_is_left_by_who_is_told_to_end(member, tm
     scratch.mkdir()
     program = f"""
 import os, signal, sys
-from dualmode.ctl.backups import verification as damage
+from dualmode.ctl.backups import verification
 from dualmode.member.snapshots import restoring
 from dualmode.main import console
 
@@ -306,7 +306,7 @@ def end(*_):
     assert os.listdir({str(scratch)!r})
     os.kill(os.getpid(), {int(number)})
 
-damage.verified = restoring.write_records = end
+verification.verified = restoring.write_records = end
 console()
 """
     for words in (["check", "--read-all"], ["restore", "--data-dir", tmp_path / "restored"]):

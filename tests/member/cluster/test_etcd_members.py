@@ -64,15 +64,15 @@ async def test_members_of_ours_leave_nothing_unchecked() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.0", is_ours=True)
     scene.is_there(3, "3.6.0", is_ours=True)
-    assert await scene.looker.look()
+    assert await scene.looker.check()
     assert scene.said == []
 
 
 async def test_what_an_etcd_does_not_check_is_said_once(caplog: pytest.LogCaptureFixture, capsys: Any) -> None:
     scene = Scene()
     scene.is_there(2, "3.6.13")
-    assert await scene.looker.look()
-    assert await scene.looker.look()
+    assert await scene.looker.check()
+    assert await scene.looker.check()
     assert scene.said == [NESTED_SPACE | RANGES]
     told = [line for line in capsys.readouterr().out.splitlines() if "upgrade it" in line]
     assert len(told) == 1
@@ -84,19 +84,19 @@ async def test_checks_count_again_when_all_are_heard_to_make_them() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.13")
     scene.is_there(3, "3.6.14")
-    await scene.looker.look()
+    await scene.looker.check()
     del scene.versions[3]
     scene.looker._known.clear()
     scene.is_there(2, "3.6.14")
-    await scene.looker.look()
+    await scene.looker.check()
     assert scene.said == [NESTED_SPACE | RANGES]  # nobody knows what 3 has become
     scene.is_there(3, "3.7.1")
-    assert not await scene.looker.look()  # others may see it a moment later
-    assert await scene.looker.look()
+    assert not await scene.looker.check()  # others may see it a moment later
+    assert await scene.looker.check()
     assert scene.said == [NESTED_SPACE | RANGES, RANGES]
     scene.members.pop(1)
     for _ in range(2):
-        await scene.looker.look()
+        await scene.looker.check()
     assert scene.said[2:] == [0]
 
 
@@ -104,8 +104,8 @@ async def test_after_a_snapshot_that_does_not_say_it_it_is_said_again() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.14")
     scene.is_there(3, "3.6.14")
-    await scene.looker.look()
+    await scene.looker.check()
     scene.missing_checks._rows.rows.clear()  # type: ignore[attr-defined]
     scene.missing_checks.load()
-    await scene.looker.look()
+    await scene.looker.check()
     assert scene.said == [RANGES, RANGES]

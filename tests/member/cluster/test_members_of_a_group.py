@@ -124,11 +124,11 @@ async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tm
 
         with trio.fail_after(20):
             await leader.announcer.publish("one", [])
-            await old.look()
+            await old.check()
             assert has_old(), "members of 3.4 write them, and may need them"
             await leader.announcer.announce_version("3.6.0")
             await ask(leader, requests.PUT, put(b"k"))
-            await old.look()
+            await old.check()
         assert not has_old()
         assert (await group.start(away)).store.get(b"k") is None
         await group.check_equal()
@@ -150,11 +150,11 @@ async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_fro
 
         with trio.fail_after(20):
             await leader.announcer.announce_version("3.6.0")
-            await old.look()
+            await old.check()
             assert versions() == ["3.6.0"], "who joins now can read it"
             await leader.announcer.announce_version("3.5.0")
             await ask(leader, requests.PUT, put(b"k"))
-            await old.look()
+            await old.check()
         assert "3.6.0" not in versions()
         await group.start(away)
         await group.check_equal()

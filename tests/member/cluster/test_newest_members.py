@@ -33,7 +33,7 @@ async def decided(leader: MemberServer, highest: str, *others: str | None) -> st
     urls = [url for one in leader.membership.members() if one.id != own_id for url in one.peer_urls]
     client: Any = Played(dict(zip(urls, others, strict=True)))
     with trio.fail_after(20):
-        await VersionMonitor(leader.replica, client, leader.announcer, highest)._look()
+        await VersionMonitor(leader.replica, client, leader.announcer, highest)._check()
     return leader.membership.cluster_version
 
 

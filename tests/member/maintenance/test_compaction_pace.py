@@ -1,8 +1,8 @@
 """Steps follow the time they take; pauses follow the steps."""
 
-from dualmode import limits
 from dualmode.member.maintenance.compaction import (
     COMPACTION_LONGEST_PAUSE_SECONDS,
+    COMPACTION_PAUSE_FACTOR,
     COMPACTION_STEP_SECONDS,
     CompactionPace,
 )
@@ -13,7 +13,7 @@ AIM = COMPACTION_STEP_SECONDS
 def test_quick_steps_grow_to_the_most_that_is_allowed() -> None:
     pace = CompactionPace(1000, 0.002)
     assert pace.rows == 100
-    assert pace.pause_seconds(AIM / 2) == AIM / 2 * limits.COMPACTION_PAUSE_STEPS
+    assert pace.pause_seconds(AIM / 2) == AIM / 2 * COMPACTION_PAUSE_FACTOR
     assert pace.rows == 112
     for _ in range(100):
         pace.pause_seconds(AIM / 2)

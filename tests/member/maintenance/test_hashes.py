@@ -11,7 +11,7 @@ from google_crc32c import value as crc_of
 from dualmode.member.maintenance.hashes import (
     HASH_STEP_ROWS,
     HASH_STEP_SECONDS,
-    HASHES_AT_ONCE,
+    MAX_CONCURRENT_HASHES,
     BucketsRun,
     Hasher,
     StepSize,
@@ -59,7 +59,7 @@ async def test_a_hash_tells_the_revision_it_is_of(store: Store) -> None:
     found: list[tuple[int, int]] = []
 
     async def hash_all() -> None:
-        found.append(await Hasher(store, most_rows=1).everything())
+        found.append(await Hasher(store, max_rows=1).everything())
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(hash_all)
@@ -109,7 +109,7 @@ async def test_others_get_the_loop_between_steps(store: Store) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(count_turns)
         await trio.lowlevel.checkpoint()
-        found = await Hasher(store, most_rows=1).by_revision(0)
+        found = await Hasher(store, max_rows=1).by_revision(0)
         nursery.cancel_scope.cancel()
     assert turns >= 18
     assert found == store.hash_by_revision(0)
@@ -124,7 +124,7 @@ async def test_only_so_many_are_computed_at_once(store: Store) -> None:
         most = max(most, present)
         return store.start_hash(revision)
 
-    hasher = Hasher(SimpleNamespace(start_hash=counted), most_rows=1)  # type: ignore[arg-type]
+    hasher = Hasher(SimpleNamespace(start_hash=counted), max_rows=1)  # type: ignore[arg-type]
 
     async def compute() -> None:
         nonlocal present
@@ -135,4 +135,4 @@ async def test_only_so_many_are_computed_at_once(store: Store) -> None:
         for _ in range(6):
             nursery.start_soon(compute)
     # One that has ended may be counted a moment longer than it holds its turn.
-    assert HASHES_AT_ONCE <= most <= 2 * HASHES_AT_ONCE
+    assert MAX_CONCURRENT_HASHES <= most <= 2 * MAX_CONCURRENT_HASHES

@@ -48,7 +48,7 @@ async def test_making_it_ends_when_nobody_wants_it(tmp_path: Path) -> None:
     makes = threading.Event()
     rounds = 0
 
-    def breathe_for_ever() -> None:
+    def pause_forever() -> None:
         nonlocal rounds
         rounds += 1
         makes.set()
@@ -59,7 +59,7 @@ async def test_making_it_ends_when_nobody_wants_it(tmp_path: Path) -> None:
 
     with trio.fail_after(5):
         async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
-            nursery.start_soon(partial(made, member, breathe=breathe_for_ever))
+            nursery.start_soon(partial(made, member, pause=pause_forever))
             assert await trio.to_thread.run_sync(makes.wait, 5)
             nursery.cancel_scope.cancel()
     assert rounds == 1
@@ -85,7 +85,7 @@ async def test_one_is_made_at_a_time(tmp_path: Path) -> None:
     at_work: list[int] = []
     most = 0
 
-    def breathe() -> None:
+    def pause() -> None:
         nonlocal most
         at_work.append(1)
         most = max(most, len(at_work))
@@ -93,7 +93,7 @@ async def test_one_is_made_at_a_time(tmp_path: Path) -> None:
         at_work.pop()
 
     async with running_member(tmp_path) as member, trio.open_nursery() as nursery:
-        files = SnapshotFiles(member.store, tmp_path, run_in_thread, breathe=breathe)
+        files = SnapshotFiles(member.store, tmp_path, run_in_thread, pause=pause)
         for _ in range(4):
             nursery.start_soon(made_by, files, member)
     assert most == 1

@@ -14,7 +14,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt import record_tables
 from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.load import load
-from dualmode.storage.bbolt.record_tables import RunTables, write_at_once, write_runs
+from dualmode.storage.bbolt.record_tables import RunTables, write_in_parallel, write_runs
 from dualmode.storage.mvcc import keyvalue, rows
 from dualmode.storage.mvcc.store import Store
 from tests.storage.bbolt.test_dump_load import contents, dumped
@@ -46,15 +46,15 @@ def filled(directory: Path, file: Path, runs: list[RunTables]) -> Store:
     return Store(backend)
 
 
-@pytest.mark.parametrize("most_records", [1, 10, 100, 10_000])
-def test_runs_of_any_length(tmp_path: Path, most_records: int) -> None:
-    store = lived_in(tmp_path / "store", Random(most_records))
+@pytest.mark.parametrize("max_records", [1, 10, 100, 10_000])
+def test_runs_of_any_length(tmp_path: Path, max_records: int) -> None:
+    store = lived_in(tmp_path / "store", Random(max_records))
     file, folder = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dumped(store))
     folder.mkdir()
     with open_mapped(file) as mapped:
-        runs = list(write_runs(mapped.bbolt, folder, most_records))
-    assert (len(runs) > 1) == (most_records <= 100)
+        runs = list(write_runs(mapped.bbolt, folder, max_records))
+    assert (len(runs) > 1) == (max_records <= 100)
     copy = filled(folder, file, runs)
     assert contents(copy) == contents(store)
     assert copy.hash_by_revision() == store.hash_by_revision()
@@ -72,7 +72,7 @@ def test_as_many_processes_as_there_are_cores(tmp_path: Path, monkeypatch: pytes
     folder.mkdir()
     told: list[int] = []
     with open_mapped(file) as mapped:
-        runs = write_at_once(mapped, folder, told.append, records_for_process=100)
+        runs = write_in_parallel(mapped, folder, told.append, records_for_process=100)
     assert len(runs) >= cores
     assert sum(run.record_count for run in runs) == store.state.record_count
     assert told[-1:] == [store.state.record_count] * (cores > 1)
@@ -89,7 +89,7 @@ def test_what_is_wrong_in_another_process_is_told_here(tmp_path: Path, monkeypat
     file = tmp_path / "snapshot"
     file.write_bytes(written({b"key": dict(records)}))
     with open_mapped(file) as mapped, pytest.raises(StorageError, match="at revision 98 has mod_revision 5"):
-        write_at_once(mapped, tmp_path, records_for_process=10)
+        write_in_parallel(mapped, tmp_path, records_for_process=10)
 
 
 def test_a_process_that_is_killed_is_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,5 +99,5 @@ def test_a_process_that_is_killed_is_told_of(tmp_path: Path, monkeypatch: pytest
     file = tmp_path / "snapshot"
     file.write_bytes(dumped(store))
     with open_mapped(file) as mapped, pytest.raises(StorageError, match="was killed"):
-        write_at_once(mapped, tmp_path, records_for_process=100)
+        write_in_parallel(mapped, tmp_path, records_for_process=100)
     store.backend.close()

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.tree import MAX_KEY_BYTES
-from dualmode.storage.bbolt.writer import MiscountError, Writer, most_pages
+from dualmode.storage.bbolt.writer import MiscountError, Writer, max_pages
 from tests.storage.bbolt.trees import Tree, checked, written
 
 KEYS = st.binary(min_size=1, max_size=40) | st.integers(1, 700).map(lambda size: b"k" * size)
@@ -57,7 +57,7 @@ def test_no_bucket_takes_more_pages_than_is_said_beforehand(sizes: list[tuple[in
             number += count
             items_bytes += count * (size + 18 + 16)
     writer.finish()
-    most = most_pages(items_bytes, 18)
+    most = max_pages(items_bytes, 18)
     assert writer.page_count <= most - 8  # the root of the top level has its own
     assert most <= items_bytes / 4096 * 1.03 + 25
 

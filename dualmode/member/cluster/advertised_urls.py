@@ -24,15 +24,15 @@ def difference(name: str, listed: Sequence[str], advertised: Sequence[str]) -> s
     """What is wrong with the URLs of the member `name`; empty: nothing."""
     missing = [f"{name}={url}" for url in sorted(listed) if url not in advertised]
     if missing:
-        told = (
+        text = (
             f"--initial-cluster has {','.join(missing)} but missing from "
             f"--initial-advertise-peer-urls={','.join(sorted(advertised))}"
         )
         if set(advertised) < set(listed):
-            told += (
+            text += (
                 f": if another member is named {name}, give this one a unique --name and list it in --initial-cluster"
             )
-        return told
+        return text
     unknown = [url for url in sorted(advertised) if url not in listed]
     if unknown:
         return (
