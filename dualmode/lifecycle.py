@@ -22,7 +22,7 @@ from typing import Final, Protocol
 import trio
 
 from dualmode.errors import DualmodeError
-from dualmode.rpc.loop_turns import TURNS
+from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 
 EXIT_ORDERLY: Final = 0
@@ -40,9 +40,9 @@ class Start(Protocol):
 
 def run(start: Start, environ: Mapping[str, str] = os.environ) -> int:
     """Runs one mode to its end and gives the exit code. Everything that goes wrong has been told when it returns."""
-    life = _Life(start, environ.get("NOTIFY_SOCKET", ""))
+    life = _Run(start, environ.get("NOTIFY_SOCKET", ""))
     try:
-        trio.run(life.live, instruments=[TURNS])
+        trio.run(life.live, instruments=[LOOP_MONITOR])
     except BaseException as error:
         return _report(first_error(error))
     return EXIT_ORDERLY
@@ -69,7 +69,7 @@ def _report(error: BaseException) -> int:
     return EXIT_ERROR
 
 
-class _Life:
+class _Run:
     """One run of one mode."""
 
     def __init__(self, start: Start, notify_socket: str) -> None:
@@ -94,7 +94,7 @@ class _Life:
         self._tell("STOPPING=1")
         for each in _SIGNALS:
             # Straight from the interpreter, since what hangs may be the loop. The receiver puts the old ones back.
-            signal.signal(each, _leave_at_once)
+            signal.signal(each, _exit_immediately)
         scope.cancel()
 
     def _tell(self, state: str) -> None:
@@ -117,6 +117,6 @@ def notify_systemd(address: str, state: str) -> str:
     return ""
 
 
-def _leave_at_once(number: int, frame: FrameType | None) -> None:
+def _exit_immediately(number: int, frame: FrameType | None) -> None:
     os.write(2, b"second signal: leaving at once, nothing more is put in order\n")
     os._exit(EXIT_ERROR)

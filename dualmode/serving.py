@@ -34,7 +34,7 @@ from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
 from dualmode.rpc.audit.writer import AuditLog
 from dualmode.rpc.calls import ClientCall
-from dualmode.rpc.loop_turns import TURNS
+from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.urls import Url
@@ -135,7 +135,7 @@ class Serving:
             "dualmode_connections": lambda: self._admission.open,
             "dualmode_connections_refused_total": lambda: self._admission.refused,
             "dualmode_certificate_expiry_timestamp_seconds": self.certificates.metric,
-            "dualmode_loop_longest_turn_seconds": TURNS.longest_seconds,
+            "dualmode_loop_longest_turn_seconds": LOOP_MONITOR.longest_seconds,
         }
 
     async def run(
@@ -173,7 +173,7 @@ class Serving:
                 for traffic, listeners in self._client_listeners.items():
                     for listener in listeners:
                         _announce(listener, traffic)
-                TURNS.begin()
+                LOOP_MONITOR.begin()
                 task_status.started()
             background.cancel_scope.cancel()
 

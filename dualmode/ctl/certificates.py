@@ -42,7 +42,7 @@ class Pair:
         )
 
 
-def make_authority(now: datetime.datetime, days: int) -> Pair:
+def make_ca(now: datetime.datetime, days: int) -> Pair:
     """A self-signed authority that signs certificates, and nothing below it does."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("dualmode development CA")

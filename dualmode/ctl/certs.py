@@ -27,7 +27,7 @@ from dualmode.ctl.certificates import (
     is_issued_by,
     issue,
     load_pair,
-    make_authority,
+    make_ca,
 )
 from dualmode.ctl.command_line.commands import Asked, Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, number, switch, text
@@ -79,7 +79,7 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
     dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     maker = _Maker(dir, force)
     maker.check("ca", ["server", "peer", "proxy", *client_names])
-    authority = maker.take("ca", partial(make_authority, now, days))
+    authority = maker.take("ca", partial(make_ca, now, days))
     is_ours = partial(is_issued_by, authority)
     wanted = {general_name(name) for name in names} if hosts != _HOSTS else set()
     for name in ("server", "peer"):

@@ -28,7 +28,7 @@ from dualmode.edge.handshake import Handshake
 from dualmode.edge.handshake_queue import HandshakeQueue
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.polling import Polling
-from dualmode.edge.sniff import Speech
+from dualmode.edge.sniff import WireProtocol
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.streams import Streams
 from dualmode.errors import PeerError
@@ -186,11 +186,11 @@ class Connection(FlusherMember):
 
     def _sent_all(self) -> None:
         """The peer reads again: those who held back because of `unsent_bytes` may go on."""
-        self._go_on()
+        self._resume_requests()
         with self._flusher:
             self._streams.drained(self)
 
-    def _go_on(self) -> None:
+    def _resume_requests(self) -> None:
         """There may be room for requests that were held back."""
         if self._http1 is not None:
             with self._flusher:
@@ -254,7 +254,7 @@ class Connection(FlusherMember):
                 self._wait_in_task(self._pause)
         except PeerError as error:
             if self._handshake is not None:
-                self._handshake.tell_refusal(str(error), isinstance(error.__cause__, ssl.SSLEOFError))
+                self._handshake.log_rejection(str(error), isinstance(error.__cause__, ssl.SSLEOFError))
             else:
                 _log.debug("connection ended by a fault of the peer", peer=self.peer.address, error=str(error))
             self._socket_stream.finish()
@@ -269,18 +269,18 @@ class Connection(FlusherMember):
         """Sets the engine up as soon as it is known what the peer speaks."""
         handshake, options = self._handshake, self._server.options
         assert handshake is not None
-        speech = Speech.UNKNOWN if data is None else handshake.take(data)
-        if speech is Speech.UNDECIDED:
+        protocol = WireProtocol.UNKNOWN if data is None else handshake.take(data)
+        if protocol is WireProtocol.UNDECIDED:
             if handshake.names:
                 self._wait_in_task(self._check_names)
             return
-        if speech is Speech.UNKNOWN:
+        if protocol is WireProtocol.UNKNOWN:
             self._end()
             return
         self.peer = handshake.peer
         self._handshake = None
         classify = partial(_classify, self._server.mux, self.peer)
-        if speech is Speech.HTTP2:
+        if protocol is WireProtocol.HTTP2:
             http = options.http2(classify)
         else:
             scheme = b"https" if self.peer.is_tls else b"http"
@@ -331,7 +331,7 @@ class Connection(FlusherMember):
         while not self._wants_input and not self.is_ending:
             if not self._has_room:
                 await self._socket_stream.wait_for_room()
-                self._go_on()
+                self._resume_requests()
             else:
                 await self._wanted.wait()
         if not self._socket_stream.is_closed:

@@ -43,7 +43,7 @@ class _Pool(Generic[Http]):
             await self.http.aclose()
 
 
-class KeptConnections(Generic[Http]):
+class ReloadingPool(Generic[Http]):
     """`make` gives a client or transport for a TLS context; for False where no TLS is wanted."""
 
     def __init__(self, make: Callable[[Any], Http]) -> None:

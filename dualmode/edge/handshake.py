@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from dualmode.edge.sniff import Speech, sniff
+from dualmode.edge.sniff import WireProtocol, sniff
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ServerTls
 from dualmode.errors import PeerError
@@ -21,7 +21,7 @@ _log = log.get("edge")
 _PLAIN_ON_TLS = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
 #: A fatal handshake_failure alert (RFC 8446 section 6): a TLS client on a plain port hears more than a closed socket.
 _TLS_ON_PLAIN = b"\x15\x03\x01\x00\x02\x02\x28"
-_ALPN = {"h2": Speech.HTTP2, "http/1.1": Speech.HTTP1}
+_ALPN = {"h2": WireProtocol.HTTP2, "http/1.1": WireProtocol.HTTP1}
 
 
 class Handshake:
@@ -68,18 +68,20 @@ class Handshake:
         """Whether the next read may run a step of a TLS handshake."""
         return self._allows_tls and not self.peer.is_tls
 
-    def take(self, data: bytes) -> Speech:
+    def take(self, data: bytes) -> WireProtocol:
         """More bytes have come: what does the peer speak? HTTP1 or HTTP2; UNDECIDED while that takes more bytes;
         UNKNOWN when it is not served here, which the peer has been told. Raises PeerError (TLS)."""
         socket_stream = self._socket_stream
         self.received += data
-        speech = self._agreed_speech() or sniff(self.received)
-        if speech is Speech.TLS and socket_stream.tls is None and self._allows_tls:
+        protocol = self._negotiated_protocol() or sniff(self.received)
+        if protocol is WireProtocol.TLS and socket_stream.tls is None and self._allows_tls:
             self._start_tls()
-            speech = self._agreed_speech() or sniff(self.received)
-        if speech is Speech.UNDECIDED or (socket_stream.tls is not None and not socket_stream.tls.is_established):
-            return Speech.UNDECIDED
-        return speech if self._is_served(speech) else Speech.UNKNOWN
+            protocol = self._negotiated_protocol() or sniff(self.received)
+        if protocol is WireProtocol.UNDECIDED or (
+            socket_stream.tls is not None and not socket_stream.tls.is_established
+        ):
+            return WireProtocol.UNDECIDED
+        return protocol if self._is_served(protocol) else WireProtocol.UNKNOWN
 
     async def check_names(self) -> None:
         """Asks whose the client's address is. What comes of it is for the next `take`."""
@@ -90,14 +92,14 @@ class Handshake:
             self._fault = error
         self.names = ()
 
-    def tell_refusal(self, reason: str, has_hung_up: bool = False) -> None:
+    def log_rejection(self, reason: str, has_hung_up: bool = False) -> None:
         """A line in the log, unless there have been many. Who has hung up was not refused: mostly this server was busy,
         or had just begun."""
-        untold = self._tls.refusals.take(self._now(), reason) if self._tls is not None else None
-        if untold is None:
+        suppressed = self._tls.refusals.take(self._now(), reason) if self._tls is not None else None
+        if suppressed is None:
             _log.debug("rejected connection", peer=self.peer.address, error=reason)
             return
-        more = {"others_before": untold} if untold else {}
+        more = {"others_before": suppressed} if suppressed else {}
         if has_hung_up:
             _log.info("a client hung up during the TLS handshake", peer=self.peer.address, **more)
         else:
@@ -108,7 +110,7 @@ class Handshake:
         self._socket_stream.start_tls(self._tls.session(self._now()))
         self.received = self._socket_stream.decrypt(self.received) or b""
 
-    def _agreed_speech(self) -> Speech | None:
+    def _negotiated_protocol(self) -> WireProtocol | None:
         """What the two ends agreed on in the handshake; None when it must be sniffed."""
         session = self._socket_stream.tls
         if session is None or not session.is_established:
@@ -116,23 +118,23 @@ class Handshake:
         if not self.peer.is_tls:
             assert self._tls is not None
             self._tls.check_client(session, self._now())
-            self.names = self._tls.names_to_ask_for(session, self._host)
+            self.names = self._tls.names_to_verify(session, self._host)
             self.peer = PeerIdentity(self.peer.address, True, session.common_name)
         if self._fault is not None:
             raise self._fault
         if self.names:
-            return Speech.UNDECIDED
+            return WireProtocol.UNDECIDED
         return _ALPN.get(session.alpn or "")
 
-    def _is_served(self, speech: Speech) -> bool:
+    def _is_served(self, protocol: WireProtocol) -> bool:
         """Whether it is; if not, the peer is told."""
-        is_http = speech in (Speech.HTTP1, Speech.HTTP2)
+        is_http = protocol in (WireProtocol.HTTP1, WireProtocol.HTTP2)
         if is_http and (self._allows_plain or self._socket_stream.tls is not None):
             return True
         if is_http:
-            self.tell_refusal("plain HTTP on a TLS port: the client has to use https")
-            self._socket_stream.send(_PLAIN_ON_TLS if speech is Speech.HTTP1 else b"")
+            self.log_rejection("plain HTTP on a TLS port: the client has to use https")
+            self._socket_stream.send(_PLAIN_ON_TLS if protocol is WireProtocol.HTTP1 else b"")
         else:
-            _log.debug("neither HTTP nor TLS that is served here", peer=self.peer.address, speech=speech.value)
-            self._socket_stream.send(_TLS_ON_PLAIN if speech is Speech.TLS else b"")
+            _log.debug("neither HTTP nor TLS that is served here", peer=self.peer.address, protocol=protocol.value)
+            self._socket_stream.send(_TLS_ON_PLAIN if protocol is WireProtocol.TLS else b"")
         return False

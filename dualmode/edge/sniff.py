@@ -20,7 +20,7 @@ _TOKEN: Final = frozenset(b"!#$%&'*+-.^_`|~0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZa
 _EMPTY_LINE: Final = frozenset(b"\r\n")
 
 
-class Speech(Enum):
+class WireProtocol(Enum):
     """What the first bytes turned out to be."""
 
     UNDECIDED = "needs more bytes"
@@ -30,22 +30,22 @@ class Speech(Enum):
     UNKNOWN = "unknown"
 
 
-def sniff(data: bytes) -> Speech:
+def sniff(data: bytes) -> WireProtocol:
     """Looks at all bytes received so far (24 always suffice) and decides, or asks for more."""
     if not data:
-        return Speech.UNDECIDED
+        return WireProtocol.UNDECIDED
     if data[0] == 0x16:
-        return Speech.UNDECIDED if len(data) == 1 else Speech.TLS if data[1] == 3 else Speech.UNKNOWN
+        return WireProtocol.UNDECIDED if len(data) == 1 else WireProtocol.TLS if data[1] == 3 else WireProtocol.UNKNOWN
     if data.startswith(PREFACE):
-        return Speech.HTTP2
+        return WireProtocol.HTTP2
     if PREFACE.startswith(data):
-        return Speech.UNDECIDED
+        return WireProtocol.UNDECIDED
     if data.startswith(b"PRI "):
-        return Speech.UNKNOWN  # the method is reserved for the preface (RFC 9113 section 11.6)
+        return WireProtocol.UNKNOWN  # the method is reserved for the preface (RFC 9113 section 11.6)
     if data[0] in _EMPTY_LINE:
-        return Speech.HTTP1
+        return WireProtocol.HTTP1
     method, space, _ = data[: len(PREFACE)].partition(b" ")
     if not method or not _TOKEN.issuperset(method):
-        return Speech.UNKNOWN
+        return WireProtocol.UNKNOWN
     # A method that fills the whole window without a space is no method anybody uses.
-    return Speech.HTTP1 if space or len(data) < len(PREFACE) else Speech.UNKNOWN
+    return WireProtocol.HTTP1 if space or len(data) < len(PREFACE) else WireProtocol.UNKNOWN

@@ -14,7 +14,7 @@ from typing import Final
 from dualmode.http.interface import Pairs, RequestHead
 
 #: Verdicts on header fields remembered by the process: the fields of all clients' calls but the ones that vary.
-HTTP2_REMEMBERED_VERDICTS: Final = 1024
+HTTP2_CACHED_CHECKS: Final = 1024
 
 #: A message without content-length.
 UNKNOWN_LENGTH: Final = -1
@@ -72,7 +72,7 @@ def request_head(pairs: Pairs) -> tuple[RequestHead, int]:
     return RequestHead(method, scheme, authority, path, fields), _content_length(single)
 
 
-@lru_cache(maxsize=HTTP2_REMEMBERED_VERDICTS)
+@lru_cache(maxsize=HTTP2_CACHED_CHECKS)
 def _check_request(method: bytes, scheme: bytes, path: bytes) -> None:
     """Pseudo-headers of a request; an absent one is empty here."""
     if not _METHOD(method):
@@ -133,7 +133,7 @@ def _split(pairs: Pairs, allowed: frozenset[bytes]) -> tuple[dict[bytes, bytes],
     return pseudo, tuple(fields), single
 
 
-@lru_cache(maxsize=HTTP2_REMEMBERED_VERDICTS)
+@lru_cache(maxsize=HTTP2_CACHED_CHECKS)
 def _check_field(name: bytes, value: bytes) -> bool:
     """Whether a good field is a pseudo-header. The same few fields come with every request: hence the cache."""
     if _BAD_VALUE(value):

@@ -11,7 +11,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux
 from dualmode.member.apply_times import time_effects
-from dualmode.member.auth.share_names import ShareNames
+from dualmode.member.auth.limit_keys import LimitKeys
 from dualmode.member.client_calls import ClientCalls
 from dualmode.member.cluster.peer_metrics import peer_bindings
 from dualmode.member.feature_metrics import features
@@ -27,7 +27,7 @@ from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes, upgraded
 from dualmode.rpc.grpc.routes import UnknownMethodRoute, grpc_routes
 from dualmode.rpc.health import HealthService
 from dualmode.rpc.http_access import AccessRules
-from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
 from dualmode.status.browser_page import BrowserPageRoute
@@ -41,7 +41,7 @@ from dualmode.throttling.paced_watches import paced
 
 
 class MemberRoutes:
-    """The routes of one member. `deadlines` wants the edge's tick; who stops the member ends `lasting_streams`."""
+    """The routes of one member. `deadlines` wants the edge's tick; who stops the member ends `long_lived_streams`."""
 
     def __init__(
         self, settings: MemberSettings, member: MemberServer, peering: Peering, of_listeners: Bindings
@@ -57,8 +57,8 @@ class MemberRoutes:
         methods = [*member.methods(), *health.methods()]
         services = sorted({method.service for method in methods})
         methods += ReflectionService(services).methods()
-        self.lasting_streams = LastingStreams()
-        methods = [self.lasting_streams.held(method) for method in methods]
+        self.long_lived_streams = LongLivedStreams()
+        methods = [self.long_lived_streams.held(method) for method in methods]
         metrics = process_page()
         if serving.has_extensive_metrics:
             times = CallTimes(time.monotonic)
@@ -70,7 +70,7 @@ class MemberRoutes:
         self._limits: ClientLimits | None = None
         refusals = []
         if serving.rates.is_on:
-            names = ShareNames(member.access, Clients(serving.rates.unlimited_clients))
+            names = LimitKeys(member.access, Clients(serving.rates.unlimited_clients))
             self._limits = ClientLimits(serving.rates, names, time.monotonic)
             methods = [paced(method, self._limits) for method in methods]
             refusals.append(self._limits.buckets.refusals)

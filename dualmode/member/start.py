@@ -190,7 +190,7 @@ async def _live(
             routes.health.set_serving(False)
             if not peering.removed.is_set():
                 await serving.drain()
-            routes.lasting_streams.end()
+            routes.long_lived_streams.end()
             await serving.close()
             await say_goodbye()
             nursery.cancel_scope.cancel()

@@ -12,7 +12,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode import errors, limits
 from dualmode.api import etcdserverpb, leasepb
-from dualmode.edge.connection_pool import KeptConnections
+from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
 from dualmode.peer import renewal_batches
@@ -67,7 +67,7 @@ class PeerClient:
         self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
         self._lease_connections = LeaseConnections(self._tls, local_address, answer_bytes)
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
-        self._connections = KeptConnections(
+        self._connections = ReloadingPool(
             lambda context: httpx.AsyncClient(
                 transport=httpx.AsyncHTTPTransport(verify=context, trust_env=False, local_address=local_address),
                 timeout=None,

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from dualmode import limits
-from dualmode.edge.connection_pool import KeptConnections
+from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
@@ -90,7 +90,7 @@ class PeerTransport:
         self._tasks = TaskOwner()
         #: Readers of peers that were known before `run`.
         self._readers: list[Callable[[], Awaitable[None]]] = []
-        self._connections = KeptConnections(self._make_client)
+        self._connections = ReloadingPool(self._make_client)
 
     # --- Who they are ----------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import Method
-from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.throttling.guard import ClientLimits
@@ -38,7 +38,7 @@ class Parts:
     watches: SharedWatchService
     keep_alives: KeepAliveService
     #: Of clients, served here: who stops the proxy ends them.
-    lasting_streams: LastingStreams
+    long_lived_streams: LongLivedStreams
     departed_clients: DepartedClients
     logins: Logins | None = None
     registration: RegistrationService | None = None
@@ -56,6 +56,6 @@ class Parts:
         found = [*self.users.methods(), *self.watches.methods(), *self.keep_alives.methods()]
         if self.registration is not None:
             found += self.registration.methods()
-        found = [self.lasting_streams.held(method) for method in found]
+        found = [self.long_lived_streams.held(method) for method in found]
         limits = self.client_limits
         return found if limits is None else [paced(method, limits) for method in found]

@@ -88,7 +88,7 @@ def _namespace(settings: ProxySettings, parts: Parts) -> NamespaceRoutes:
     limit_bytes = _receive_limit_bytes(settings)
     space = KeySpace(settings.namespace)
     observing = map(
-        parts.lasting_streams.held, ObserveService(parts.upstreams, parts.users, *observe_rewriters(space)).methods()
+        parts.long_lived_streams.held, ObserveService(parts.upstreams, parts.users, *observe_rewriters(space)).methods()
     )
     return NamespaceRoutes(
         space, parts.upstreams, [*parts.own_methods(), *observing], limit_bytes, parts.departed_clients
@@ -103,7 +103,7 @@ def _receive_limit_bytes(settings: ProxySettings) -> int:
 def _add_methods(builder: MuxBuilder, settings: ProxySettings, parts: Parts) -> None:
     """Those that the proxy itself answers, over gRPC and as JSON."""
     shared = Shared(receive_limit_bytes=_receive_limit_bytes(settings))
-    observing = map(parts.lasting_streams.held, ObserveService(parts.upstreams, parts.users).methods())
+    observing = map(parts.long_lived_streams.held, ObserveService(parts.upstreams, parts.users).methods())
     table = MethodTable([*parts.own_methods(), *observing], shared)
     for path, route in grpc_routes(table).items():
         builder.grpc(path, route)

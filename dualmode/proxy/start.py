@@ -50,7 +50,7 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker
 from dualmode.rpc.calls import ClientCall
-from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
@@ -163,7 +163,7 @@ async def _live(
         if parts.registration is not None:
             await parts.registration.withdraw()
         await serving.drain()
-        parts.lasting_streams.end()
+        parts.long_lived_streams.end()
         await serving.close()
         nursery.cancel_scope.cancel()
 
@@ -197,7 +197,7 @@ def _parts(
         users=users,
         watches=SharedWatchService(upstreams, users, inside, shares=settings.shares_watches),
         keep_alives=KeepAliveService(upstreams, users),
-        lasting_streams=LastingStreams(),
+        long_lived_streams=LongLivedStreams(),
         departed_clients=DepartedClients(),
         logins=logins,
         registration=registration,

@@ -10,7 +10,7 @@ import trio
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.rpc.faults import status_of_group
+from dualmode.rpc.handler_errors import status_of_group
 
 
 def scope_for(timeout_seconds: float | None) -> trio.CancelScope:

@@ -12,8 +12,8 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import Turn
-from dualmode.rpc.faults import status_of
-from dualmode.rpc.long_reply import LongBody, LongReply, cut
+from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.large_response import LargeResponse, LongBody, cut
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.tasks import run_call, scope_for
@@ -110,7 +110,11 @@ class UnaryBase:
         if self.is_over:
             return
         self.end()
-        counters, sending, body = self.entry.counters, LongReply(self.link, self.stream_id), self._long_body(size_bytes)
+        counters, sending, body = (
+            self.entry.counters,
+            LargeResponse(self.link, self.stream_id),
+            self._long_body(size_bytes),
+        )
         error: RpcError | None = self._error_when_late()  # unless it says otherwise
         try:
             await sending.send(body, pieces, turn)
@@ -125,7 +129,7 @@ class UnaryBase:
                 counters.sent_bytes += size_bytes
                 body.end(error)
 
-    def _reply_by_and_by(self, message: bytes) -> None:
+    def _reply_in_chunks(self, message: bytes) -> None:
         """For an answer that is here, but too long to be sent in one turn of the loop."""
         self.spawn(self.reply_long, len(message), cut(message), trio.lowlevel.checkpoint)
 

@@ -11,8 +11,8 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Sink
 from dualmode.rpc.calls import Metadata
-from dualmode.rpc.gateway.answers import refuse
 from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.responses import refuse
 from dualmode.status.answers import JSON, Answer, not_allowed
 
 

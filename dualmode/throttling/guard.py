@@ -13,7 +13,7 @@ from dualmode.errors import LimitReached
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
-from dualmode.rpc.gateway import answers
+from dualmode.rpc.gateway import responses as answers
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.metadata import metadata_of

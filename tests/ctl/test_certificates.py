@@ -13,14 +13,14 @@ from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.x509.verification import PolicyBuilder, Store
 
-from dualmode.ctl.certificates import CLIENT, SERVER, Pair, describe, general_name, issue, load_pair, make_authority
+from dualmode.ctl.certificates import CLIENT, SERVER, Pair, describe, general_name, issue, load_pair, make_ca
 
 NOW = datetime.datetime(2026, 11, 24, 6, 0, tzinfo=datetime.UTC)
 
 
 @pytest.fixture(scope="module")
 def authority() -> Pair:
-    return make_authority(NOW, 365)
+    return make_ca(NOW, 365)
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,7 @@ import contextlib
 
 import trio
 
-from dualmode.edge.connection_pool import KeptConnections
+from dualmode.edge.connection_pool import ReloadingPool
 
 
 class Library:
@@ -25,7 +25,7 @@ async def used(kept, context):
 
 
 async def test_they_stay_while_certificates_do():
-    kept = KeptConnections(Library)
+    kept = ReloadingPool(Library)
     assert kept.context is False
     first = await used(kept, "old")
     assert await used(kept, kept.context) is first
@@ -35,7 +35,7 @@ async def test_they_stay_while_certificates_do():
 
 
 async def test_idle_ones_are_closed_when_certificates_change():
-    kept = KeptConnections(Library)
+    kept = ReloadingPool(Library)
     first = await used(kept, "old")
     second = await used(kept, "new")
     assert (second.context, second.is_closed) == ("new", False)
@@ -43,7 +43,7 @@ async def test_idle_ones_are_closed_when_certificates_change():
 
 
 async def test_the_last_call_on_old_ones_closes_them():
-    kept = KeptConnections(Library)
+    kept = ReloadingPool(Library)
     async with kept.for_call("old") as first:
         async with kept.for_call("old"):
             await used(kept, "new")
@@ -52,7 +52,7 @@ async def test_the_last_call_on_old_ones_closes_them():
 
 
 async def test_also_a_call_that_is_cancelled_or_fails():
-    kept = KeptConnections(Library)
+    kept = ReloadingPool(Library)
     with trio.CancelScope() as scope:
         async with kept.for_call("old") as first:
             await used(kept, "new")

@@ -51,9 +51,9 @@ def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
     reader = FrameReader(100, b"")
     good = frame(0, 0, 1, bytes(100))
     assert len(reader.frames(good, 0.0)) == 1
-    assert reader.fault is None
+    assert reader.error is None
     assert len(reader.frames(good + frame(0, 0, 1, bytes(101))[:9], 0.0)) == 1
-    assert reader.fault is not None
+    assert reader.error is not None
 
 
 def test_since_when_a_frame_is_incomplete() -> None:

@@ -8,7 +8,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from dualmode.http.interface import ErrorCode, Fields
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.header_blocks import (
     HTTP2_REMEMBERED_BLOCK_BYTES,
     HTTP2_REMEMBERED_FIELDS,
@@ -96,7 +96,7 @@ def test_any_bytes_mean_the_same_as_to_hpack(blocks: list[bytes]) -> None:
             wanted = None
         try:
             found: object = ours.decode(each)[0]
-        except (ConnectionFaultError, StreamFaultError):
+        except (Http2ConnectionError, Http2StreamError):
             found = None
         if found is None and wanted is not None:
             assert size_updates_at_the_start(each) > 2
@@ -128,7 +128,7 @@ def test_a_first_block_means_the_same_to_every_connection() -> None:
         assert decoder.decode(b"\xbe\xbf") == (((b"of", b"all"), (b"first", b"block")), True)
         assert decoder.decode(encoded)[0] == pairs, "it is not the first any more"
         assert decoder.decode(b"\xc1\xc0") == (((b"first", b"block"), (b"of", b"all")), True)
-    with pytest.raises(StreamFaultError, match="too large"):
+    with pytest.raises(Http2StreamError, match="too large"):
         HeaderDecoder(100).decode(encoded)
 
 
@@ -151,10 +151,10 @@ def test_first_blocks_are_remembered_within_bounds() -> None:
 )
 def test_faults(encoded: bytes, code: ErrorCode) -> None:
     """`:method GET` counts 42 bytes; the limit is 150 for the whole list, whoever decodes which part of it."""
-    with pytest.raises((ConnectionFaultError, StreamFaultError)) as caught:
+    with pytest.raises((Http2ConnectionError, Http2StreamError)) as caught:
         HeaderDecoder(150).decode(encoded)
     assert caught.value.code == code
-    assert isinstance(caught.value, StreamFaultError) == (code == ErrorCode.ENHANCE_YOUR_CALM)
+    assert isinstance(caught.value, Http2StreamError) == (code == ErrorCode.ENHANCE_YOUR_CALM)
 
 
 def test_a_list_that_is_too_large_is_read_to_its_end() -> None:
@@ -162,14 +162,14 @@ def test_a_list_that_is_too_large_is_read_to_its_end() -> None:
     long = b"\x40\x01a\x7f\x10" + bytes(143)
     for encoded in (b"\x82" * 4 + b"\x40\x01x\x01y", long + b"\x40\x01x\x01y", b"\x82" * 4 + long + b"\x40\x01x\x01y"):
         decoder: HeaderDecoder[int] = HeaderDecoder(150)
-        with pytest.raises(StreamFaultError):
+        with pytest.raises(Http2StreamError):
             decoder.decode(encoded)
         assert decoder.decode(b"\xbe") == (((b"x", b"y"),), True)
 
 
 def test_a_list_that_nobody_makes_by_mistake_ends_the_connection() -> None:
     for encoded in (b"\x82" * 100, b"\x20" + b"\x82" * 100):
-        with pytest.raises(ConnectionFaultError, match="too large"):
+        with pytest.raises(Http2ConnectionError, match="too large"):
             HeaderDecoder(150).decode(encoded)
 
 

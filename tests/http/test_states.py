@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.http.native import states
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import DATA, HEADERS, RST_STREAM, WINDOW_UPDATE
 from dualmode.http.native.stream import Stream
 from dualmode.http.native.stream_table import StreamTable
@@ -47,12 +47,12 @@ def test_the_verdict_is_carried_out(state: int, kind: int) -> None:
     assert made.state_of(stream_id) == state
     scope, code = states.RECEIVED[state][kind]
     if scope == "connection":
-        with pytest.raises(ConnectionFaultError) as caught:
+        with pytest.raises(Http2ConnectionError) as caught:
             made.judge(kind, stream_id)
         assert caught.value.code == code
         assert states.NAMES[state] in str(caught.value)
     elif scope == "stream":
-        with pytest.raises(StreamFaultError) as fault:
+        with pytest.raises(Http2StreamError) as fault:
             made.judge(kind, stream_id)
         assert (fault.value.stream_id, fault.value.code) == (stream_id, code)
     else:
@@ -61,8 +61,8 @@ def test_the_verdict_is_carried_out(state: int, kind: int) -> None:
 
 def test_numbers_left_out_are_told_from_closed_ones() -> None:
     made = table(states.CLOSED)
-    with pytest.raises(ConnectionFaultError, match="opened after"):
+    with pytest.raises(Http2ConnectionError, match="opened after"):
         made.judge(HEADERS, 3)
-    with pytest.raises(ConnectionFaultError, match="closed"):
+    with pytest.raises(Http2ConnectionError, match="closed"):
         made.judge(HEADERS, 5)
     assert made.state_of(2) == states.IDLE

@@ -18,7 +18,7 @@ from dualmode.proxy.routes import muxes
 from dualmode.proxy.sharing.keep_alive_service import KeepAliveService
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
-from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.timeouts import Deadlines
 from tests.proxy.fake_upstreams import FakeUpstreams
 from tests.proxy.mock_members import transports
@@ -41,7 +41,7 @@ def muxes_of(*flags: str) -> tuple[Mux, Mux]:
         users,
         watches,
         keep_alives,
-        LastingStreams(),
+        LongLivedStreams(),
         DepartedClients(),
         registration=registration,
     )

@@ -8,7 +8,7 @@ import pytest
 
 from dualmode import errors
 from dualmode.errors import Code, LimitReached
-from dualmode.rpc.gateway.answers import error_body, error_head
+from dualmode.rpc.gateway.responses import error_body, error_head
 from dualmode.rpc.grpc.status import error_only, error_trailers
 
 

@@ -184,14 +184,14 @@ class ServerTls:
         if settings.allowed_hostnames and not certificates.is_for_any(der, settings.allowed_hostnames):
             raise PeerError("TLS: the client's certificate has none of the allowed hostnames")
 
-    def names_to_ask_for(self, session: TlsSession, host: str) -> tuple[str, ...]:
+    def names_to_verify(self, session: TlsSession, host: str) -> tuple[str, ...]:
         """After `check_client`: the host names that DNS has to know the client's address by, for `check_names`. Raises
         PeerError when its certificate is for other addresses. A client of a unix socket has no `host`."""
         if not (self.settings.checks_caller_address and host):
             return ()
-        from dualmode.edge.tls.peer_address import names_to_ask_for
+        from dualmode.edge.tls.peer_address import names_to_verify
 
-        return names_to_ask_for(session.certificate, host)
+        return names_to_verify(session.certificate, host)
 
     async def check_names(self, host: str, names: Sequence[str]) -> None:
         """Raises PeerError when the address belongs to none of them."""

@@ -23,7 +23,7 @@ _THREADS: Final = 4
 Lookup = Callable[[str], Sequence[str]]
 
 
-def names_to_ask_for(certificate: Mapping[str, Any], host: str) -> tuple[str, ...]:
+def names_to_verify(certificate: Mapping[str, Any], host: str) -> tuple[str, ...]:
     """The host names on which it hangs whether a caller from `host` may show this certificate (`getpeercert()` of it);
     none when nothing has to be asked. Raises PeerError when it may not."""
     named: Sequence[tuple[str, str]] = certificate.get("subjectAltName", ())

@@ -128,7 +128,7 @@ class Http1ServerConnection:
     def _end(self, error: str, error_code: int) -> None:
         self._is_ended = True
         exchange, self._exchange = self._exchange, None
-        if exchange is not None and exchange.is_told:
+        if exchange is not None and exchange.is_announced:
             lost_code = error_code or ErrorCode.CANCEL
             self._events.append(StreamReset(exchange.stream_id, lost_code, by_peer=not error))
         self._input.clear()
@@ -327,7 +327,7 @@ class Http1ServerConnection:
         self._next_id += 2
         exchange.body_limit = streamed_at_most(self._classify(head))
         if exchange.body_limit == STREAMED:
-            exchange.is_told = True
+            exchange.is_announced = True
             self._events.append(RequestStarted(exchange.stream_id, head))
         elif body_bytes > exchange.body_limit:
             self._refuse_body(exchange, self._input[: min(body_bytes, BODY_START_BYTES)])
@@ -345,7 +345,7 @@ class Http1ServerConnection:
         self._next_id += 2
         exchange.raw = raw_head, body
         exchange.body_limit = body_limit
-        exchange.is_told = exchange.request_done = True
+        exchange.is_announced = exchange.request_done = True
         self._events.append(RequestReceived(exchange.stream_id, head, body))
 
     def _read_body(self, exchange: Exchange) -> None:
@@ -388,14 +388,14 @@ class Http1ServerConnection:
         """Too large: the driver answers, what still comes is dropped, and the connection ends with the answer."""
         exchange.body = bytearray()
         exchange.body_limit = DROPPED
-        exchange.is_told = True
+        exchange.is_announced = True
         self._is_closing = True
         self._events.append(BodyTooLarge(exchange.stream_id, exchange.head, bytes(start)))
 
     def _on_request_end(self, exchange: Exchange, trailers: Pairs) -> None:
         exchange.request_done = True
         if exchange.body_limit >= 0:
-            exchange.is_told = True
+            exchange.is_announced = True
             body, exchange.body = bytes(exchange.body), bytearray()
             self._events.append(RequestReceived(exchange.stream_id, exchange.head, body))
         elif exchange.body_limit == STREAMED:

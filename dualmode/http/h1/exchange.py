@@ -31,9 +31,9 @@ class Exchange:
         "body_limit",
         "head",
         "heard_at",
+        "is_announced",
         "is_bodiless",
         "is_chunked",
-        "is_told",
         "parser",
         "raw",
         "remaining_bytes",
@@ -59,7 +59,7 @@ class Exchange:
         self.heard_at = now
         self.unacknowledged = 0
         #: The driver knows of it.
-        self.is_told = False
+        self.is_announced = False
         self.request_done = False
         self.response_started = False
         #: What kind of response was started.

@@ -25,7 +25,7 @@ from dualmode.http.interface import (
 )
 from dualmode.http.keepalive import Due, Keepalive
 from dualmode.http.native.budgets import Budgets
-from dualmode.http.native.faults import ConnectionFaultError
+from dualmode.http.native.errors import Http2ConnectionError
 from dualmode.http.native.flow import SendQueue
 from dualmode.http.native.frames import MAX_STREAM_ID, build_goaway
 from dualmode.http.options import Http2Options
@@ -85,14 +85,14 @@ class Connection:
         self._budgets.refill(now)
         try:
             self._check_timeouts(now)
-        except ConnectionFaultError as fault:
+        except Http2ConnectionError as fault:
             self._fail(fault)
         return self._take_events()
 
     def _check_timeouts(self, now: float) -> None:
         sent_at = self._settings_sent_at
         if sent_at is not None and now - sent_at >= self._options.settings_timeout_seconds:
-            raise ConnectionFaultError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
+            raise Http2ConnectionError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
@@ -100,7 +100,7 @@ class Connection:
         if due is Due.PING:
             self._h2.ping(_KEEPALIVE_PING)
         elif due is Due.GIVE_UP:
-            raise ConnectionFaultError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
+            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
 
     def take_output(self) -> bytes:
         """All bytes to send now."""
@@ -184,14 +184,14 @@ class Connection:
         self._output.append(self._h2.data_to_send())
         self._output.append(frame)
 
-    def _fail(self, fault: ConnectionFaultError) -> None:
+    def _fail(self, fault: Http2ConnectionError) -> None:
         self._send_goaway(fault.code, fault.text.encode())
         self._end(fault.text, fault.code, fault.code)
 
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
         self._is_ended = True
         for stream in self._streams.values():
-            if stream.is_told:
+            if stream.is_announced:
                 self._events.append(StreamReset(stream.stream_id, lost_code, by_peer=not error))
         self._streams.clear()
         self._streamed_bytes = 0
@@ -316,7 +316,7 @@ class Connection:
             if self._h2.state_machine.state is not h2.connection.ConnectionState.CLOSED:
                 self._send_goaway(error.error_code, b"")  # a wrong preface is the one fault h2 leaves to us
             self._end(str(error) or type(error).__name__, error.error_code, error.error_code)
-        except ConnectionFaultError as fault:
+        except Http2ConnectionError as fault:
             self._fail(fault)
         return self._take_events()
 
@@ -339,7 +339,7 @@ class Connection:
                 self._settings_sent_at = None
             case h2.events.PingReceived():
                 self._budgets.charge_idle_frame()
-                self._judge_ping()
+                self._check_ping_rate()
             case h2.events.PingAckReceived():
                 if event.ping_data == DRAIN_PING and self._drain_since is not None:
                     self._finish_draining()
@@ -357,7 +357,7 @@ class Connection:
     def _on_end(self, stream_id: int) -> None:
         raise NotImplementedError
 
-    def _judge_ping(self) -> None:
+    def _check_ping_rate(self) -> None:
         """Whether the peer pings too often. Only servers mind."""
 
     def _on_data(self, event: h2.events.DataReceived) -> None:
@@ -399,7 +399,7 @@ class Connection:
     def _reset_malformed(self, stream_id: int, error: MalformedError) -> None:
         code = ErrorCode.ENHANCE_YOUR_CALM if isinstance(error, TooLargeError) else ErrorCode.PROTOCOL_ERROR
         stream = self._forget(stream_id)
-        if stream is not None and stream.is_told:
+        if stream is not None and stream.is_announced:
             self._events.append(StreamReset(stream_id, code, by_peer=False))
         self._send_reset(stream_id, code)
         self._budgets.charge_reset()
@@ -408,7 +408,7 @@ class Connection:
         stream = self._forget(stream_id)
         if stream is None:
             return
-        if stream.is_told:
+        if stream.is_announced:
             self._events.append(StreamReset(stream_id, error_code, by_peer))
         if not self._is_client:
             self._budgets.charge_reset()

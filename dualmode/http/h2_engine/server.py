@@ -20,7 +20,7 @@ from dualmode.http.interface import (
     streamed_at_most,
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
-from dualmode.http.native.faults import UNREAD, ConnectionFaultError
+from dualmode.http.native.errors import UNREAD, Http2ConnectionError
 from dualmode.http.native.header_blocks import date_field
 from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
 from dualmode.http.validation import MalformedError, request_head
@@ -64,7 +64,7 @@ class ServerConnection(Connection):
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
         """Body bytes, sent or queued. A client that lets too many gather loses the connection, as in `native`."""
         if self._streamed_bytes > self._options.streamed_bytes:
-            self._fail(ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
+            self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
             return
         super().send_data(stream_id, data, end)
 
@@ -140,9 +140,9 @@ class ServerConnection(Connection):
             if stream.we_ended and now - stream.answered_at >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream.stream_id, ErrorCode.NO_ERROR)
 
-    def _judge_ping(self) -> None:
+    def _check_ping_rate(self) -> None:
         if self._enforcement.is_too_many(self._now, bool(self._streams)):
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS.decode())
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS.decode())
 
     def _note_useful_output(self) -> None:
         super()._note_useful_output()

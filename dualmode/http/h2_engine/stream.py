@@ -47,6 +47,6 @@ class Stream:
         self.answered_at = 0.0
 
     @property
-    def is_told(self) -> bool:
+    def is_announced(self) -> bool:
         """Whether the driver has heard of it."""
         return self.body_limit < 0 or self.peer_ended

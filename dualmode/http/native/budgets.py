@@ -14,7 +14,7 @@ from typing import Final
 
 from dualmode import limits
 from dualmode.http.interface import ErrorCode
-from dualmode.http.native.faults import ConnectionFaultError
+from dualmode.http.native.errors import Http2ConnectionError
 
 #: Resets that come back by themselves (nghttp2's number): a client that only cancels watches lives for ever.
 HTTP2_RESETS_PER_SECOND: Final = 33
@@ -33,16 +33,16 @@ class Budgets:
         self.refilled_at = 0.0
 
     def charge_reset(self) -> None:
-        """A stream ended early. Raises ConnectionFaultError when there were too many."""
+        """A stream ended early. Raises Http2ConnectionError when there were too many."""
         self.resets_left -= 1
         if self.resets_left < 0:
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
 
     def charge_idle_frame(self, cost: int = 1) -> None:
-        """A frame that carries nothing came. Raises ConnectionFaultError when there were too many."""
+        """A frame that carries nothing came. Raises Http2ConnectionError when there were too many."""
         self.idle_frames_left -= cost
         if self.idle_frames_left < 0:
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that carry nothing")
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that carry nothing")
 
     def refill(self, now: float) -> None:
         """Gives back what time heals."""

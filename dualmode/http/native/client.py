@@ -17,7 +17,7 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.native.connection import Connection
-from dualmode.http.native.faults import StreamFaultError, protocol_error
+from dualmode.http.native.errors import Http2StreamError, protocol_error
 from dualmode.http.native.frames import DATA, END_HEADERS, END_STREAM, HEADERS, MAX_STREAM_ID, pack_header
 from dualmode.http.native.header_blocks import HeaderDecoder
 from dualmode.http.native.states import (
@@ -170,7 +170,7 @@ class ClientConnection(Connection):
             else:
                 self._on_response(stream, end_stream, status, fields, content_length)
         except MalformedError as error:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
 
     def _on_response(
         self, stream: Stream, end_stream: int, status: int, fields: tuple[tuple[bytes, bytes], ...], content_length: int
@@ -200,7 +200,7 @@ class ClientConnection(Connection):
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
         if not stream.response_head:
             self._incoming.consumed += flow_bytes
-            raise StreamFaultError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA before the response head")
+            raise Http2StreamError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA before the response head")
         if flow_bytes:
             stream.unacknowledged += flow_bytes
             if stream.fresh_in == self._reads:
@@ -214,7 +214,7 @@ class ClientConnection(Connection):
 
     def _peer_half_ended(self, stream: Stream, trailers: tuple[tuple[bytes, bytes], ...]) -> None:
         if stream.content_length > 0 and stream.received != stream.content_length:
-            raise StreamFaultError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
+            raise Http2StreamError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
         if stream.fresh_in == self._reads:
             stream.fresh.trailers = trailers
         else:

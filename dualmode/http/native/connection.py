@@ -4,8 +4,8 @@ A frame is judged in three steps, the cheap ones first: does its shape fit (fram
 (states.py, a table), do windows and budgets allow it (flow.py, budgets.py). The role gives header blocks their meaning
 and turns DATA into events.
 
-Faults travel as exceptions to `receive`, the one place that turns them into frames: a `StreamFaultError` becomes
-RST_STREAM and is charged to the reset budget, a `ConnectionFaultError` becomes GOAWAY and the end.
+Faults travel as exceptions to `receive`, the one place that turns them into frames: a `Http2StreamError` becomes
+RST_STREAM and is charged to the reset budget, a `Http2ConnectionError` becomes GOAWAY and the end.
 
 The hot path is written out flat: two frames per call, hundreds of calls per read. A stream's state is asked as
 `state <= HALF_CLOSED_LOCAL`; only what is out of place goes through the table.
@@ -29,7 +29,7 @@ from dualmode.http.interface import (
 from dualmode.http.keepalive import Due, Keepalive
 from dualmode.http.native import settings
 from dualmode.http.native.budgets import Budgets
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError, frame_size_error, protocol_error
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError, frame_size_error, protocol_error
 from dualmode.http.native.flow import MAX_WINDOW, ReceiveWindow
 from dualmode.http.native.frame_reader import FrameReader
 from dualmode.http.native.frames import (
@@ -274,22 +274,22 @@ class Connection:
         self._table.note_reset(stream_id, RESET_BY_US)
         self._outgoing.parts.append(build_reset(stream_id, error_code))
 
-    def _reset_faulty(self, fault: StreamFaultError) -> None:
+    def _reset_faulty(self, error: Http2StreamError) -> None:
         """The peer broke a rule on one stream. On a stream that was never opened there is nothing to reset: then it is
-        the connection's fault (allowed by RFC 9113 section 5.4.2)."""
-        stream_id = fault.stream_id
+        the connection's error (allowed by RFC 9113 section 5.4.2)."""
+        stream_id = error.stream_id
         if self._table.state_of(stream_id) == IDLE:
-            raise ConnectionFaultError(fault.code, fault.text)
+            raise Http2ConnectionError(error.code, error.text)
         stream = self._streams.get(stream_id)
         if stream is not None:
-            if self._is_told(stream):
-                self._events.append(StreamReset(stream_id, fault.code, by_peer=False))
+            if self._is_announced(stream):
+                self._events.append(StreamReset(stream_id, error.code, by_peer=False))
             self._remove(stream)
-        self._send_reset(stream_id, fault.code)
+        self._send_reset(stream_id, error.code)
         self._budgets.charge_reset()
 
     @staticmethod
-    def _is_told(stream: Stream) -> bool:
+    def _is_announced(stream: Stream) -> bool:
         """Whether the driver has heard of a stream: not while its body is being gathered."""
         return stream.body_limit < 0 or stream.state > OPEN
 
@@ -314,16 +314,16 @@ class Connection:
         self._decoder.memory.clear()  # from now on every header block is looked at
         self._outgoing.parts.append(build_goaway(last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
 
-    def _fail(self, fault: ConnectionFaultError) -> None:
+    def _fail(self, error: Http2ConnectionError) -> None:
         """The peer broke the connection: GOAWAY, and everything on it is lost."""
-        self._send_goaway(fault.code, fault.text.encode())
-        self._end(fault.text, fault.code, fault.code)
+        self._send_goaway(error.code, error.text.encode())
+        self._end(error.text, error.code, error.code)
 
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
         """Nothing more is read. `lost_code` is what the open streams hear."""
         self._is_ended = True
         for stream in self._streams.values():
-            if self._is_told(stream):
+            if self._is_announced(stream):
                 self._events.append(StreamReset(stream.stream_id, lost_code, by_peer=not error))
             self._outgoing.drop(stream)
         self._streams.clear()
@@ -344,16 +344,16 @@ class Connection:
         self._budgets.refill(now)
         try:
             self._check_timeouts(now)
-        except ConnectionFaultError as fault:
-            self._fail(fault)
+        except Http2ConnectionError as error:
+            self._fail(error)
         return self._take_events()
 
     def _check_timeouts(self, now: float) -> None:
         sent_at, partial_since = self._settings_sent_at, self._partial_since()
         if sent_at is not None and now - sent_at >= self._options.settings_timeout_seconds:
-            raise ConnectionFaultError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
+            raise Http2ConnectionError(ErrorCode.SETTINGS_TIMEOUT, "SETTINGS were not acknowledged")
         if partial_since is not None and now - partial_since >= HTTP2_FRAME_TIMEOUT_SECONDS:
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "a frame or header block stayed incomplete")
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "a frame or header block stayed incomplete")
         if self._drain_since is not None and now - self._drain_since >= limits.HTTP2_GOAWAY_GRACE_SECONDS:
             self._finish_draining()
         may_ping = not self._is_client or bool(self._streams) or self._options.keepalive_without_streams
@@ -361,7 +361,7 @@ class Connection:
         if due is Due.PING:
             self._outgoing.parts.append(build(PING, 0, 0, KEEPALIVE_PING))
         elif due is Due.GIVE_UP:
-            raise ConnectionFaultError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
+            raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
 
     def _partial_since(self) -> float | None:
         """Since when the peer owes us the rest of something."""
@@ -390,7 +390,7 @@ class Connection:
         elif kind == PRIORITY:
             # Priorities are deprecated and ignored (section 5.3.2), but for one that makes no sense (RFC 7540 5.3.1).
             if depends_on_itself(stream_id, payload):
-                raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
+                raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
         elif kind == PUSH_PROMISE:
             raise protocol_error("PUSH_PROMISE, though push is off")
         # Unknown types are ignored (section 4.1).
@@ -402,7 +402,7 @@ class Connection:
         if stream is None:
             self._table.judge(RST_STREAM, stream_id)
             return
-        if self._is_told(stream):
+        if self._is_announced(stream):
             self._events.append(StreamReset(stream_id, read_u32(payload, 0)[0], by_peer=True))
         self._remove(stream)
         self._table.note_reset(stream_id, RESET_BY_PEER)
@@ -419,7 +419,7 @@ class Connection:
         outgoing = self._outgoing
         outgoing.window += increment
         if outgoing.window > MAX_WINDOW:
-            raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
+            raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "the connection's window overflows")
         while (stream := outgoing.next_waiting()) is not None:
             self._pump(stream, frames=1)
 
@@ -429,10 +429,10 @@ class Connection:
             self._table.judge(WINDOW_UPDATE, stream_id)
             return
         if increment == 0:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "WINDOW_UPDATE of 0")
         stream.send_window += increment
         if stream.send_window > MAX_WINDOW:
-            raise StreamFaultError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
+            raise Http2StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "the stream's window overflows")
         self._pump(stream)
 
     # --- The connection ------------------------------------------------------------------------------------------
@@ -475,7 +475,7 @@ class Connection:
         for stream in self._streams.values():
             stream.send_window += change
             if stream.send_window > MAX_WINDOW:
-                raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, "SETTINGS make a stream's window overflow")
+                raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "SETTINGS make a stream's window overflow")
         if change > 0:
             self._pump_all()
 
@@ -489,12 +489,12 @@ class Connection:
 
     def _on_ping(self, flags: int, payload: bytes) -> None:
         if not flags & ACK:
-            self._judge_ping()
+            self._check_ping_rate()
             self._outgoing.parts.append(build(PING, ACK, 0, payload))
         elif payload == DRAIN_PING and self._drain_since is not None:
             self._finish_draining()
 
-    def _judge_ping(self) -> None:
+    def _check_ping_rate(self) -> None:
         """Whether the peer pings too often. Only servers mind."""
 
     def _on_goaway(self, payload: bytes) -> None:
@@ -524,8 +524,8 @@ class Connection:
         try:
             self._read_frames(data)
             self._credit_connection()
-        except ConnectionFaultError as fault:
-            self._fail(fault)
+        except Http2ConnectionError as error:
+            self._fail(error)
         return self._take_events()
 
     def _read_frames(self, data: bytes) -> None:
@@ -545,10 +545,10 @@ class Connection:
                     self._on_continuation(flags, stream_id, payload)
                 else:
                     self._on_control(kind, flags, stream_id, payload)
-            except StreamFaultError as fault:
-                self._reset_faulty(fault)
-        if reader.fault is not None:
-            raise reader.fault
+            except Http2StreamError as error:
+                self._reset_faulty(error)
+        if reader.error is not None:
+            raise reader.error
 
     def _check_expected(self, kind: int, flags: int) -> None:
         """The two places where only one type may come: at the start, and within a header block (section 6.10)."""
@@ -584,7 +584,7 @@ class Connection:
         block.size_bytes += len(payload)
         is_flood = block.frames > HTTP2_CONTINUATION_FRAMES + block.size_bytes // HTTP2_FILLED_FRAME_BYTES
         if is_flood or block.size_bytes > self._options.header_list_bytes * limits.HTTP2_DROPPED_HEADER_LISTS:
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
         block.parts.append(payload)
         if flags & END_HEADERS:
             self._block = None
@@ -605,7 +605,7 @@ class Connection:
         incoming = self._incoming
         incoming.left -= flow_bytes
         if incoming.left < 0:
-            raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the connection's window")
+            raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the connection's window")
         stream = self._streams.get(stream_id)
         if stream is None or stream.state > HALF_CLOSED_LOCAL:
             incoming.consumed += flow_bytes
@@ -623,11 +623,11 @@ class Connection:
         stream.window_left -= flow_bytes
         if stream.window_left < 0:
             incoming.consumed += flow_bytes
-            raise StreamFaultError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
+            raise Http2StreamError(stream_id, ErrorCode.FLOW_CONTROL_ERROR, "more DATA than the stream's window")
         promised = stream.content_length
         if promised >= 0 and (size_bytes > promised or (flags & END_STREAM and size_bytes != promised)):
             incoming.consumed += flow_bytes
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
         self._on_body(stream, payload, flow_bytes, flags & END_STREAM)
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:

@@ -6,7 +6,7 @@ make us copy the same bytes again and again.
 
 from __future__ import annotations
 
-from dualmode.http.native.faults import ConnectionFaultError, frame_size_error, protocol_error
+from dualmode.http.native.errors import Http2ConnectionError, frame_size_error, protocol_error
 from dualmode.http.native.frames import HEADER_BYTES, MAX_STREAM_ID, read_header
 
 #: (type, flags, stream number, payload)
@@ -16,7 +16,7 @@ Frame = tuple[int, int, int, bytes]
 class FrameReader:
     """The input of one connection."""
 
-    __slots__ = ("_needed_bytes", "_pieces", "_pieces_bytes", "_preface_left", "_too_long", "fault", "partial_since")
+    __slots__ = ("_needed_bytes", "_pieces", "_pieces_bytes", "_preface_left", "_too_long", "error", "partial_since")
 
     def __init__(self, frame_bytes: int, preface: bytes) -> None:
         self._preface_left = preface
@@ -28,12 +28,12 @@ class FrameReader:
         #: Since when a frame is incomplete; None while none is. More bytes do not wind it up again.
         self.partial_since: float | None = None
         #: What came behind the frames given last is none: to be raised when they have been dealt with.
-        self.fault: ConnectionFaultError | None = None
+        self.error: Http2ConnectionError | None = None
 
     def frames(self, data: bytes, now: float) -> list[Frame]:
-        """The frames that are complete with these bytes. Look at `fault` behind them: a frame above the limit.
+        """The frames that are complete with these bytes. Look at `error` behind them: a frame above the limit.
 
-        Raises ConnectionFaultError for a wrong preface. After a fault the reader is of no use.
+        Raises Http2ConnectionError for a wrong preface. After a error the reader is of no use.
         """
         found: list[Frame] = []
         if self._pieces_bytes:
@@ -51,7 +51,7 @@ class FrameReader:
         while size_bytes - at >= HEADER_BYTES:
             word, flags, stream_id = read_header(data, at)
             if word >= too_long:
-                self.fault = frame_size_error(f"frame of {word >> 8} bytes")
+                self.error = frame_size_error(f"frame of {word >> 8} bytes")
                 return found
             end = at + HEADER_BYTES + (word >> 8)
             if end > size_bytes:

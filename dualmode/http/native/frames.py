@@ -18,7 +18,7 @@ from struct import Struct
 from typing import Final
 
 from dualmode.http.interface import ErrorCode
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError, frame_size_error, protocol_error
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError, frame_size_error, protocol_error
 
 DATA: Final = 0
 HEADERS: Final = 1
@@ -119,7 +119,7 @@ def check_shape(kind: int, stream_id: int, size_bytes: int) -> None:
     if fixed is not None and size_bytes != fixed:
         text = f"{NAMES[kind]} of {size_bytes} bytes"
         if kind == PRIORITY:  # the one type that cannot harm the connection (section 6.3)
-            raise StreamFaultError(stream_id, ErrorCode.FRAME_SIZE_ERROR, text)
+            raise Http2StreamError(stream_id, ErrorCode.FRAME_SIZE_ERROR, text)
         raise frame_size_error(text)
 
 
@@ -139,7 +139,7 @@ def strip_priority(stream_id: int, payload: bytes) -> tuple[bytes, bool]:
     The rest of priority is deprecated and ignored (RFC 9113 section 5.3.2).
     """
     if len(payload) < PRIORITY_BYTES:
-        raise ConnectionFaultError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS without room for its priority")
+        raise Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS without room for its priority")
     return payload[PRIORITY_BYTES:], depends_on_itself(stream_id, payload)
 
 

@@ -28,7 +28,7 @@ from hpack.table import HeaderTable
 
 from dualmode import limits
 from dualmode.http.interface import ErrorCode, Fields, Pairs
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import END_HEADERS, END_STREAM, HEADERS, frame_start
 
 #: A block worth remembering is no longer than this; with the count above it bounds the memory per connection.
@@ -146,8 +146,8 @@ class HeaderDecoder(Generic[Meaning]):
     def decode(self, block: bytes, stream_id: int = 0) -> tuple[Pairs, bool]:
         """The header list, and whether the block left the table alone.
 
-        Raises StreamFaultError for a list that is too large: it is read to its end all the same, for the table's sake.
-        Raises ConnectionFaultError for what puts the tables apart: a block that cannot be decoded, or unfolds to more
+        Raises Http2StreamError for a list that is too large: it is read to its end all the same, for the table's sake.
+        Raises Http2ConnectionError for what puts the tables apart: a block that cannot be decoded, or unfolds to more
         than anybody's mistake would.
         """
         if _IS_SIZE_UPDATE[block[0] if block else 0]:
@@ -169,14 +169,14 @@ class HeaderDecoder(Generic[Meaning]):
             elif not changes:
                 self._first_blocks.remember(block, tuple(pairs), size_bytes, table)
         except hpack.OversizedHeaderListError:
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, "header list too large") from None
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "header list too large") from None
         except hpack.HPACKError as error:
-            raise ConnectionFaultError(ErrorCode.COMPRESSION_ERROR, f"header block: {error}") from None
+            raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, f"header block: {error}") from None
         is_repeatable = table.changes == changes
         if not is_repeatable:
             self.memory.clear()
         if size_bytes > self._list_bytes:
-            raise StreamFaultError(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "header list too large")
+            raise Http2StreamError(stream_id, ErrorCode.ENHANCE_YOUR_CALM, "header list too large")
         return tuple(pairs), is_repeatable
 
     def _decode_common(self, block: bytes) -> tuple[list[tuple[bytes, bytes]], int, int]:
@@ -216,7 +216,7 @@ class HeaderDecoder(Generic[Meaning]):
     def _decode_rest(self, block: bytes, size_bytes: int, is_start: bool) -> list[tuple[bytes, bytes]]:
         """The rest of a block, through `hpack`; so many bytes of the list are used up already."""
         if not is_start and _IS_SIZE_UPDATE[block[0]]:
-            raise ConnectionFaultError(ErrorCode.COMPRESSION_ERROR, "table size update within a header block")
+            raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, "table size update within a header block")
         decoder = self._decoder
         if decoder is None:
             decoder = self._decoder = hpack.Decoder()
@@ -239,7 +239,7 @@ def _check_size_updates(block: bytes) -> None:
     while at < len(block) and _IS_SIZE_UPDATE[block[at]]:
         updates += 1
         if updates > _TABLE_SIZE_UPDATES:
-            raise ConnectionFaultError(ErrorCode.COMPRESSION_ERROR, "too many table size updates")
+            raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, "too many table size updates")
         goes_on = block[at] & 0x1F == 0x1F
         at += 1
         while goes_on and at < len(block):

@@ -28,7 +28,7 @@ from dualmode.http.interface import (
 )
 from dualmode.http.keepalive import TOO_MANY_PINGS, PingEnforcement
 from dualmode.http.native.connection import Connection
-from dualmode.http.native.faults import UNREAD, ConnectionFaultError, StreamFaultError
+from dualmode.http.native.errors import UNREAD, Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, frame_start
 from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE, OPEN, RESET_BY_US
@@ -79,9 +79,9 @@ class ServerConnection(Connection):
         if known is None:
             return
         if is_self_dependent:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
         if len(self._streams) >= self._options.concurrent_streams:
-            raise StreamFaultError(stream_id, ErrorCode.REFUSED_STREAM, "too many streams")
+            raise Http2StreamError(stream_id, ErrorCode.REFUSED_STREAM, "too many streams")
         head, body_limit, content_length = known
         stream = Stream(
             stream_id, OPEN, head, body_limit, content_length, self._outgoing.initial_window, self._stream_window
@@ -110,7 +110,7 @@ class ServerConnection(Connection):
             try:
                 head, content_length = request_head(pairs)
             except MalformedError as error:
-                raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
+                raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
             known = (head, self._classify(head), content_length)
             if key is not None:
                 if len(self._deadline_heads) >= _DEADLINE_HEADS:
@@ -135,11 +135,11 @@ class ServerConnection(Connection):
             self._table.judge(HEADERS, stream_id)
             return
         if not end_stream:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers that do not end the stream")
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "trailers that do not end the stream")
         try:
             trailers = trailer_fields(pairs)
         except MalformedError as error:
-            raise StreamFaultError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
+            raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, str(error)) from None
         self._peer_half_ended(stream, trailers)
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
@@ -189,7 +189,7 @@ class ServerConnection(Connection):
             self._events.append(BodyTooLarge(stream.stream_id, stream.head, start))  # type: ignore[arg-type]
             return
         if self._gathered_bytes + len(payload) > self._options.gathered_bytes:
-            raise StreamFaultError(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM, "too many unfinished bodies")
+            raise Http2StreamError(stream.stream_id, ErrorCode.ENHANCE_YOUR_CALM, "too many unfinished bodies")
         self._gathered_bytes += len(payload)
         if stream.body is None:
             stream.body = bytearray(payload)
@@ -208,7 +208,7 @@ class ServerConnection(Connection):
     def _peer_half_ended(self, stream: Stream, trailers: tuple[tuple[bytes, bytes], ...]) -> None:
         """END_STREAM has come, with HEADERS, DATA or trailers."""
         if stream.content_length > 0 and stream.received != stream.content_length:
-            raise StreamFaultError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
+            raise Http2StreamError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
         if stream.state == HALF_CLOSED_LOCAL:
             self._remove(stream)
             return
@@ -309,7 +309,7 @@ class ServerConnection(Connection):
         """Body bytes, sent or queued. A client that lets too many gather loses the connection: the next call that looks
         for events says so. Looked at beforehand, so that one message may have any size."""
         if self._outgoing.streamed_bytes > self._options.streamed_bytes:
-            self._fail(ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
+            self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
             return
         super().send_data(stream_id, data, end)
 
@@ -347,9 +347,9 @@ class ServerConnection(Connection):
 
     # --- Keepalive -----------------------------------------------------------------------------------------------
 
-    def _judge_ping(self) -> None:
+    def _check_ping_rate(self) -> None:
         if self._enforcement.is_too_many(self._now, bool(self._streams)):
-            raise ConnectionFaultError(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS.decode())
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, TOO_MANY_PINGS.decode())
 
 
 def _without_timeout(pairs: Pairs) -> Pairs | None:

@@ -6,7 +6,7 @@ from struct import Struct
 from typing import Final
 
 from dualmode.http.interface import ErrorCode
-from dualmode.http.native.faults import ConnectionFaultError, frame_size_error, protocol_error
+from dualmode.http.native.errors import Http2ConnectionError, frame_size_error, protocol_error
 from dualmode.http.native.flow import MAX_WINDOW
 from dualmode.http.options import Http2Options
 
@@ -56,6 +56,6 @@ def _check(name: int, value: int, from_server: bool) -> None:
     if name == ENABLE_PUSH and (value > 1 or (value == 1 and from_server)):
         raise protocol_error(f"SETTINGS_ENABLE_PUSH of {value}")
     if name == INITIAL_WINDOW_SIZE and value > MAX_WINDOW:
-        raise ConnectionFaultError(ErrorCode.FLOW_CONTROL_ERROR, f"SETTINGS_INITIAL_WINDOW_SIZE of {value}")
+        raise Http2ConnectionError(ErrorCode.FLOW_CONTROL_ERROR, f"SETTINGS_INITIAL_WINDOW_SIZE of {value}")
     if name == MAX_FRAME_SIZE and not DEFAULT_FRAME_BYTES <= value <= MAX_FRAME_BYTES:
         raise protocol_error(f"SETTINGS_MAX_FRAME_SIZE of {value}")

@@ -6,8 +6,8 @@ short memory of resets, so an ended stream costs nothing:
 * idle: the number is above every one used so far;
 * reset by us: frames for it may have been on their way; they are dropped (but header blocks are still decoded, since
   they change the compression state of the connection, and DATA still counts against the connection's window);
-* reset by the peer: it promised silence, so more frames are its fault, but the fault of that stream only;
-* closed: both sides said END_STREAM. More DATA or HEADERS is a fault of the connection.
+* reset by the peer: it promised silence, so more frames are its error, but the error of that stream only;
+* closed: both sides said END_STREAM. More DATA or HEADERS is a error of the connection.
 
 The states are small ints in this order because the hot path asks `state <= HALF_CLOSED_LOCAL`: may the peer send?
 """

@@ -6,14 +6,14 @@ from collections import OrderedDict, deque
 from typing import Final
 
 from dualmode.http.native import states
-from dualmode.http.native.faults import ConnectionFaultError, StreamFaultError, protocol_error
+from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError, protocol_error
 from dualmode.http.native.frames import HEADERS, NAMES
 from dualmode.http.native.stream import Stream
 
 #: Streams that one side reset: frames for them may still be on their way, and are judged by who reset. The oldest
 #: are forgotten first.
 HTTP2_REMEMBERED_RESETS: Final = 4096
-#: Ranges of stream numbers that the peer left out (RFC 9113 section 5.1.1), remembered to name the fault rightly.
+#: Ranges of stream numbers that the peer left out (RFC 9113 section 5.1.1), remembered to name the error rightly.
 HTTP2_SKIPPED_RANGES: Final = 16
 
 
@@ -44,7 +44,7 @@ class StreamTable:
     def judge(self, kind: int, stream_id: int) -> bool:
         """Whether a frame of this type has its place on this stream now; False when it is to be ignored.
 
-        Raises ConnectionFaultError or StreamFaultError as the table of states.py says.
+        Raises Http2ConnectionError or Http2StreamError as the table of states.py says.
         """
         state = self.state_of(stream_id)
         scope, code = states.RECEIVED[state][kind]
@@ -54,10 +54,10 @@ class StreamTable:
             return False
         text = f"{NAMES[kind]} on stream {stream_id}, which is {states.NAMES[state]}"
         if scope == "stream":
-            raise StreamFaultError(stream_id, code, text)
+            raise Http2StreamError(stream_id, code, text)
         if kind == HEADERS and any(stream_id in skipped for skipped in self._skipped):
             raise protocol_error(f"stream {stream_id} opened after stream {self.highest}")
-        raise ConnectionFaultError(code, text)
+        raise Http2ConnectionError(code, text)
 
     def use_number(self, stream_id: int) -> None:
         """The client opens a stream, perhaps one that is refused at once. Numbers below are used up with it."""

@@ -12,7 +12,7 @@ from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.management import Management, Tokens
 from dualmode.member.state.buckets import BucketRows
 
-_WEB_TOKENS = "jwt"
+_JWT = "jwt"
 
 
 def make_management(
@@ -29,7 +29,7 @@ def make_management(
 
 def _tokens(settings: AuthSettings, now: Callable[[], float], has_early_members: Callable[[], bool]) -> Tokens:
     kind, _, rest = settings.token.partition(",")
-    if kind == _WEB_TOKENS:
+    if kind == _JWT:
         from dualmode.member.auth.jwt_tokens import JwtTokens, read_keys  # what signs them is long to import
 
         return JwtTokens(read_keys(rest), time.time)

@@ -25,7 +25,7 @@ from dualmode.errors import StartError
 from dualmode.member.state.auth.caller import Caller
 
 #: JWTs whose signature has been checked, which costs from 10 to 500 microseconds.
-VERIFIED_WEB_TOKENS: Final = 4096
+VERIFIED_JWTS: Final = 4096
 #: A longer JWT is no token of ours: one carries a name and two numbers.
 JWT_CHARACTERS: Final = 16 * 1024
 
@@ -51,7 +51,7 @@ _CHECKS: Final[Any] = {
 
 
 @dataclass(frozen=True, slots=True)
-class WebTokenKeys:
+class JwtKeys:
     """What signs and what checks. `signing` is None on a member that may check tokens only."""
 
     method: str
@@ -60,7 +60,7 @@ class WebTokenKeys:
     ttl_seconds: float
 
 
-def read_keys(options: str) -> WebTokenKeys:
+def read_keys(options: str) -> JwtKeys:
     """From the text of `--auth-token` behind "jwt,". Raises `StartError` naming the option or file."""
     given = _options(options)
     method = given.get("sign-method", "")
@@ -77,7 +77,7 @@ def read_keys(options: str) -> WebTokenKeys:
         signing, checking = _key_pair(method, private, public)
     else:
         raise StartError(f'--auth-token jwt: unknown sign-method "{method}"')
-    return WebTokenKeys(method, signing, checking, ttl_seconds)
+    return JwtKeys(method, signing, checking, ttl_seconds)
 
 
 def _options(text: str) -> dict[str, str]:
@@ -159,7 +159,7 @@ def _check_curve(method: str, key: Any) -> None:
 class JwtTokens:
     """JWTs of one key. `now` gives Unix seconds: what they say of time is for other machines too."""
 
-    def __init__(self, keys: WebTokenKeys, now: Callable[[], float], most_checked: int = VERIFIED_WEB_TOKENS) -> None:
+    def __init__(self, keys: JwtKeys, now: Callable[[], float], most_checked: int = VERIFIED_JWTS) -> None:
         self._most_checked = most_checked
         self._keys = keys
         self._now = now

@@ -19,7 +19,7 @@ from dualmode.member.state.kv.ranges import count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
 from dualmode.rpc.fair_queue import Party
-from dualmode.rpc.long_reply import patience
+from dualmode.rpc.large_response import patience
 from dualmode.rpc.long_work import LongWork
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store

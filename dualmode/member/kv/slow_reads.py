@@ -11,7 +11,7 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.replica.trace import tell_slow
-from dualmode.rpc.loop_turns import TURNS
+from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 
 #: So much of a slow request is logged; the rest says little.
@@ -46,7 +46,7 @@ class SlowReads:
     def _tell(self, prefix: str, took: float, request: Any, response: bytes) -> None:
         self._counters.slow_applies += 1
         text = " ".join(str(request).split())
-        TURNS.note(took, request=prefix + text[:LOGGED_REQUEST_CHARACTERS], size_bytes=len(response))
+        LOOP_MONITOR.note(took, request=prefix + text[:LOGGED_REQUEST_CHARACTERS], size_bytes=len(response))
         tell_slow(
             _log,
             took,

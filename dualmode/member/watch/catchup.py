@@ -31,7 +31,7 @@ from dualmode import limits
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Change, Commit
 from dualmode.member.watch.index import WatchIndex
-from dualmode.member.watch.long_revision import LongRevision
+from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.storage.mvcc.changes import LongCommit
 
@@ -104,7 +104,7 @@ class CatchUp:
         self._draining: deque[WatchStream] = deque()
         self._is_turn_of_lowest = False
         #: Revisions with very many changes, for those who have come to them. One is worked on at a time.
-        self._long: deque[LongRevision] = deque()
+        self._long: deque[LargeRevision] = deque()
 
     @property
     def has_work(self) -> bool:
@@ -155,7 +155,7 @@ class CatchUp:
                 self._groups.remove(group)
                 step_changes = self._bounds.long_slice_changes
                 watchers = group.index.release()
-                self._long.append(LongRevision(self.history, group.cursor, watchers, self._look_back, step_changes))
+                self._long.append(LargeRevision(self.history, group.cursor, watchers, self._look_back, step_changes))
                 return
             group.cursor = covered + 1
             self._delivery.deliver(group.index, commits, covered, self._look_back)

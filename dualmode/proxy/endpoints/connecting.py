@@ -21,7 +21,7 @@ import trio
 from dualmode.client.connecting import connect
 from dualmode.client.connection import UpstreamConnection
 from dualmode.config.settings import UpstreamTls
-from dualmode.edge.connection_pool import KeptConnections
+from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.interface import HttpClientConnection
@@ -181,14 +181,14 @@ class HttpTransports:
             self.extensions["sni_hostname"] = tls.settings.server_name
         #: For plain endpoints: it trusts nobody.
         self._no_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self._connections: dict[Url, KeptConnections[httpx.AsyncHTTPTransport]] = {}
+        self._connections: dict[Url, ReloadingPool[httpx.AsyncHTTPTransport]] = {}
 
     def to(self, target: Url) -> AbstractAsyncContextManager[httpx.AsyncHTTPTransport]:
         """The transport to an endpoint, for one request and its answer. Raises PeerError."""
         context = self._tls.context(trio.current_time()) if target.is_tls else self._no_context
         kept = self._connections.get(target)
         if kept is None:
-            kept = self._connections[target] = KeptConnections(partial(_transport, target))
+            kept = self._connections[target] = ReloadingPool(partial(_transport, target))
         return kept.for_call(context)
 
     async def __aenter__(self) -> HttpTransports:

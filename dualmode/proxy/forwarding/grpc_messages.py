@@ -22,7 +22,7 @@ from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
 from dualmode.proxy.observability.observed_calls import note_endpoint
 from dualmode.rpc.calls import Metadata
-from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES
+from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
 from dualmode.rpc.retry_hints import RETRY_PUSHBACK
 from dualmode.urls import Url
 

@@ -18,7 +18,7 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import request_reads
-from dualmode.rpc.gateway.answers import error_body
+from dualmode.rpc.gateway.responses import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal

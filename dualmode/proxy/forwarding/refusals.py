@@ -6,7 +6,7 @@ from dualmode.edge.mux import is_grpc
 from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link
-from dualmode.rpc.gateway import answers
+from dualmode.rpc.gateway import responses as answers
 from dualmode.rpc.grpc.status import error_only
 
 

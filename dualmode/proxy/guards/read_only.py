@@ -19,10 +19,10 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.buffered_body import pass_on
-from dualmode.rpc.gateway.answers import refusal_of_size, refuse
 from dualmode.rpc.gateway.json_decode import decode
 from dualmode.rpc.gateway.json_encode import encode
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES, is_reading_post
+from dualmode.rpc.gateway.responses import refusal_of_size, refuse
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.method_table import RECEIVED_BYTES
 from dualmode.rpc.resolved_paths import resolved

@@ -25,7 +25,7 @@ from dualmode.proxy.namespace.rewriting import REFUSED, REWRITTEN, WITHOUT_KEYS,
 from dualmode.proxy.sharing.observe_service import Pass
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, UnaryCall, UnaryHandler
 from dualmode.rpc.decode import decode
-from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES
+from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
 
 _KINDS: Final = {
     (False, False): Kind.UNARY,

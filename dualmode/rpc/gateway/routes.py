@@ -10,8 +10,8 @@ from typing import Any
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Route
 from dualmode.rpc.calls import Kind
-from dualmode.rpc.gateway.answers import NOT_FOUND, refuse
 from dualmode.rpc.gateway.json_paths import with_aliases
+from dualmode.rpc.gateway.responses import NOT_FOUND, refuse
 from dualmode.rpc.gateway.streaming import JsonStreamRoute
 from dualmode.rpc.gateway.unary import JsonUnaryRoute
 from dualmode.rpc.method_table import MethodTable

@@ -9,7 +9,9 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import Kind
-from dualmode.rpc.gateway.answers import (
+from dualmode.rpc.gateway.json_split import JsonSplitter
+from dualmode.rpc.gateway.request import json_metadata, serialised
+from dualmode.rpc.gateway.responses import (
     METHOD_NOT_ALLOWED,
     OK_HEAD,
     as_json,
@@ -20,8 +22,6 @@ from dualmode.rpc.gateway.answers import (
     stream_line,
     stream_refusal_line,
 )
-from dualmode.rpc.gateway.json_split import JsonSplitter
-from dualmode.rpc.gateway.request import json_metadata, serialised
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.stream import StreamBase

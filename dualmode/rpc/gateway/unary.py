@@ -10,12 +10,12 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import UnaryHandler
-from dualmode.rpc.faults import status_of
-from dualmode.rpc.gateway.answers import METHOD_NOT_ALLOWED, OK_HEAD, as_json, refusal_of_size, refuse
-from dualmode.rpc.gateway.json_pieces import JsonPieces
+from dualmode.rpc.gateway.json_chunks import JsonChunks
 from dualmode.rpc.gateway.request import json_metadata, serialised
-from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES, LongBody
-from dualmode.rpc.loop_turns import LARGE_REQUEST_BYTES, TURNS
+from dualmode.rpc.gateway.responses import METHOD_NOT_ALLOWED, OK_HEAD, as_json, refusal_of_size, refuse
+from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
+from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.unary import UnaryBase
 
@@ -29,7 +29,7 @@ class JsonCall(UnaryBase):
         if self.is_over:
             return
         if len(message) >= LONG_MESSAGE_BYTES:
-            self._reply_by_and_by(message)
+            self._reply_in_chunks(message)
             return
         try:
             text = as_json(self.entry.method.response, message)
@@ -42,7 +42,7 @@ class JsonCall(UnaryBase):
         self.link.respond(self.stream_id, OK_HEAD, text.encode())
 
     def _long_body(self, size_bytes: int) -> LongBody:
-        return _LongBody(self.link, self.stream_id, JsonPieces(self.entry.method.response.DESCRIPTOR, size_bytes))
+        return _LongBody(self.link, self.stream_id, JsonChunks(self.entry.method.response.DESCRIPTOR, size_bytes))
 
     def _send_error(self, error: RpcError) -> None:
         refuse(self.link, self.stream_id, error)
@@ -53,7 +53,7 @@ class _LongBody:
 
     __slots__ = ("_json", "_link", "_stream_id")
 
-    def __init__(self, link: Link, stream_id: int, json: JsonPieces) -> None:
+    def __init__(self, link: Link, stream_id: int, json: JsonChunks) -> None:
         self._link = link
         self._stream_id = stream_id
         self._json = json
@@ -98,9 +98,9 @@ class JsonUnaryRoute:
             entry.shared.before_call(metadata, entry.method)
             self._handler(call, message)
             if len(body) >= LARGE_REQUEST_BYTES:
-                TURNS.note_request(began, entry.method.name, len(body), link.peer.address)
-        except Exception as fault:
-            call.fail(status_of(fault, entry.method.path.decode()))
+                LOOP_MONITOR.note_request(began, entry.method.name, len(body), link.peer.address)
+        except Exception as error:
+            call.fail(status_of(error, entry.method.path.decode()))
         return call.park()
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

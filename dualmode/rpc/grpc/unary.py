@@ -13,11 +13,11 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Sink
 from dualmode.rpc.calls import UnaryHandler
-from dualmode.rpc.faults import status_of
 from dualmode.rpc.grpc import framing
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only, error_trailers
-from dualmode.rpc.long_reply import LONG_MESSAGE_BYTES, LongBody
-from dualmode.rpc.loop_turns import LARGE_REQUEST_BYTES, TURNS
+from dualmode.rpc.handler_errors import status_of
+from dualmode.rpc.large_response import LONG_MESSAGE_BYTES, LongBody
+from dualmode.rpc.loop_monitor import LARGE_REQUEST_BYTES, LOOP_MONITOR
 from dualmode.rpc.metadata import metadata_of
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.timeouts import error_when_late
@@ -35,7 +35,7 @@ class GrpcCall(UnaryBase):
         if self.is_over:
             return
         if len(message) >= LONG_MESSAGE_BYTES:
-            self._reply_by_and_by(message)
+            self._reply_in_chunks(message)
             return
         self.is_over = True
         entry = self.entry
@@ -106,9 +106,9 @@ class GrpcUnaryRoute:
             else:
                 began = perf_counter()
                 self._handler(call, message)
-                TURNS.note_request(began, entry.method.name, len(body), link.peer.address)
-        except Exception as fault:
-            call.fail(status_of(fault, entry.method.path.decode()))
+                LOOP_MONITOR.note_request(began, entry.method.name, len(body), link.peer.address)
+        except Exception as error:
+            call.fail(status_of(error, entry.method.path.decode()))
         return None if call.is_over else call.park()
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

@@ -12,7 +12,7 @@ from structlog.testing import capture_logs
 
 from dualmode.edge.options import ServerOptions
 from dualmode.edge.tls import ServerTls, TlsOptions
-from dualmode.edge.tls.peer_address import PeerNameVerifier, addresses_of, is_one_of, names_of, names_to_ask_for
+from dualmode.edge.tls.peer_address import PeerNameVerifier, addresses_of, is_one_of, names_of, names_to_verify
 from dualmode.errors import PeerError
 from tests.edge import certificates
 from tests.edge.certificates import Certificates
@@ -43,10 +43,10 @@ def names(*sans: str) -> tuple[tuple[str, str], ...]:
 def test_what_a_certificate_says_of_an_address(sans: list[str], host: str, asked: tuple[str, ...] | None) -> None:
     certificate = {"subjectAltName": names(*sans)}
     if asked is not None:
-        assert names_to_ask_for(certificate, host) == asked
+        assert names_to_verify(certificate, host) == asked
         return
     with pytest.raises(PeerError, match=r"for 10\.0\.0\.2, and the member calls from 10\.0\.0\.1.*--peer-skip-client"):
-        names_to_ask_for(certificate, host)
+        names_to_verify(certificate, host)
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ from dualmode.api.methods import ROWS
 from dualmode.errors import HTTP_STATUS, Code, RpcError
 from dualmode.http.interface import STREAMED, RequestHead
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall, UnaryHandler
-from dualmode.rpc.gateway.answers import refusal_of_size
 from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.responses import refusal_of_size
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, json_routes
 from dualmode.rpc.method_table import MethodTable, Shared
 from tests.rpc.fake_link import FakeLink, present

@@ -35,7 +35,7 @@ class _Open:
         self.open_list = ""
 
 
-class JsonPieces:
+class JsonChunks:
     """One message of `size_bytes`. The texts that `take` gives are its JSON when they are put together."""
 
     def __init__(self, descriptor: Any, size_bytes: int, opened_bytes: int = OPENED_BYTES) -> None:

@@ -14,10 +14,10 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.http.interface import ErrorCode, RequestHead
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
-from dualmode.rpc.faults import status_of
 from dualmode.rpc.gateway.routes import json_routes
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.routes import grpc_routes
+from dualmode.rpc.handler_errors import status_of
 from dualmode.rpc.method_table import MethodTable
 from tests.rpc.calling import call_unary
 from tests.rpc.fake_link import FakeLink

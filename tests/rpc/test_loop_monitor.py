@@ -6,7 +6,7 @@ from typing import Any
 
 import structlog
 
-from dualmode.rpc.loop_turns import LOGGED_EVERY_SECONDS, LONGEST_OF_SECONDS, LoopTurns
+from dualmode.rpc.loop_monitor import LOGGED_EVERY_SECONDS, LONGEST_OF_SECONDS, LoopMonitor
 
 
 class Loop:
@@ -14,7 +14,7 @@ class Loop:
 
     def __init__(self) -> None:
         self.now = 0.0
-        self.turns = LoopTurns(lambda: self.now)
+        self.turns = LoopMonitor(lambda: self.now)
 
     def turn(self, seconds: float, **work: Any) -> None:
         self.turns.after_io_wait(0)

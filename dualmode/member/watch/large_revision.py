@@ -23,7 +23,7 @@ class RevisionReader(Protocol):
         """The changes of a revision from the place `start` on, `count` at most."""
 
 
-class LongRevision:
+class LargeRevision:
     """One revision for some watchers, which belong to this until they have it."""
 
     def __init__(

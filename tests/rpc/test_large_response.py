@@ -8,7 +8,7 @@ import trio.testing
 
 from dualmode import limits
 from dualmode.errors import RpcError
-from dualmode.rpc.long_reply import PATIENCE_SECONDS, UNREAD, LongReply
+from dualmode.rpc.large_response import PATIENCE_SECONDS, UNREAD, LargeResponse
 from tests.rpc.fake_link import FakeLink
 
 PIECES = [b"a" * 1000] * 5
@@ -30,11 +30,11 @@ class Body:
         pass
 
 
-def held_up() -> tuple[FakeLink, Body, LongReply]:
+def held_up() -> tuple[FakeLink, Body, LargeResponse]:
     """A reply to a client that has not taken what was sent before."""
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
-    return link, Body(), LongReply(link, 1)
+    return link, Body(), LargeResponse(link, 1)
 
 
 async def test_nothing_is_sent_that_the_client_does_not_take(autojump_clock: trio.testing.MockClock) -> None:
@@ -65,7 +65,7 @@ async def test_who_is_woken_before_anything_is_taken_goes_on_waiting(autojump_cl
 async def test_who_takes_nothing_at_all_is_given_up(autojump_clock: trio.testing.MockClock, is_woken: bool) -> None:
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
-    reply = LongReply(link, 1)
+    reply = LargeResponse(link, 1)
 
     async def wake() -> None:
         while is_woken:

@@ -17,7 +17,7 @@ from dualmode.rpc.calls import Method, ServerStream, StreamHandler
 _LASTING: Final = frozenset({"Watch", "LeaseKeepAlive", "Observe", "ServerReflectionInfo"})
 
 
-class LastingStreams:
+class LongLivedStreams:
     """The streams of these methods that are served."""
 
     def __init__(self) -> None:

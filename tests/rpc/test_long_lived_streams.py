@@ -11,7 +11,7 @@ import trio.testing
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.rpc.calls import Kind, Method
-from dualmode.rpc.lasting_streams import LastingStreams
+from dualmode.rpc.long_lived_streams import LongLivedStreams
 
 
 class Stream:
@@ -28,7 +28,7 @@ async def test_a_watch_ends_with_the_member_and_a_snapshot_does_not() -> None:
     async def serve(stream: Any) -> None:
         await trio.sleep_forever()
 
-    streams = LastingStreams()
+    streams = LongLivedStreams()
     snapshot = Method("etcdserverpb.Maintenance", "Snapshot", Kind.SERVER_STREAM, None, None, serve)
     watch = Method("etcdserverpb.Watch", "Watch", Kind.BIDI, None, None, serve)
     assert streams.held(snapshot) is snapshot

@@ -11,7 +11,7 @@ from dualmode.http.interface import ErrorCode
 UNREAD: Final = "too much is queued for streams that are not read"
 
 
-class ConnectionFaultError(PeerError):
+class Http2ConnectionError(PeerError):
     """The connection cannot go on: GOAWAY with `code`, and `text` as its debug data."""
 
     def __init__(self, code: ErrorCode, text: str) -> None:
@@ -20,7 +20,7 @@ class ConnectionFaultError(PeerError):
         self.text = text
 
 
-class StreamFaultError(PeerError):
+class Http2StreamError(PeerError):
     """One stream cannot go on: RST_STREAM with `code`. Counted, for a peer can provoke these at will."""
 
     def __init__(self, stream_id: int, code: ErrorCode, text: str) -> None:
@@ -30,11 +30,11 @@ class StreamFaultError(PeerError):
         self.text = text
 
 
-def protocol_error(text: str) -> ConnectionFaultError:
-    """The commonest fault, made in one word."""
-    return ConnectionFaultError(ErrorCode.PROTOCOL_ERROR, text)
+def protocol_error(text: str) -> Http2ConnectionError:
+    """The commonest error, made in one word."""
+    return Http2ConnectionError(ErrorCode.PROTOCOL_ERROR, text)
 
 
-def frame_size_error(text: str) -> ConnectionFaultError:
+def frame_size_error(text: str) -> Http2ConnectionError:
     """A frame whose length does not fit its type."""
-    return ConnectionFaultError(ErrorCode.FRAME_SIZE_ERROR, text)
+    return Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, text)

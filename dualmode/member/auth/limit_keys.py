@@ -16,7 +16,7 @@ class _Call:
     peer: PeerIdentity
 
 
-class ShareNames:
+class LimitKeys:
     """A `throttling.guard.NameOf`."""
 
     def __init__(self, access: Access, clients: Clients) -> None:

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.rpc.gateway.json_chunks import JsonChunks
 from dualmode.rpc.gateway.json_encode import encode
-from dualmode.rpc.gateway.json_pieces import JsonPieces
 
 
 def some_range(dice: Random) -> Any:
@@ -35,7 +35,7 @@ def test_it_is_the_json_of_the_whole(make: Any) -> None:
     for _ in range(200):
         message = make(dice)
         data, text, position = message.SerializeToString(), "", 0
-        pieces = JsonPieces(message.DESCRIPTOR, len(data), opened_bytes=dice.choice([0, 50, 1 << 20]))
+        pieces = JsonChunks(message.DESCRIPTOR, len(data), opened_bytes=dice.choice([0, 50, 1 << 20]))
         while position < len(data):
             size = dice.choice([1, 20, 500])
             text += pieces.take(data[position : position + size])

@@ -27,7 +27,7 @@ LARGE_REQUEST_BYTES: Final = 64 * 1024
 _log = log.get("loop")
 
 
-class LoopTurns(trio.abc.Instrument):
+class LoopMonitor(trio.abc.Instrument):
     """Of the loop that it is added to (`trio.lowlevel.add_instrument`), from `begin` on: nobody waits before."""
 
     def __init__(self, clock: Callable[[], float] = time.perf_counter) -> None:
@@ -92,4 +92,4 @@ class LoopTurns(trio.abc.Instrument):
 
 
 #: Of this process' loop: whoever serves on it adds it once.
-TURNS: Final = LoopTurns()
+LOOP_MONITOR: Final = LoopMonitor()

@@ -57,7 +57,7 @@ def cut(message: bytes) -> Iterator[bytes]:
         yield message[start : start + _PIECE_BYTES]
 
 
-class LongReply:
+class LargeResponse:
     """One of them: the Sink of its stream while it is sent."""
 
     __slots__ = ("_drained", "_link", "_patience_seconds", "_scope", "_stream_id", "is_gone")
