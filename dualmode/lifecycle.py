@@ -65,7 +65,7 @@ def _report(error: BaseException) -> int:
         named = f"{error.filename}: " if error.filename else ""
         _log.critical(f"{named}{error.strerror}")
     else:
-        _log.critical("ended by a fault in dualmode itself: start it again, and please report it", exc_info=error)
+        _log.critical("stopped by a bug in dualmode; restart it, and please report the error", exc_info=error)
     return EXIT_ERROR
 
 
@@ -118,5 +118,5 @@ def notify_systemd(address: str, state: str) -> str:
 
 
 def _exit_immediately(number: int, frame: FrameType | None) -> None:
-    os.write(2, b"second signal: leaving at once, nothing more is put in order\n")
+    os.write(2, b"received a second signal; exiting without a graceful shutdown\n")
     os._exit(EXIT_ERROR)

@@ -85,7 +85,7 @@ class Serving:
         )
         if settings.max_connections > self._options.connections:
             _log.warning(
-                "the limit of open files (ulimit -n, LimitNOFILE) allows fewer clients than --max-connections",
+                "the limit of open files (ulimit -n, LimitNOFILE) is lower than --max-connections requires",
                 connections=self._options.connections,
             )
         self._peer_options = self._options

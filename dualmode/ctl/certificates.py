@@ -119,7 +119,7 @@ def describe(certificate: x509.Certificate, now: datetime.datetime) -> list[tupl
         ("SHA-256", certificate.fingerprint(hashes.SHA256()).hex(":")),
     ]
     if not certificate.not_valid_before_utc <= now <= certificate.not_valid_after_utc:
-        rows[2] = ("valid", f"{rows[2][1]} (not now)")
+        rows[2] = ("valid", f"{rows[2][1]} (not currently valid)")
     for extension in certificate.extensions:
         rows += _describe_extension(extension.value)
     return rows

@@ -66,15 +66,15 @@ def _told(error: OSError | ValueError) -> str:
 def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: int, force: bool) -> None:  # noqa: A002
     """Raises OSError, ValueError, UsageError."""
     if words:
-        raise UsageError(f"certs create takes flags only, and not {words[0]}")
+        raise UsageError(f"certs create accepts only flags, got {words[0]}")
     now = datetime.datetime.now(datetime.UTC)
     names = [host.strip() for host in hosts.split(",") if host.strip()]
     if not names:
-        raise UsageError("--hosts: at least one name or address")
+        raise UsageError("--hosts requires at least one host name or address")
     users = list(dict.fromkeys(client_cn.split(",")))
     for user in users:
         if not _COMMON_NAME.fullmatch(user):
-            raise UsageError(f"--client-cn: {user!r}: letters, digits and _@+.- only, 64 at most")
+            raise UsageError(f"--client-cn: {user!r}: use 1 to 64 letters, digits or the characters _@+.-")
     client_names = [f"client-{user}" for user in users]
     dir.mkdir(mode=0o700, parents=True, exist_ok=True)
     maker = _Maker(dir, force)
@@ -131,11 +131,11 @@ class _Maker:
             certificate, key = self._certificate(name), self._key(name)
             if certificate.exists() != key.exists():
                 there, missing = (certificate, key) if certificate.exists() else (key, certificate)
-                raise ValueError(f"{there} is there and {missing} is not: put it back, or make all anew with --force")
+                raise ValueError(f"{there} exists but {missing} is missing; restore it, or regenerate with --force")
         if not self._certificate(authority).exists():
             orphans = [str(self._certificate(name)) for name in names if self._certificate(name).exists()]
             if orphans:
-                raise ValueError(f"{orphans[0]} is there, its authority is not: put it back, or use --force")
+                raise ValueError(f"{orphans[0]} exists but the CA is missing; restore it, or regenerate with --force")
 
     def take(
         self, name: str, make: Callable[[], Pair], does: Callable[[x509.Certificate], bool] = lambda certificate: True
@@ -175,18 +175,18 @@ def _write(file: Path, data: bytes, mode: int) -> None:
 
 CERTS: Final = Command(
     "certs",
-    help="Certificates for development. They are not for production: the authority's key lies beside them.",
+    help="Create and inspect certificates. Generated ones are for development: the CA key is stored with them.",
     commands=[
         Command(
             "create",
             _create,
-            help="Makes an authority, and certificates for a server, its peers, a proxy, and users.",
+            help="Create a CA and certificates for a server, its peers, a proxy and users.",
             flags=[
-                Flag("dir", Path, Path("certs"), "Where they go: certs."),
-                text("hosts", "Names and addresses of the server.", _HOSTS),
-                text("client-cn", "A user: root; repeatable.", "root", is_list=True),
-                number("days", "How long they are good for: 365.", 365, 1, _MOST_DAYS),
-                switch("force", "Make everything anew, the authority too."),
+                Flag("dir", Path, Path("certs"), "Directory for the certificates and keys."),
+                text("hosts", "Comma-separated host names and addresses of the server.", _HOSTS),
+                text("client-cn", "User to create a client certificate for. Can be repeated.", "root", is_list=True),
+                number("days", "Validity of the certificates in days.", 365, 1, _MOST_DAYS),
+                switch("force", "Regenerate all files, including the CA."),
             ],
         ),
         Command(

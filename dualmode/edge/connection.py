@@ -256,13 +256,13 @@ class Connection(FlusherMember):
             if self._handshake is not None:
                 self._handshake.log_rejection(str(error), isinstance(error.__cause__, ssl.SSLEOFError))
             else:
-                _log.debug("connection ended by a fault of the peer", peer=self.peer.address, error=str(error))
+                _log.debug("closed connection after a protocol error", peer=self.peer.address, error=str(error))
             self._socket_stream.finish()
             self.cut()
         except OSError:
             self.cut()  # the peer has reset it
         except Exception:
-            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
             self.cut()
 
     def _open(self, data: bytes | None) -> None:
@@ -359,7 +359,7 @@ class Connection(FlusherMember):
             if data:
                 self._socket_stream.send(data)
         except Exception:
-            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
             self.cut()
 
     def flush(self) -> None:
@@ -376,7 +376,7 @@ class Connection(FlusherMember):
                     self._streams.handle(self, http.tick(self._server.now()))
                 self._end()
         except Exception:
-            _log.exception("connection ended by a fault in dualmode itself, please report it", peer=self.peer.address)
+            _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
             self.cut()
 
     def _advance(self, http1: Http1ServerConnection) -> None:
@@ -413,9 +413,7 @@ class Connection(FlusherMember):
                 events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_room)
                 self._streams.handle(self, events)
             except Exception:
-                _log.exception(
-                    "connection ended by a fault in dualmode itself, please report it", peer=self.peer.address
-                )
+                _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
                 self.cut()
             self._flusher.mark(self)
 
@@ -469,7 +467,7 @@ class Connection(FlusherMember):
                 self._streams.handle(self, self._http.receive(b"", self._server.now()))
             except Exception:
                 _log.exception(
-                    "a connection was not ended in order, by a fault in dualmode itself, please report it",
+                    "closing a connection failed; this is a bug in dualmode, please report it",
                     peer=self.peer.address,
                 )
         self._streams.cut(self)

@@ -101,7 +101,7 @@ class Handshake:
             return
         more = {"others_before": suppressed} if suppressed else {}
         if has_hung_up:
-            _log.info("a client hung up during the TLS handshake", peer=self.peer.address, **more)
+            _log.info("a client disconnected during the TLS handshake", peer=self.peer.address, **more)
         else:
             _log.warning("rejected connection", peer=self.peer.address, error=reason, **more)
 
@@ -132,9 +132,13 @@ class Handshake:
         if is_http and (self._allows_plain or self._socket_stream.tls is not None):
             return True
         if is_http:
-            self.log_rejection("plain HTTP on a TLS port: the client has to use https")
+            self.log_rejection("plain HTTP on a TLS port; the client must use https")
             self._socket_stream.send(_PLAIN_ON_TLS if protocol is WireProtocol.HTTP1 else b"")
         else:
-            _log.debug("neither HTTP nor TLS that is served here", peer=self.peer.address, protocol=protocol.value)
+            _log.debug(
+                "the client uses a protocol that this port does not serve",
+                peer=self.peer.address,
+                protocol=protocol.value,
+            )
             self._socket_stream.send(_TLS_ON_PLAIN if protocol is WireProtocol.TLS else b"")
         return False

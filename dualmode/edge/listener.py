@@ -24,7 +24,7 @@ TCP_KEEPALIVE_SECONDS: Final = 30
 
 _REASONS = {
     errno.EADDRINUSE: "the address is already in use by another process",
-    errno.EACCES: "permission denied (ports below 1024 and foreign directories need rights)",
+    errno.EACCES: "permission denied (use a port above 1023, or a socket directory that this user can write to)",
     errno.EPERM: "permission denied",
     errno.EADDRNOTAVAIL: "this machine has no such address",
     errno.ENOENT: "the directory does not exist",
@@ -110,7 +110,7 @@ def _resolve(target: Url) -> tuple[int, tuple[object, ...]]:
     try:
         found = socket.getaddrinfo(host, target.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except socket.gaierror as error:
-        raise StartError(f"cannot listen on {target}: {target.host!r} is not known: {error.strerror}") from error
+        raise StartError(f"cannot listen on {target}: {target.host!r} cannot be resolved: {error.strerror}") from error
     family, _, _, _, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)
     return family, address
 

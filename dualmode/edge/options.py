@@ -27,7 +27,7 @@ def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getr
     soft, _ = getrlimit(resource.RLIMIT_NOFILE)
     if soft <= RESERVED_DESCRIPTORS:
         raise StartError(
-            f"the limit of {soft} open files leaves none for clients ({RESERVED_DESCRIPTORS} are kept back); "
+            f"the limit of {soft} open files leaves none for clients ({RESERVED_DESCRIPTORS} are reserved); "
             "raise it (ulimit -n, LimitNOFILE=)"
         )
     return soft - RESERVED_DESCRIPTORS

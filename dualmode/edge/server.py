@@ -63,7 +63,7 @@ class Server:
         """Raises StartError when TLS is asked for and there is no certificate."""
         for listener in listeners:
             if listener.listen_socket.allows_tls and options.tls is None:
-                raise StartError(f"{listener.listen_socket.urls[-1]}: https needs a certificate and a key")
+                raise StartError(f"{listener.listen_socket.urls[-1]}: https requires a certificate and a key")
         self.mux = mux
         self.options = options
         self.flusher = flusher or Flusher()
@@ -164,7 +164,7 @@ class Server:
             except OSError as error:
                 if error.errno in _EXHAUSTED:
                     _log.warning(
-                        "cannot accept connections now: allow more open files (ulimit -n, LimitNOFILE), or memory",
+                        "cannot accept connections; raise the open file limit (ulimit -n) or free memory",
                         listener=listener.address,
                         error=str(error),
                     )
@@ -195,7 +195,7 @@ class Server:
         admission = self.options.admission
         if admission.refuse(self.now()):
             _log.warning(
-                "too many connections, new ones are closed",
+                "too many connections; closing new ones",
                 limit=refusal,
                 listener=listener.address,
                 client=_address_text(address),
@@ -205,7 +205,7 @@ class Server:
     async def _until_room(self) -> None:
         if len(self.connections) >= self.options.connections and not self._one_less.is_awaited:
             _log.warning(
-                "too many connections, new ones wait: allow more open files (ulimit -n, LimitNOFILE)",
+                "too many connections; new ones wait until the open file limit (ulimit -n, LimitNOFILE) permits them",
                 limit=self.options.connections,
             )
         while len(self.connections) >= self.options.connections:
@@ -226,7 +226,7 @@ class Server:
                     try:
                         call(now)
                     except Exception:
-                        _log.exception("a timer failed by a fault in dualmode itself, please report it")
+                        _log.exception("a timer failed; this is a bug in dualmode, please report it")
                 for place, connection in enumerate(list(self.connections)):
                     if connection.is_urgent or place % TICKS_PER_ROUND == turn:
                         connection.tick(now)

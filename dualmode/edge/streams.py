@@ -127,7 +127,7 @@ class Streams:
 
     def _fail(self, link: Link, stream_id: int) -> None:
         _log.exception(
-            "a call failed by a fault in dualmode itself, please report it", peer=link.peer.address, stream_id=stream_id
+            "a call failed; this is a bug in dualmode, please report it", peer=link.peer.address, stream_id=stream_id
         )
         self._reset(link, stream_id, ErrorCode.INTERNAL_ERROR)
         link.reset_stream(stream_id, ErrorCode.INTERNAL_ERROR)
@@ -141,7 +141,7 @@ class Streams:
             sink.on_reset(error_code)
         except Exception:
             _log.exception(
-                "a call that was reset failed by a fault in dualmode itself, please report it",
+                "canceling a call failed; this is a bug in dualmode, please report it",
                 peer=link.peer.address,
                 stream_id=stream_id,
             )

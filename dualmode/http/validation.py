@@ -76,11 +76,11 @@ def request_head(pairs: Pairs) -> tuple[RequestHead, int]:
 def _check_request(method: bytes, scheme: bytes, path: bytes) -> None:
     """Pseudo-headers of a request; an absent one is empty here."""
     if not _METHOD(method):
-        raise MalformedError("no lawful :method")
+        raise MalformedError("missing or invalid :method")
     if not _SCHEME(scheme):
-        raise MalformedError("no lawful :scheme")
+        raise MalformedError("missing or invalid :scheme")
     if not (_PATH(path) or (path == b"*" and method == b"OPTIONS")):
-        raise MalformedError("no lawful :path")
+        raise MalformedError("missing or invalid :path")
 
 
 def response_head(pairs: Pairs) -> tuple[int, Pairs, int]:
@@ -88,7 +88,7 @@ def response_head(pairs: Pairs) -> tuple[int, Pairs, int]:
     pseudo, fields, single = _split(pairs, _RESPONSE_PSEUDO)
     status = pseudo.get(b":status", b"")
     if not _STATUS(status) or status == b"101":
-        raise MalformedError("no lawful :status")
+        raise MalformedError("missing or invalid :status")
     return int(status), fields, _content_length(single)
 
 

@@ -48,7 +48,7 @@ class AccessGuard:
         if wants_websocket(head) and (upgraded := self._upgrade(route)) is not None:
             # A browser lets every page open a WebSocket and read what comes: the origin is for us to look at.
             if head.get(b"origin") is not None and not pairs:
-                return text_route(403, "The origin of this page is not on the list of --cors.\n")
+                return text_route(403, "The origin of this page is not allowed. Add it to --cors.\n")
             return upgraded
         return CorsRoute(route, pairs) if pairs else route
 

@@ -16,7 +16,7 @@ def status_of(fault: BaseException, method: str) -> RpcError:
     say what they are (etcd: Unknown with the error's text), bugs keep it to the log."""
     if isinstance(fault, RpcError):
         return fault.forget_raising()
-    _log.error("a call failed by a fault in dualmode itself, please report it", method=method, exc_info=fault)
+    _log.error("a call failed; this is a bug in dualmode, please report it", method=method, exc_info=fault)
     if isinstance(fault, DualmodeError):
         return RpcError(Code.UNKNOWN, str(fault))
     return RpcError(Code.INTERNAL, "internal error")

@@ -28,13 +28,12 @@ _HEADERS: Final = (b"access-control-allow-headers", b"accept, content-type, auth
 #: any address that the browser reaches, this server's too. To log in changes nothing.
 _HARMLESS: Final = READING_PLACES | {b"/auth/authenticate"}
 _OTHER_SITE: Final = (
-    "A page of another site wants to change something here. If that is meant to be, name its origin with --cors "
-    "(--cors=* allows all).\n"
+    "Cross-origin requests may not modify data. To allow this one, add its origin to --cors (--cors=* allows all).\n"
 )
 
 _UNKNOWN_HOST: Final = (
-    "The host name of this request is not on the list of this server. A page that a browser shows could otherwise "
-    "reach it by DNS rebinding (CVE-2018-5702). Use TLS, or add the name to --host-whitelist.\n"
+    "The host name of this request is not allowed. This check keeps web pages from "
+    "reaching the server through DNS rebinding (CVE-2018-5702). Use TLS, or add the name to --host-whitelist.\n"
 )
 
 

@@ -26,7 +26,7 @@ PATIENCE_SECONDS: Final = 60.0
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
 _PIECE_BYTES: Final = 256 * 1024
 
-UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client does not read its answer")
+UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not reading its response")
 
 
 @contextmanager

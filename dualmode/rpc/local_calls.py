@@ -69,7 +69,7 @@ class LocalCall(AwaitableReply):
         async def run() -> None:
             error = await run_call(scope_for(self.metadata.timeout_seconds), "local call", function, *args)
             if not self.is_over:
-                self.fail(error or RpcError(Code.INTERNAL, "the handler gave no answer"))
+                self.fail(error or RpcError(Code.INTERNAL, "the handler returned without a response"))
 
         trio.lowlevel.spawn_system_task(run)
 

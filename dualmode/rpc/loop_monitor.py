@@ -77,7 +77,7 @@ class LoopMonitor(trio.abc.Instrument):
         if took > LOGGED_TURN_SECONDS and now - self._logged_at > LOGGED_EVERY_SECONDS:
             self._logged_at = now
             _log.warning(
-                "all clients had to wait: a request was too large, or this machine is busy",
+                "the event loop was blocked; a request was very large or this machine is overloaded",
                 took=f"{took * 1000:.0f}ms",
                 **self._work,
             )

@@ -51,7 +51,7 @@ class MethodTable:
         self.shared = shared or Shared()
         self.entries: dict[bytes, Entry] = {}
         for method in methods:
-            assert method.path not in self.entries, f"{method.path!r} is there twice"
+            assert method.path not in self.entries, f"{method.path!r} is registered twice"
             self.entries[method.path] = Entry(method, MethodCounters(method.kind), self.shared)
         self.services = frozenset(entry.method.service for entry in self.entries.values())
 

@@ -54,7 +54,7 @@ def answer(package: Any, request: Any, services: list[str]) -> Any:
         elif question == "file_containing_extension":
             raise KeyError(f"extension of {request.file_containing_extension.containing_type}")
         else:
-            content = _error(Code.INVALID_ARGUMENT, "the request asks for nothing")
+            content = _error(Code.INVALID_ARGUMENT, "the request is empty")
     except KeyError:
         content = _error(Code.NOT_FOUND, f"not found: {_wanted(request, question)}")
     return package.ServerReflectionResponse(valid_host=request.host, original_request=request, **content)

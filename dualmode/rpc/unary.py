@@ -21,7 +21,7 @@ from dualmode.rpc.tasks import run_call, scope_for
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection
 
-_NO_ANSWER: Final = RpcError(Code.INTERNAL, "the handler gave no answer")
+_NO_ANSWER: Final = RpcError(Code.INTERNAL, "the handler returned without a response")
 
 
 class UnaryBase:

@@ -120,4 +120,4 @@ def test_description(authority: Pair, server: Pair) -> None:
 @pytest.mark.parametrize("days", [-1, 31])
 def test_description_out_of_its_time(days: int, server: Pair) -> None:
     rows = dict(describe(server.certificate, NOW + datetime.timedelta(days=days)))
-    assert rows["valid"].endswith("(not now)")
+    assert rows["valid"].endswith("(not currently valid)")

@@ -64,7 +64,7 @@ def test_half_a_pair_is_left_alone(missing: str, directory: Path, capsys: pytest
     before = _contents(directory)
     assert _create(directory) == 1
     assert _contents(directory) == before
-    assert f"{missing} is not" in capsys.readouterr().err
+    assert f"{missing} is missing" in capsys.readouterr().err
 
 
 def test_certificates_without_their_authority_are_left_alone(
@@ -76,7 +76,7 @@ def test_certificates_without_their_authority_are_left_alone(
     before = _contents(directory)
     assert _create(directory) == 1
     assert _contents(directory) == before
-    assert "server.pem is there, its authority is not" in capsys.readouterr().err
+    assert "server.pem exists but the CA is missing" in capsys.readouterr().err
 
 
 def test_what_is_there_must_be_a_pair(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -182,7 +182,7 @@ async def test_who_was_turned_away_and_why_is_in_the_log(certs: Certificates) ->
     told = [line for line in lines if line["event"] == "rejected connection"]
     assert [line["error"] for line in told] == [
         "TLS handshake: peer did not return a certificate",
-        "plain HTTP on a TLS port: the client has to use https",
+        "plain HTTP on a TLS port; the client must use https",
     ]
     assert all(line["peer"].startswith("127.0.0.1") and line["log_level"] == "warning" for line in told)
 
@@ -201,7 +201,7 @@ async def test_who_hangs_up_during_the_handshake_was_not_rejected(certs: Certifi
             await stream.send_eof()
             await read_all(stream)
     assert [(line["event"], line["log_level"]) for line in lines] == [
-        ("a client hung up during the TLS handshake", "info")
+        ("a client disconnected during the TLS handshake", "info")
     ]
 
 
@@ -235,7 +235,7 @@ async def test_unix_sockets_serve_too(tmp_path: Path) -> None:
 
 async def test_https_needs_a_certificate() -> None:
     (listener,) = bind_all(listen_sockets(["https://127.0.0.1:0"]))
-    with pytest.raises(StartError, match=r"https://127.0.0.1:\d+: https needs a certificate and a key"):
+    with pytest.raises(StartError, match=r"https://127.0.0.1:\d+: https requires a certificate and a key"):
         Server([listener], mux(), ServerOptions())
     listener.close()
 

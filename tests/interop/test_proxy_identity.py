@@ -175,4 +175,4 @@ def test_a_certificate_of_the_proxy_that_names_a_user_is_refused(tmp_path: Path,
     flags = (f"--cert={tls.client_certificate}", f"--key={tls.client_key}", f"--cacert={tls.authority}")
     with pytest.raises(ServerFailedError) as raised:
         start_proxy(tmp_path, "https://127.0.0.1:1", flags=flags)
-    assert f"names '{CN}' (its CN)" in str(raised.value)
+    assert f"has the CN '{CN}'" in str(raised.value)

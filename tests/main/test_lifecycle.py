@@ -202,7 +202,7 @@ os._exit(lifecycle.run(start, {}))
         child.kill()
         child.wait()
     assert child.returncode == 1
-    assert b"second signal: leaving at once" in stderr
+    assert b"received a second signal" in stderr
 
 
 def test_an_interrupt_before_anything_runs_is_the_callers() -> None:

@@ -160,5 +160,5 @@ async def test_handlers_may_be_called_from_within() -> None:
     assert await call_unary(handler, b"two", CallMetadata(((b"token", b"!"),))) == b"two!"
     with pytest.raises(RpcError, match="no leader"):
         await call_unary(handler, b"raise")
-    with pytest.raises(RpcError, match="gave no answer"):
+    with pytest.raises(RpcError, match="without a response"):
         await call_unary(handler, b"forget")

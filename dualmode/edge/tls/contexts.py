@@ -119,7 +119,7 @@ class _Reloading:
             # The old context stays. Said once, not at every handshake until somebody mends the files.
             if str(error) != self._fault:
                 self._fault = str(error)
-                self._report(f"TLS files changed but do not load, the old ones stay in use: {error}")
+                self._report(f"TLS files changed but cannot be loaded; still using the previous ones: {error}")
             return
         self._contents, self._fault = contents, ""
         self._report(f"TLS files changed and were loaded: {', '.join(self._files)}")
@@ -255,7 +255,7 @@ def _load_client(settings: ClientTlsOptions) -> _Loaded:
     else:
         context.load_default_certs(ssl.Purpose.SERVER_AUTH)
     if settings.key_file and not settings.cert_file:
-        raise StartError(f"{settings.key_file}: a key without its certificate")
+        raise StartError(f"{settings.key_file}: a key was given without its certificate")
     if settings.cert_file:
         _load_pair(context, settings.cert_file, settings.key_file or settings.cert_file)
         if settings.is_nameless:
@@ -276,14 +276,14 @@ def _apply_common(context: ssl.SSLContext, settings: TlsOptions | ClientTlsOptio
         if highest < context.minimum_version:
             if highest < (tls_version(settings.min_version) or highest):
                 raise StartError(f"min version {settings.min_version} is above max version {settings.max_version}")
-            raise StartError(f"the cipher suites are of TLS 1.3 alone, and the max version is {settings.max_version}")
+            raise StartError(f"the cipher suites require TLS 1.3, but the max version is {settings.max_version}")
         context.maximum_version = highest
     if ciphers:
         try:
             context.set_ciphers(ciphers)
         except ssl.SSLError as error:
             raise StartError(
-                f"this OpenSSL has none of the cipher suites {', '.join(settings.cipher_suites)}"
+                f"this OpenSSL supports none of the cipher suites {', '.join(settings.cipher_suites)}"
             ) from error
 
 
@@ -292,7 +292,9 @@ def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
 
     def refuse() -> str:
         # An encrypted key would make OpenSSL ask at the terminal, and a server would hang there.
-        raise StartError(f"{key_file}: the key is encrypted; dualmode takes unencrypted keys, as etcd does")
+        raise StartError(
+            f"{key_file}: the key is encrypted; decrypt it, because dualmode and etcd read only unencrypted keys"
+        )
 
     try:
         context.load_cert_chain(cert_file, key_file, password=refuse)
@@ -310,7 +312,7 @@ def _load_authorities(context: ssl.SSLContext, file: str) -> None:
     except ssl.SSLError as error:
         from dualmode.edge.tls import file_errors
 
-        raise StartError(f"{file}: {file_errors.of_certificates(data) or 'holds a damaged certificate'}") from error
+        raise StartError(f"{file}: {file_errors.of_certificates(data) or 'contains a damaged certificate'}") from error
 
 
 def _load_revoked(file: str) -> frozenset[int]:
@@ -332,8 +334,8 @@ def _refuse_common_name(file: str) -> None:
     name = certificates.common_name(_read(file))
     if name:
         raise StartError(
-            f"{file}: names {name!r} (its CN): members would take every client without a token for that "
-            "user; use a certificate without a CN (`dualmode certs create` makes one, proxy.pem)"
+            f"{file}: has the CN {name!r}, so members would treat every client without a token as that "
+            "user; use a certificate without a CN (such as proxy.pem from `dualmode certs create`)"
         )
 
 

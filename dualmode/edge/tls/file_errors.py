@@ -14,12 +14,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 _LABEL: Final = re.compile(rb"-----BEGIN ([A-Z0-9 ]+)-----")
 _CERTIFICATES: Final = frozenset({b"CERTIFICATE", b"TRUSTED CERTIFICATE", b"X509 CERTIFICATE"})
 _OTHERS: Final = {
-    b"CERTIFICATE REQUEST": "holds a request for a certificate, which an authority has yet to sign",
-    b"NEW CERTIFICATE REQUEST": "holds a request for a certificate, which an authority has yet to sign",
-    b"PUBLIC KEY": "holds a public key",
-    b"OPENSSH PRIVATE KEY": "holds a key of SSH: make one with openssl",
-    b"PKCS7": "holds a PKCS #7 bundle: convert it with openssl pkcs7 -print_certs",
-    b"X509 CRL": "holds a list of revoked certificates",
+    b"CERTIFICATE REQUEST": "contains a certificate signing request; have a CA sign it",
+    b"NEW CERTIFICATE REQUEST": "contains a certificate signing request; have a CA sign it",
+    b"PUBLIC KEY": "contains a public key",
+    b"OPENSSH PRIVATE KEY": "contains an SSH key; generate a TLS key with openssl",
+    b"PKCS7": "contains a PKCS #7 bundle; convert it with openssl pkcs7 -print_certs",
+    b"X509 CRL": "contains a certificate revocation list",
 }
 _TOO_WEAK: Final = ("_TOO_SMALL", "_TOO_WEAK")
 
@@ -28,22 +28,19 @@ def of_pair(cert_file: str, certificate: bytes, key_file: str, key: bytes, reaso
     """`reason` is OpenSSL's name of the fault."""
     in_cert, in_key = _labels(certificate), _labels(key)
     if _is_key(in_cert) and _CERTIFICATES & in_key and not _CERTIFICATES & in_cert and not _is_key(in_key):
-        return f"{cert_file} holds a key, and {key_file} a certificate: they are swapped"
+        return f"{cert_file} contains a key and {key_file} a certificate; swap them"
     if fault := of_certificates(certificate):
         return f"{cert_file}: {fault}"
     if fault := _of_key(key):
         return f"{key_file}: {fault}"
     if reason == "KEY_VALUES_MISMATCH":
         if _has_later_match(certificate, key):
-            return (
-                f"{cert_file}: an authority's certificate comes first: "
-                f"put the one that {key_file} belongs to before all others"
-            )
+            return f"{cert_file}: a CA certificate comes first; move the certificate that matches {key_file} to the top"
         return f"{key_file}: the key does not belong to the certificate {cert_file}"
     if reason.endswith(_TOO_WEAK):
-        return f"{cert_file}: {reason.replace('_', ' ').lower()}: make a key of 2048 bits or more, signed with SHA-256"
+        return f"{cert_file}: {reason.replace('_', ' ').lower()}; use a key of 2048 bits or more and SHA-256"
     more = f" ({reason.replace('_', ' ').lower()})" if reason else ""
-    return f"{cert_file} with {key_file}: damaged{more}"
+    return f"{cert_file} with {key_file}: cannot be loaded{more}"
 
 
 def of_certificates(data: bytes) -> str:
@@ -52,7 +49,7 @@ def of_certificates(data: bytes) -> str:
     if fault := _of_form(data, labels):
         return fault
     if not labels & _CERTIFICATES:
-        return "holds a key, not a certificate" if _is_key(labels) else _other(labels, "certificate")
+        return "contains a key, not a certificate" if _is_key(labels) else _other(labels, "certificate")
     return ""
 
 
@@ -61,7 +58,7 @@ def _of_key(data: bytes) -> str:
     if fault := _of_form(data, labels):
         return fault
     if not _is_key(labels):
-        return "holds a certificate, not a key" if labels & _CERTIFICATES else _other(labels, "key")
+        return "contains a certificate, not a key" if labels & _CERTIFICATES else _other(labels, "key")
     return ""
 
 
@@ -70,14 +67,14 @@ def _of_form(data: bytes, labels: frozenset[bytes]) -> str:
     if not data.strip():
         return "is empty"
     if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        return "is text in UTF-16: save it as plain text"
+        return "is encoded as UTF-16; save it as ASCII"
     if data.startswith(b"\x30") and not labels:
-        return "is in binary form (DER or PKCS #12): convert it to PEM with openssl"
+        return "is in binary form (DER or PKCS #12); convert it to PEM with openssl"
     return ""
 
 
 def _other(labels: frozenset[bytes], wanted: str) -> str:
-    return next((text for label, text in _OTHERS.items() if label in labels), f"holds no PEM {wanted}")
+    return next((text for label, text in _OTHERS.items() if label in labels), f"contains no PEM {wanted}")
 
 
 def _labels(data: bytes) -> frozenset[bytes]:

@@ -53,7 +53,7 @@ def leads_to(host: str, addresses: Iterable[str]) -> bool:
 def refusal(host: str, owners: Iterable[str]) -> str:
     """What the log says of a caller from elsewhere."""
     return (
-        f"TLS: the certificate is for {', '.join(owners)}, and the member calls from {host}: give it one for this "
+        f"TLS: the certificate is for {', '.join(owners)}, but the peer connects from {host}; issue one for that "
         "address, or set --peer-skip-client-san-verification here"
     )
 

@@ -44,7 +44,7 @@ def self_signed_pair(
         _write(cert_file, certificate.public_bytes(serialization.Encoding.PEM), 0o644)
     except OSError as error:
         raise StartError(
-            f"{error.filename or directory}: cannot keep the self-signed certificate: {error.strerror}"
+            f"{error.filename or directory}: cannot save the self-signed certificate: {error.strerror}"
         ) from error
     return str(cert_file), str(key_file)
 

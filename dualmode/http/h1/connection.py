@@ -181,7 +181,7 @@ class Http1ServerConnection:
     def _check_waiting(self, waited_seconds: float) -> None:
         if self._is_head_begun:
             if waited_seconds >= limits.HEADER_TIMEOUT_SECONDS:
-                self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "the request head stopped"))
+                self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request head"))
             return
         is_first = self._next_id == 1
         bound_seconds = limits.HEADER_TIMEOUT_SECONDS if is_first else self._idle_timeout_seconds
@@ -190,7 +190,7 @@ class Http1ServerConnection:
 
     def _check_body(self, silent_seconds: float) -> None:
         if silent_seconds >= limits.HEADER_TIMEOUT_SECONDS:
-            self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "the request body stopped"))
+            self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request body"))
 
     def _on_half_closed(self) -> None:
         """Probes made of a shell send their request, close their half and read. Who has asked for something gets it,
@@ -288,7 +288,7 @@ class Http1ServerConnection:
             self._read_body(exchange)
             return exchange.request_done
         if len(self._input) > limits.HTTP1_PIPELINED_BYTES:
-            self._end("too much was sent ahead of an answer", ErrorCode.ENHANCE_YOUR_CALM)
+            self._end("too much pipelined data before a response", ErrorCode.ENHANCE_YOUR_CALM)
         return False
 
     def _read_head(self) -> bool:
@@ -484,7 +484,7 @@ class Http1ServerConnection:
         exchange = self._current(stream_id)
         if exchange is None:
             return
-        assert exchange.response_started, "an end needs a head"
+        assert exchange.response_started, "a response must start before it ends"
         self._exchange = None
         if self._is_tunnel:
             return

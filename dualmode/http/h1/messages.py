@@ -78,7 +78,7 @@ def check_head(head: bytes) -> int:
     lengths = _values(lines, b"content-length")
     codings = _values(lines, b"transfer-encoding")
     if len(lengths) + len(codings) > 1:
-        raise RefusedRequestError(HTTPStatus.BAD_REQUEST, "the length of the body is given twice")
+        raise RefusedRequestError(HTTPStatus.BAD_REQUEST, "the body length is specified twice")
     if codings:
         if version == b"1.0":
             raise RefusedRequestError(HTTPStatus.BAD_REQUEST, "transfer-encoding in HTTP/1.0")

@@ -37,7 +37,7 @@ class ClientConnection(Connection):
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Sends a request head and perhaps its body; gives the stream's number."""
-        assert self.can_open_stream(), "ask can_open_stream first"
+        assert self.can_open_stream(), "check can_open_stream first"
         stream_id, self._next_id = self._next_id, self._next_id + 2
         stream = self._streams[stream_id] = Stream(stream_id, None, STREAMED)
         self._note_useful_output()

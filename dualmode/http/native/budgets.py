@@ -42,7 +42,7 @@ class Budgets:
         """A frame that carries nothing came. Raises Http2ConnectionError when there were too many."""
         self.idle_frames_left -= cost
         if self.idle_frames_left < 0:
-            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames that carry nothing")
+            raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without payload")
 
     def refill(self, now: float) -> None:
         """Gives back what time heals."""

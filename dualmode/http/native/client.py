@@ -74,7 +74,7 @@ class ClientConnection(Connection):
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
         """Sends a request head and perhaps its body; gives the stream's number."""
-        assert self.can_open_stream(), "ask can_open_stream first"
+        assert self.can_open_stream(), "check can_open_stream first"
         stream_id = self._table.highest = self._table.highest + 2
         stream = Stream(
             stream_id, OPEN, None, STREAMED, UNKNOWN_LENGTH, self._outgoing.initial_window, self._stream_window
@@ -153,7 +153,7 @@ class ClientConnection(Connection):
         stream = self._streams.get(stream_id)
         if stream is None or stream.state > HALF_CLOSED_LOCAL:
             if stream_id > self._table.highest or stream_id % 2 == 0:
-                raise protocol_error(f"HEADERS on stream {stream_id}, which we did not open")
+                raise protocol_error(f"HEADERS on stream {stream_id}, which the client did not open")
             self._budgets.charge_idle_frame()
             self._table.judge(HEADERS, stream_id)
             return

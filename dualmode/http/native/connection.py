@@ -392,7 +392,7 @@ class Connection:
             if depends_on_itself(stream_id, payload):
                 raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
         elif kind == PUSH_PROMISE:
-            raise protocol_error("PUSH_PROMISE, though push is off")
+            raise protocol_error("PUSH_PROMISE although push is disabled")
         # Unknown types are ignored (section 4.1).
 
     # --- Streams -------------------------------------------------------------------------------------------------
@@ -554,7 +554,7 @@ class Connection:
         """The two places where only one type may come: at the start, and within a header block (section 6.10)."""
         if kind != self._expected or (kind == SETTINGS and flags & 1):
             name = NAMES[kind] if kind < len(NAMES) else f"frame of type {kind}"
-            raise protocol_error(f"{name} where only {NAMES[self._expected]} may come")
+            raise protocol_error(f"{name} where {NAMES[self._expected]} is required")
         if kind == SETTINGS:
             self._expected = _ANY
 

@@ -8,7 +8,7 @@ from dualmode.errors import PeerError
 from dualmode.http.interface import ErrorCode
 
 #: Said to a client that lets answers gather.
-UNREAD: Final = "too much is queued for streams that are not read"
+UNREAD: Final = "too much data is queued for streams that the peer does not read"
 
 
 class Http2ConnectionError(PeerError):

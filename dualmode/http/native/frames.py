@@ -126,7 +126,7 @@ def check_shape(kind: int, stream_id: int, size_bytes: int) -> None:
 def strip_padding(kind: int, payload: bytes) -> bytes:
     """The payload of a PADDED frame without length byte and padding (sections 6.1, 6.2)."""
     if not payload:
-        raise frame_size_error(f"{NAMES[kind]} without room for its padding length")
+        raise frame_size_error(f"{NAMES[kind]} too short for its padding length")
     padding = payload[0]
     if padding >= len(payload):
         raise protocol_error(f"{NAMES[kind]} with more padding than payload")
@@ -139,7 +139,7 @@ def strip_priority(stream_id: int, payload: bytes) -> tuple[bytes, bool]:
     The rest of priority is deprecated and ignored (RFC 9113 section 5.3.2).
     """
     if len(payload) < PRIORITY_BYTES:
-        raise Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS without room for its priority")
+        raise Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, "HEADERS too short for its priority")
     return payload[PRIORITY_BYTES:], depends_on_itself(stream_id, payload)
 
 

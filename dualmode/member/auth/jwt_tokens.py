@@ -85,7 +85,7 @@ def _options(text: str) -> dict[str, str]:
     for part in text.split(","):
         name, separator, value = part.partition("=")
         if not separator or "=" in value or name in given:
-            raise StartError(f'--auth-token jwt: "{part}" is not name=value, or is there twice')
+            raise StartError(f'--auth-token jwt: "{part}" is not name=value, or repeats a name')
         given[name] = value
     return given
 
@@ -103,13 +103,13 @@ def _key_pair(method: str, private: bytes, public: bytes) -> tuple[Any, Any]:
     signing = _prepared(method, "priv-key", private)
     checking = _prepared(method, "pub-key", _public_key(public))
     if signing is not None and not hasattr(signing, "public_key"):
-        raise StartError("--auth-token jwt: priv-key holds a public key")
+        raise StartError("--auth-token jwt: priv-key contains a public key")
     if checking is not None and hasattr(checking, "public_key"):
-        raise StartError("--auth-token jwt: pub-key holds a private key")
+        raise StartError("--auth-token jwt: pub-key contains a private key")
     if signing is None and checking is None:
         raise StartError("--auth-token jwt: neither pub-key nor priv-key is given")
     if signing is not None and checking is not None and signing.public_key() != checking:
-        raise StartError("--auth-token jwt: pub-key and priv-key do not belong together")
+        raise StartError("--auth-token jwt: pub-key and priv-key do not match")
     if checking is None:
         checking = signing.public_key()
     _check_curve(method, checking)
@@ -124,9 +124,7 @@ def _prepared(method: str, name: str, key: Any) -> Any:
         return jwt.get_algorithm_by_name(method).prepare_key(key)
     except (ValueError, TypeError, jwt.PyJWTError):
         needed = f"an EC key on {_CURVES[method]}" if method in _CURVES else _KEYS[method[:2]]
-        raise StartError(
-            f"--auth-token jwt: {name} holds {_kind(key)}, which is not one for {method}: it takes {needed}"
-        ) from None
+        raise StartError(f"--auth-token jwt: {name} contains {_kind(key)}, but {method} requires {needed}") from None
 
 
 def _kind(key: Any) -> str:
@@ -140,7 +138,7 @@ def _kind(key: Any) -> str:
             continue
         curve = f" on {found.curve.name}" if hasattr(found, "curve") else ""
         name = type(found).__name__.removeprefix("_").removesuffix("PrivateKey").removesuffix("PublicKey")
-        return f"a key of the kind {'EC' if name.startswith('Elliptic') else name}{curve}"
+        return f"a key of type {'EC' if name.startswith('Elliptic') else name}{curve}"
     return "no key in PEM form"
 
 

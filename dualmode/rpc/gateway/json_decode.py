@@ -107,7 +107,7 @@ def _what_is_no_json(error: JSONDecodeError) -> str:
     found = error.doc[error.pos]
     where = f"line {error.lineno} column {error.colno}"
     if found in "}]" and error.doc[: error.pos].rstrip(_SPACE).endswith(","):
-        return f"json: a comma too many before {found} ({where})"
+        return f"json: trailing comma before {found} ({where})"
     return f"json: {error.msg}, not {found!r} ({where})"
 
 
@@ -133,7 +133,7 @@ def _message(descriptor: Any, value: Any, depth: int) -> dict[str, Any]:
             continue
         is_repeated = type(value) is _Repeating and name in value.names
         if is_repeated or field.name in arguments or field.oneof in oneofs:
-            raise JsonError(f"{name} where {field.oneof or field.name} has been given already")
+            raise JsonError(f"{name}: {field.oneof or field.name} is already set")
         if field.oneof:
             oneofs.add(field.oneof)
         try:
@@ -172,7 +172,7 @@ def _string(_: JsonField, value: Any, __: int) -> str:
     try:
         value.encode()
     except UnicodeEncodeError:
-        raise JsonError("half a surrogate pair") from None
+        raise JsonError("unpaired surrogate") from None
     return value
 
 
@@ -193,10 +193,10 @@ def _integer(field: JsonField, value: Any, _: int) -> int:
     if isinstance(number, _Decimal):
         number = number.whole()
     if not isinstance(number, int) or isinstance(number, bool):
-        raise JsonError(f"a whole number is expected, not {_kind(value)}")
+        raise JsonError(f"an integer is expected, not {_kind(value)}")
     least, greatest = field.bounds
     if not least <= number <= greatest:
-        raise JsonError(f"the number is not within {least} and {greatest}")
+        raise JsonError(f"the number is not between {least} and {greatest}")
     return number
 
 
@@ -206,7 +206,7 @@ def _enum(field: JsonField, value: Any, depth: int) -> int:
         return _integer(field, value, depth)
     number = field.numbers.get(value)
     if number is None:
-        raise JsonError(f"{value[:40]!r} is none of {', '.join(field.numbers)}")
+        raise JsonError(f"{value[:40]!r} is not one of {', '.join(field.numbers)}")
     return number
 
 

@@ -86,7 +86,7 @@ def as_json(message_class: Any, message: bytes) -> str:
     try:
         return encode(message_class.FromString(message))
     except DecodeError as error:
-        raise RpcError(Code.INTERNAL, f"the answer cannot be decoded: {error}") from None
+        raise RpcError(Code.INTERNAL, f"the response cannot be decoded: {error}") from None
 
 
 def refusal_of_size(head: RequestHead, limit_bytes: int) -> RpcError:

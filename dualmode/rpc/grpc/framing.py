@@ -20,9 +20,9 @@ _read_prefix: Final[Callable[[bytes | bytearray, int], tuple[int, int]]] = _PREF
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
 
 _INCOMPLETE: Final = RpcError(Code.INTERNAL, "grpc: the request ends in the middle of a message")
-_NO_MESSAGE: Final = RpcError(Code.UNIMPLEMENTED, "grpc: the request holds no message where the method takes one")
+_NO_MESSAGE: Final = RpcError(Code.UNIMPLEMENTED, "grpc: the request contains no message, but the method requires one")
 _SECOND_MESSAGE: Final = RpcError(
-    Code.UNIMPLEMENTED, "grpc: the request holds a second message where the method takes one"
+    Code.UNIMPLEMENTED, "grpc: the request contains more than the one message that the method accepts"
 )
 _FLAG_WITHOUT_ENCODING: Final = RpcError(Code.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
 

@@ -342,16 +342,16 @@ def test_files_that_cannot_be_used_are_named(certs: Certificates, tmp_path: Path
         (TlsOptions(missing, certs.key), f"{missing}: No such file"),
         (TlsOptions(certs.cert, missing), f"{missing}: No such file"),
         (TlsOptions(certs.cert, str(tmp_path)), f"{tmp_path}: Is a directory"),
-        (TlsOptions(str(junk), certs.key), f"{junk}: holds no PEM certificate"),
-        (TlsOptions(certs.cert, str(junk)), f"{junk}: holds no PEM key"),
+        (TlsOptions(str(junk), certs.key), f"{junk}: contains no PEM certificate"),
+        (TlsOptions(certs.cert, str(junk)), f"{junk}: contains no PEM key"),
         (TlsOptions(certs.cert, certs.client_key), f"{certs.client_key}: the key does not belong to"),
         (server_settings(certs, trusted_ca_file=missing), f"{missing}: No such file"),
-        (server_settings(certs, trusted_ca_file=str(junk)), f"{junk}: holds no PEM certificate"),
+        (server_settings(certs, trusted_ca_file=str(junk)), f"{junk}: contains no PEM certificate"),
         (server_settings(certs, crl_file=str(junk)), f"{junk}: not a certificate revocation list"),
         (server_settings(certs, min_version="TLS1.3", max_version="TLS1.2"), r"TLS1\.3 is above .*TLS1\.2"),
         (
             server_settings(certs, cipher_suites=("TLS_AES_128_GCM_SHA256",), max_version="TLS1.2"),
-            r"cipher suites are of TLS 1\.3 alone, and the max version is TLS1\.2",
+            r"cipher suites require TLS 1\.3, but the max version is TLS1\.2",
         ),
     ]
     for settings, text in cases:
@@ -360,7 +360,7 @@ def test_files_that_cannot_be_used_are_named(certs: Certificates, tmp_path: Path
 
 
 def test_a_client_with_a_key_alone_is_told_what_is_missing(certs: Certificates) -> None:
-    with pytest.raises(StartError, match=f"{certs.client_key}: a key without its certificate"):
+    with pytest.raises(StartError, match=f"{certs.client_key}: a key was given without its certificate"):
         ClientTls(ClientTlsOptions(key_file=certs.client_key))
 
 
@@ -379,14 +379,18 @@ def test_each_mistake_with_the_two_files_has_its_own_words(certs: Certificates, 
     cases = [
         (certs.cert, empty, f"{empty}: is empty"),
         (file("nothing.pem", b""), certs.key, "nothing.pem: is empty"),
-        (certs.cert, certs.cert, f"{certs.cert}: holds a certificate, not a key"),
-        (certs.key, certs.key, f"{certs.key}: holds a key, not a certificate"),
-        (certs.key, certs.cert, f"{certs.key} holds a key, and {certs.cert} a certificate: they are swapped"),
-        (first, certs.key, f"{first}: an authority's certificate comes first: put the one that {certs.key}"),
+        (certs.cert, certs.cert, f"{certs.cert}: contains a certificate, not a key"),
+        (certs.key, certs.key, f"{certs.key}: contains a key, not a certificate"),
+        (certs.key, certs.cert, f"{certs.key} contains a key and {certs.cert} a certificate; swap them"),
+        (first, certs.key, f"{first}: a CA certificate comes first; move the certificate that"),
         (binary, certs.key, f"{binary}: is in binary form"),
-        (certs.cert, file("request.pem", b"-----BEGIN CERTIFICATE REQUEST-----"), "request.pem: holds a request for a"),
-        (file("cut.pem", cert[:300]), certs.key, "cut.pem with .*: damaged"),
-        (file("weak.pem", _self_signed(small)), file("weak-key.pem", pem), "weak.pem: ee key too small: make a key of"),
+        (
+            certs.cert,
+            file("request.pem", b"-----BEGIN CERTIFICATE REQUEST-----"),
+            "request.pem: contains a certificate",
+        ),
+        (file("cut.pem", cert[:300]), certs.key, "cut.pem with .*: cannot be loaded"),
+        (file("weak.pem", _self_signed(small)), file("weak-key.pem", pem), "weak.pem: ee key too small; use a key of"),
     ]
     told = set()
     for cert_file, key_file, text in cases:
@@ -394,7 +398,7 @@ def test_each_mistake_with_the_two_files_has_its_own_words(certs: Certificates, 
             ServerTls(TlsOptions(cert_file, key_file), print)
         told.add(str(caught.value))
     assert len(told) == len(cases)
-    with pytest.raises(StartError, match="holds a key, not a certificate"):
+    with pytest.raises(StartError, match="contains a key, not a certificate"):
         ServerTls(server_settings(certs, trusted_ca_file=certs.key), print)
 
 

@@ -45,7 +45,7 @@ def test_what_a_certificate_says_of_an_address(sans: list[str], host: str, asked
     if asked is not None:
         assert names_to_verify(certificate, host) == asked
         return
-    with pytest.raises(PeerError, match=r"for 10\.0\.0\.2, and the member calls from 10\.0\.0\.1.*--peer-skip-client"):
+    with pytest.raises(PeerError, match=r"for 10\.0\.0\.2, but the peer connects from 10\.0\.0\.1.*--peer-skip-client"):
         names_to_verify(certificate, host)
 
 
@@ -74,7 +74,7 @@ async def test_a_name_counts_by_either_way_of_dns() -> None:
     await dns({"10.0.0.1": ["a.example"]}).check("10.0.0.1", ["a.example"])
     await dns({"a.example": ["10.0.0.9", "10.0.0.1"]}).check("10.0.0.1", ["b.example", "a.example"])
     for table in ({"*.example": ["10.0.0.1"]}, {"a.example": ["10.0.0.9"]}, {}):
-        with pytest.raises(PeerError, match=r"calls from 10\.0\.0\.1"):
+        with pytest.raises(PeerError, match=r"connects from 10\.0\.0\.1"):
             await dns(table).check("10.0.0.1", ["*.example", "a.example"])
 
 
@@ -123,7 +123,7 @@ async def test_a_member_is_served_where_its_certificate_is_for(
             answer = await get(await dial_tls(address, context, ["http/1.1"]), "/reply")
     assert answer.endswith(b"/reply||member") == is_served
     told = [line["error"] for line in lines if line["event"] == "rejected connection"]
-    assert [f"for {hosts[0]}, and the member calls from 127.0.0.1" in error for error in told] == [True] * (
+    assert [f"for {hosts[0]}, but the peer connects from 127.0.0.1" in error for error in told] == [True] * (
         not is_served
     )
 

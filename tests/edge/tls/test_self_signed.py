@@ -43,5 +43,5 @@ def test_what_cannot_be_made_is_said(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="at least one year"):
         self_signed_pair(tmp_path, ["localhost"], NOW, validity_years=0)
     (tmp_path / "file").write_text("")
-    with pytest.raises(StartError, match="cannot keep the self-signed certificate"):
+    with pytest.raises(StartError, match="cannot save the self-signed certificate"):
         self_signed_pair(tmp_path / "file" / "client", ["localhost"], NOW)

@@ -44,7 +44,7 @@ def test_the_only_message(body: bytes, encoding: bytes | None, message: bytes) -
         (b"", None, Code.UNIMPLEMENTED, "no message"),
         (b"\0\0\0\0", None, Code.INTERNAL, "middle of a message"),
         (frame(b"abc")[:-1], None, Code.INTERNAL, "middle of a message"),
-        (frame(b"abc") + b"\0", None, Code.UNIMPLEMENTED, "second message"),
+        (frame(b"abc") + b"\0", None, Code.UNIMPLEMENTED, "more than the one message"),
         (frame(b"x" * 101), None, Code.RESOURCE_EXHAUSTED, r"larger than max \(101 vs. 100\)"),
         (b"\0\xff\xff\xff\xff", None, Code.RESOURCE_EXHAUSTED, r"larger than max \(4294967295 vs. 100\)"),
         (b"\x02\0\0\0\0", None, Code.INTERNAL, "unexpected payload format 2"),
@@ -143,7 +143,7 @@ def test_known_encodings_pass() -> None:
     [
         (b"\0\0\0\0\x65", "larger than max (101 vs. 100)"),
         (b"\x01\xff\xff\xff\xff", "larger than max (4294967295 vs. 100)"),
-        (b"\0\0\0\0\x64", "second message"),
+        (b"\0\0\0\0\x64", "more than the one message"),
         (b"\0\0\0\x01", "larger than max (101 vs. 100)"),
         (b"", "larger than max (101 vs. 100)"),
     ],

@@ -245,7 +245,7 @@ async def test_a_task_that_raises_or_forgets_to_answer(nursery: trio.Nursery) ->
     await trio.testing.wait_all_tasks_blocked()
     assert link.answer(1).grpc_status == (14, "etcdserver: no leader")
     assert link.answer(3).grpc_status == (13, "internal error")
-    assert link.answer(5).grpc_status == (13, "the handler gave no answer")
+    assert link.answer(5).grpc_status == (13, "the handler returned without a response")
 
 
 async def test_a_task_ends_with_its_client(nursery: trio.Nursery) -> None:
