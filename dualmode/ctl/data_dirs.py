@@ -1,4 +1,4 @@
-"""Decides: what commands may do with data dirs. A member knows how that is done: `main` hands it in."""
+"""The interface through which commands work on data directories. `ctl` cannot import `member`, so `main` injects it."""
 
 from __future__ import annotations
 
@@ -8,16 +8,19 @@ from typing import Any, Protocol
 
 
 class ProgressCallback(Protocol):
-    """Hears what is being done, and how far it has come (None: it begins)."""
+    """A callback for the name of a stage and the number of items done, or None when the stage starts."""
 
     def __call__(self, stage: str, count: int | None, /) -> None: ...
 
 
 class DataDirs(Protocol):
-    """`member.offline`: of members that do not run."""
+    """Operations on the data directories of stopped members, implemented by `member.offline`."""
 
     def restore(self, source: Path, progress: ProgressCallback, **plan: Any) -> Any:
-        """From a snapshot; `plan` is that of `member.snapshots.restoring`."""
+        """Create a data directory from a snapshot.
+
+        `plan` has the fields of `member.snapshots.restoring.RestorePlan`.
+        """
 
     def import_data_dir(
         self,
@@ -28,7 +31,7 @@ class DataDirs(Protocol):
         progress: ProgressCallback,
         /,
     ) -> Any:
-        """From an etcd's."""
+        """Convert an etcd data directory."""
 
     def copy_data_dir(
         self,
@@ -39,14 +42,14 @@ class DataDirs(Protocol):
         progress: ProgressCallback,
         /,
     ) -> Any:
-        """For a cluster of its own."""
+        """Copy a data directory as a new single-member cluster."""
 
     def export(self, data_dir: Path, target: Path, wal_dir: Path | None, progress: ProgressCallback, /) -> Any:
         """Write the member's data to an etcd snapshot file."""
 
     def defragment(self, data_dir: Path, /) -> Any:
-        """Gives the disk back what is no longer used."""
+        """Reclaim unused disk space."""
 
 
-#: They are imported when a command needs them: most do not.
+#: Imports the implementation on demand, since most commands do not need it.
 LoadDataDirs = Callable[[], DataDirs]

@@ -1,4 +1,4 @@
-"""Does: what can be done with the data dir of a member that does not run. `main` hands this module to `ctl`."""
+"""Operations on the data directory of a member that is not running. `main` passes this module to `ctl`."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ __all__ = ["copy_data_dir", "defragment", "export", "import_data_dir", "restore"
 
 
 class Sizes(NamedTuple):
-    """What a store takes on the disk."""
+    """The size of a store on disk before and after a defragmentation."""
 
     before_bytes: int
     after_bytes: int
 
 
 def restore(source: Path, progress: ProgressCallback, **plan: Any) -> Loaded:
-    """Makes the data dir of a new cluster's member from a snapshot: see `restore_snapshot`."""
+    """Create the data directory of a new cluster's member from a snapshot; see `restore_snapshot`."""
     return restore_snapshot(source, RestorePlan(**plan), progress)
 
 
 def copy_data_dir(
     source: Path, target: Path, wal_dir: Path | None, target_wal_dir: Path | None, progress: ProgressCallback
 ) -> Copied:
-    """Makes the data dir of a new cluster's only member, with all that the one in `source` has: see `copy_member`."""
+    """Copy the member in `source` into a data directory for a new single-member cluster; see `copy_member`."""
     with stopped_member(source, wal_dir) as member_dir:
         return copy_member(member_dir, wal_dir or member_dir / "wal", target, target_wal_dir, progress)
 
@@ -51,7 +51,7 @@ def export(data_dir: Path, target: Path, wal_dir: Path | None, progress: Progres
 
 
 def defragment(data_dir: Path) -> Sizes:
-    """Gives the disk back what is no longer used. Raises StorageError, StartError."""
+    """Reclaim the unused disk space of a stopped member's store. Raises StorageError or StartError."""
     with stopped_member(data_dir) as member_dir:
         store_dir = store_directories.current(member_dir)
         if not StoredState.read(store_dir).exists:  # Raises for a damaged store before anything is modified.
@@ -68,8 +68,10 @@ def defragment(data_dir: Path) -> Sizes:
 
 @contextmanager
 def stopped_member(data_dir: Path, wal_dir: Path | None = None) -> Iterator[Path]:
-    """The member's folder, which nobody else gets while the block runs. Raises StartError for what is no member's data
-    dir, InUseError while the member runs."""
+    """Lock the member directory in `data_dir` and yield it.
+
+    Raises StartError if `data_dir` does not belong to a member, and InUseError if the member is running.
+    """
     datadir.check_is_member(datadir.read_listing(data_dir, wal_dir))
     try:
         lock = DirectoryLock(data_dir / Mode.MEMBER)

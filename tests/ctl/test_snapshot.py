@@ -1,4 +1,4 @@
-"""`dualmode snapshot` as a command: what it hands to the member's tools, what it prints, what it refuses."""
+"""The `snapshot` commands: the arguments they pass on, their output and their errors."""
 
 from __future__ import annotations
 

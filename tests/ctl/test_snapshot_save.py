@@ -1,4 +1,4 @@
-"""`snapshot save` against a server that sends what the test says (grpcio's, so that nothing of ours judges itself)."""
+"""`snapshot save` against a scripted grpcio server, which is independent of dualmode's gRPC code."""
 
 from __future__ import annotations
 

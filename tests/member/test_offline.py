@@ -1,4 +1,4 @@
-"""What commands do with the data dir of a member that is stopped, or was killed."""
+"""Copying, exporting and defragmenting the data directory of a stopped or killed member."""
 
 from __future__ import annotations
 

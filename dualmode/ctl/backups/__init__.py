@@ -1,1 +1,1 @@
-"""Backups: snapshots by schedule, verified before they count, kept by rules, restored by one command."""
+"""Scheduled backups: taking, verifying, encrypting and pruning snapshots."""

@@ -1,6 +1,7 @@
-"""Does: a folder of backups: what is in it, how a new one gets in, and which ones go.
+"""List, add and prune the backups in a directory.
 
-A file has its name only once it is verified: `20261220T013000Z-r1234.db`, with `.age` behind it where it is encrypted.
+A file gets its final name only after it has been verified: `20261220T013000Z-r1234.db`, with the suffix `.age` if it is
+encrypted.
 """
 
 from __future__ import annotations
@@ -20,10 +21,10 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 
 
 class Backup(NamedTuple):
-    """One verified file."""
+    """A backup file, described by its name and size."""
 
     path: Path
-    taken_at: float  #: seconds since 1970
+    taken_at: float  # Unix time.
     revision: int
     size_bytes: int
 
@@ -33,13 +34,13 @@ class Backup(NamedTuple):
 
 
 def name_of(taken_at: float, revision: int, is_encrypted: bool) -> str:
-    """Names sort by time."""
+    """Return the file name of a backup. Names sort chronologically."""
     moment = datetime.fromtimestamp(taken_at, UTC).strftime(_TIME)
     return f"{moment}-r{revision}.db{'.age' if is_encrypted else ''}"
 
 
 def listed(directory: Path) -> list[Backup]:
-    """The newest first; other files are nobody's business here."""
+    """Return the backups in `directory`, newest first. Other files are ignored."""
     return [
         Backup(path, taken_at, revision, path.stat().st_size)
         for taken_at, revision, path, suffix in _named(directory)
@@ -48,15 +49,17 @@ def listed(directory: Path) -> list[Backup]:
 
 
 def newer_with_suffix(directory: Path) -> Path | None:
-    """A backup newer than all that are listed, whose name somebody has added to: it was compressed, or is still being
-    copied. None where there is none."""
+    """Return the newest backup if it exists only under a name with an extra suffix, and None otherwise.
+
+    Such a file has been compressed or is still being copied.
+    """
     found = _named(directory)
     newest_listed = next((one[:2] for one in found if not one.suffix), None)
     return found[0].path if found and found[0][:2] != newest_listed else None
 
 
 class _Named(NamedTuple):
-    """A file that has the name of a backup, and perhaps more."""
+    """A file whose name is that of a backup, possibly followed by a suffix."""
 
     taken_at: float
     revision: int
@@ -65,19 +68,19 @@ class _Named(NamedTuple):
 
 
 def _named(directory: Path) -> list[_Named]:
-    """The newest first."""
+    """Return the files whose names start like a backup's, newest first."""
     found = []
     for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
         if match is not None:
-            with suppress(ValueError):  # there is no such day: it is none of ours
+            with suppress(ValueError):  # An invalid date, so this is not a backup.
                 moment = datetime.strptime(match[1], _TIME).replace(tzinfo=UTC).timestamp()
                 found.append(_Named(moment, int(match[2]), path, match[4]))
     return sorted(found, key=lambda one: one[:2], reverse=True)
 
 
 def publish(directory: Path, part: Path, name: str) -> Path:
-    """Gives a verified file its name, for good."""
+    """Sync the verified file `part`, durably rename it to `name`, and return the new path."""
     with open(part, "rb") as file:
         platform.sync_file(file.fileno())
     path = part.replace(directory / name)
@@ -86,14 +89,16 @@ def publish(directory: Path, part: Path, name: str) -> Path:
 
 
 def next_timestamp(directory: Path, now: float) -> float:
-    """When a backup of now is said to be taken: behind all others, also where the clock has gone back since. Else an
-    older one would pass for the newest, and be restored."""
+    """Return the timestamp for a new backup: `now`, or just after the newest backup if the clock has gone back.
+
+    Otherwise an older backup would appear to be the newest and would be restored.
+    """
     backups = listed(directory)
     return max(now, backups[0].taken_at + 1) if backups else now
 
 
 def drop_old(directory: Path, rule: KeepRule) -> list[Path]:
-    """Removes what the rule does not keep. To be called when a new backup is in. Raises `OSError`."""
+    """Delete the backups that `rule` does not keep, and return their paths. Raises `OSError`."""
     backups = listed(directory)
     kept = rule.kept(backup.taken_at for backup in backups)
     dropped = [backup.path for backup in backups if backup.taken_at not in kept]

@@ -1,4 +1,4 @@
-"""Decides: which backups are kept: the newest of each of so many hours, days and weeks, and always the newest."""
+"""The retention policy: keep the newest backup overall, and the newest of each of the last N hours, days and weeks."""
 
 from __future__ import annotations
 
@@ -14,15 +14,17 @@ _PART: Final = re.compile(r"([0-9]+)([hdw])")
 
 @dataclass(frozen=True, slots=True)
 class KeepRule:
-    """How many hours, days and weeks keep a backup each. All 0: everything is kept."""
+    """The number of hourly, daily and weekly backups to keep. If all are 0, every backup is kept."""
 
     hours: int = 0
     days: int = 0
     weeks: int = 0
 
     def kept(self, times: Iterable[float]) -> set[float]:
-        """Those of `times` (seconds since 1970) that stay. Hours without a backup do not count: after a pause nothing
-        goes before something newer has come."""
+        """Return the Unix times among `times` to keep.
+
+        Periods without a backup do not count, so after an outage nothing is deleted until newer backups replace it.
+        """
         newest_first = sorted(set(times), reverse=True)
         if not (self.hours or self.days or self.weeks):
             return set(newest_first)
@@ -40,7 +42,7 @@ class KeepRule:
 
 
 def parse_rule(text: str) -> KeepRule:
-    """`24h,7d,4w`. Raises ValueError."""
+    """Parse a rule such as `24h,7d,4w`. Raises ValueError."""
     counts = {"h": 0, "d": 0, "w": 0}
     for part in filter(None, (part.strip() for part in text.split(","))):
         match = _PART.fullmatch(part)

@@ -1,7 +1,7 @@
-"""Does: takes one backup: asks a member for a snapshot, opens and verifies it, encrypts it, and hands it over.
+"""Take one backup: download a snapshot, verify it, encrypt it, and store it.
 
-A backup counts when its hash is the one that the member sent, all its pages hold together, and it has its name in the
-folder, or the command that was given it has ended well. Nothing older goes before that.
+A backup succeeds once its hash and structure are verified and it has reached its destinations: the directory, a command
+that exits with status 0, or both. Older backups are deleted only after that.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ from dualmode.storage.bbolt.summary import summarise
 
 METRICS_FILE_NAME: Final = "backup.prom"
 _SCRATCH: Final = ".taking-"
-#: What lies there for longer was left by a program that was killed.
+#: A temporary directory older than this was left by a process that was killed.
 _STALE_SECONDS: Final = 24 * 3600.0
 
-#: Writes a snapshot of a running member into a file.
+#: Saves a snapshot of a running member to the given path.
 Save = Callable[[Path], object]
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Where backups go, and how."""
+    """The destinations, retention and encryption of backups."""
 
     directory: Path | None
-    #: Gets each backup on its standard input.
+    #: A command that receives each backup on its standard input, or "".
     command: str
     keep: KeepRule
     #: From `encryption.read_recipients`. Backups are not encrypted if this is empty.
@@ -49,18 +49,21 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """What came of it."""
+    """The result of a successful backup."""
 
     name: str
     revision: int
     size_bytes: int
     took_seconds: float
-    #: Why older ones that were to go are still there; empty: they are not.
+    #: Why older backups could not be deleted, or "".
     pruning_error: str = ""
 
 
 def take(plan: Plan, save: Save) -> Taken:
-    """Raises StorageError, or what `save` raises; then nothing has changed."""
+    """Take a backup according to `plan`.
+
+    Raises StorageError or the errors of `save`; existing backups are then kept.
+    """
     taken_at, started = time.time(), time.monotonic()
     if plan.directory is not None:
         taken_at = next_timestamp(plan.directory, taken_at)
@@ -70,7 +73,7 @@ def take(plan: Plan, save: Save) -> Taken:
         def scratch(directory: Path | None) -> Path:
             return Path(scratches.enter_context(tempfile.TemporaryDirectory(prefix=_SCRATCH, dir=directory)))
 
-        # Who encrypts trusts the folder with nothing that others could read, not for a moment.
+        # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         snapshot = scratch(None if plan.recipients else plan.directory) / "snapshot"
         save(snapshot)
         revision = verified(snapshot)
@@ -90,7 +93,7 @@ def take(plan: Plan, save: Save) -> Taken:
 
 
 def _drop_old(plan: Plan) -> str:
-    """Why not, if it could not be done: the new one is there in any case."""
+    """Prune older backups, and return an error message or "". A failure does not invalidate the new backup."""
     if plan.directory is not None:
         try:
             drop_old(plan.directory, plan.keep)
@@ -100,7 +103,7 @@ def _drop_old(plan: Plan) -> str:
 
 
 def _remove_stale_scratch(directory: Path) -> None:
-    """Of what was left there when a program was killed."""
+    """Delete the temporary directories that killed processes left in `directory`."""
     for path in directory.glob(f"{_SCRATCH}*"):
         with suppress(OSError):
             if time.time() - path.stat().st_mtime > _STALE_SECONDS:
@@ -108,7 +111,7 @@ def _remove_stale_scratch(directory: Path) -> None:
 
 
 def verified(snapshot: Path) -> int:
-    """Its newest revision, once all of it has been read and found whole. Raises StorageError."""
+    """Verify the hash and the structure of a snapshot, and return its latest revision. Raises StorageError."""
     with open_mapped(snapshot) as mapped:
         mapped.check_hash()
         check(mapped.bbolt)
@@ -116,7 +119,7 @@ def verified(snapshot: Path) -> int:
 
 
 def command_line(text: str) -> str:
-    """A command that can be run, as far as its words go. Raises ValueError."""
+    """Return `text` if it is empty or can be split into a command and its arguments. Raises ValueError."""
     if text and not shlex.split(text):
         raise ValueError("the command is empty")
     return text
@@ -125,20 +128,24 @@ def command_line(text: str) -> str:
 def _pipe_to(snapshot: Path, command: str) -> None:
     with open(snapshot, "rb") as file:
         try:
-            code = subprocess.run(shlex.split(command), stdin=file, check=False).returncode  # noqa: S603 - the operator's
+            # the operator's own command
+            code = subprocess.run(shlex.split(command), stdin=file, check=False).returncode  # noqa: S603
         except OSError as error:
             raise StorageError(f"cannot run {command}: {error.strerror}") from None
         read_bytes, size_bytes = os.lseek(file.fileno(), 0, os.SEEK_CUR), os.fstat(file.fileno()).st_size
     if code:
         raise StorageError(f"--to-command did not store the backup: {command} exited with status {code}")
-    if 0 < read_bytes < size_bytes:  # who has opened it anew, as /dev/stdin, has not moved this one
+    if 0 < read_bytes < size_bytes:  # A command that reopens /dev/stdin leaves this offset at 0.
         raise StorageError(
             f"--to-command did not store the backup: {command} read only {read_bytes} of {size_bytes} bytes"
         )
 
 
 def metrics_text(taken: Taken, at: float) -> str:
-    """An alert goes by the first one: `time() - dualmode_backup_last_success_timestamp_seconds`."""
+    """Return the metrics of a backup for the textfile collector of Prometheus' node exporter.
+
+    Alert on `time() - dualmode_backup_last_success_timestamp_seconds`.
+    """
     rows = (
         ("last_success_timestamp_seconds", "Unix time of the last successful backup.", round(at, 3)),
         ("last_revision", "Revision of the last successful backup.", taken.revision),

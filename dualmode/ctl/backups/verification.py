@@ -1,5 +1,4 @@
-"""Does: finds out whether backups are whole. They were when they got their names; disks, and copies that were cut off,
-change that."""
+"""Check stored backups, which disk errors and interrupted copies can damage after they were verified."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from dualmode.storage.bbolt.summary import newest_revision
 
 
 def truncation_error(backup: Backup) -> str:
-    """Why it cannot be whole, from its size and its first pages alone; empty where nothing speaks against it."""
+    """Check quickly, from its size and first pages, whether a backup is truncated. Return the problem or ""."""
     if backup.is_encrypted:
         size_bytes = plaintext_size(backup.path)
         if size_bytes is None:
@@ -32,7 +31,7 @@ def truncation_error(backup: Backup) -> str:
 
 
 def verification_error(backup: Backup, identity: Path | None) -> str:
-    """What is wrong with a file, of which all is read; empty: nothing. `identity` opens one that is encrypted."""
+    """Read a backup completely, and return the problem or "". An encrypted one is skipped without `identity`."""
     try:
         if not backup.is_encrypted:
             return name_mismatch_error(backup, verified(backup.path))
@@ -47,19 +46,19 @@ def verification_error(backup: Backup, identity: Path | None) -> str:
 
 
 def name_mismatch_error(backup: Backup, revision: int) -> str:
-    """Whether a file with that newest revision has the name of another one; empty: it has its own."""
+    """Return a message if `revision`, read from the file, differs from the one in its name, and "" otherwise."""
     if revision == backup.revision:
         return ""
     return f"{backup.path}: the file name does not match its contents, which end at revision {revision}"
 
 
 def newest_revision_in(path: Path) -> int:
-    """Of a file that is not encrypted, from the end of its records alone. Raises StorageError."""
+    """Return the latest revision of an unencrypted snapshot from its last leaf. Raises StorageError."""
     with open_mapped(path) as mapped:
         last = deque(mapped.bbolt.leaf_locations(b"key"), maxlen=1)
         return newest_revision(read_leaf(mapped.data, last[0]).keys) if last else 0
 
 
 def newest_intact(backups: Iterable[Backup], identity: Path | None) -> Backup | None:
-    """The first of these that is whole."""
+    """Return the first of `backups` that passes verification, if any."""
     return next((one for one in backups if not verification_error(one, identity)), None)

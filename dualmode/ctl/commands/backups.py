@@ -1,4 +1,4 @@
-"""Does: `backup take`, `list`, `check`, `copy` and `restore`."""
+"""The commands `backup take`, `list`, `check`, `copy` and `restore`."""
 
 from __future__ import annotations
 
@@ -38,9 +38,9 @@ from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import cleared_away
 from dualmode.errors import DualmodeError, StorageError
 
-#: After a backup that failed it is tried again so soon, if the next one is not due earlier.
+#: The delay before a failed backup is retried, unless the next one is due sooner.
 _RETRY_SECONDS: Final = 60.0
-#: A newest backup that is dated so far ahead says nothing of whether backups go on.
+#: A backup dated further in the future than this does not show that backups are still being taken.
 _MAX_CLOCK_SKEW_SECONDS: Final = 3600.0
 _STATUS: Final = "/etcdserverpb.Maintenance/Status"
 
@@ -81,8 +81,10 @@ def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, kee
 
 
 def _save(session: Session, path: Path) -> None:
-    """From the first endpoint that gives one. One without a leader, which may have been cut off for days, gives what it
-    has as well: it is asked last."""
+    """Save a snapshot from the first endpoint that provides one.
+
+    Endpoints without a leader are tried last, because they may have been partitioned for a long time.
+    """
     with_leader = [endpoint for endpoint in session.endpoints if _has_leader(session, endpoint)]
     without = [endpoint for endpoint in session.endpoints if endpoint not in with_leader]
     endpoints = with_leader + without
@@ -99,8 +101,7 @@ def _save(session: Session, path: Path) -> None:
 
 
 def _has_leader(session: Session, endpoint: str) -> bool:
-    """Whether the member there answers, and follows or leads. One that refuses to say may give a snapshot all the
-    same."""
+    """Return whether the member at `endpoint` reports a leader. One that fails to report may still give a snapshot."""
     call = session.cluster(BLOCKING_LINK, endpoint).call(_STATUS, pb.StatusRequest(), pb.StatusResponse)
     try:
         return bool(finish(call).leader)
@@ -109,7 +110,7 @@ def _has_leader(session: Session, endpoint: str) -> bool:
 
 
 def _report(taken: Taken, directory: Path | None) -> CommandError | None:
-    """Gives what went wrong besides: the backup counts all the same."""
+    """Write the metrics file and print the result. Return any secondary error; the backup itself has succeeded."""
     problems, code = [], Exit.ERROR
     if taken.pruning_error:
         problems.append(f"an older backup could not be deleted: {taken.pruning_error}")
@@ -208,7 +209,7 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
 def _restore_file(
     call: Call, source: Path, identity: Path | None, expected: Backup | None = None, **flags: Any
 ) -> None:
-    """`expected` is what the file is taken for by its name; None: somebody has named it."""
+    """Restore `source`, decrypting it if necessary. If `expected` is given, the contents must match its revision."""
     tell(f"restoring {source}")
     if source.suffix != ".age":
         _restore_plaintext(call, source, expected, **flags)

@@ -1,4 +1,4 @@
-"""Does: etcdutl's `defrag`, `backup` and `check v2store`: with the data dir of a member that does not run."""
+"""etcdutl's commands `defrag`, `backup`, `migrate` and `check v2store`, for the data dir of a stopped member."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _OLDEST_TARGET: Final = (3, 5)
 
 @offline
 def defragment_data_dir(data_dirs: DataDirs, data_dir: Path) -> None:
-    """Says on the standard error what came of it: etcdutl prints nothing."""
+    """Defragment a data directory. The result goes to standard error, because etcdutl prints nothing."""
     before_bytes, after_bytes = data_dirs.defragment(data_dir)
     tell(f"defragmented {data_dir}: {in_words(before_bytes)} before, {in_words(after_bytes)} now")
 
@@ -45,7 +45,7 @@ def _copy(
 
 
 def copy_command(name: str) -> Command:
-    """It is `backup` to etcdutl, which has no other one."""
+    """Return the command that copies a data directory: `backup` in etcdutl, and `backup copy` in dualmode."""
     return Command(
         name,
         _copy,
@@ -62,14 +62,14 @@ def copy_command(name: str) -> Command:
 
 @offline
 def _check_v2_store(data_dirs: DataDirs, words: tuple[str, ...], data_dir: Path, wal_dir: Path | None) -> None:
-    """Members of ours have none."""
+    """Report that there is no v2 data, which a dualmode member never has."""
     datadir.check_is_member(datadir.read_listing(data_dir, wal_dir))
     print("No custom content found in v2store.")
 
 
 @offline
 def _migrate(data_dirs: DataDirs, words: tuple[str, ...], data_dir: Path, target_version: str, force: bool) -> None:
-    """Members of ours have one form of data dir for all releases of etcd that they speak with."""
+    """Validate the arguments and change nothing: the data directory format does not depend on the cluster version."""
     found = re.fullmatch(r"(\d{1,9})\.(\d{1,9})", target_version)
     if found is None:
         raise bad_arguments(f'wrong target version format, expected "X.Y", got {quoted(target_version.encode())}')

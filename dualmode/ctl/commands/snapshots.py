@@ -1,4 +1,7 @@
-"""Does: `snapshot save`, `status`, `restore` and `import`: with the flags and answers of etcdctl and etcdutl."""
+"""The commands `snapshot save`, `status`, `restore`, `export` and `import`, and `hashkv`.
+
+Those that etcdctl or etcdutl also have use the same flags and output.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ from dualmode.storage.bbolt.files import open_mapped
 from dualmode.storage.bbolt.history_hash import hash_history
 from dualmode.storage.bbolt.summary import summarise
 
-#: More would leave no room for what is written afterwards.
+#: A larger bump would leave too few 64-bit revisions for later writes.
 _HIGHEST_BUMP: Final = 1 << 62
 
 
@@ -33,7 +36,7 @@ def _one_file(command: str, words: tuple[str, ...]) -> Path:
 
 def _save(call: Call, words: tuple[str, ...]) -> None:
     check_count(words, 1, "snapshot save expects one argument")
-    from dualmode.ctl.session import Session  # the others need no network
+    from dualmode.ctl.session import Session  # Imported late: the other commands need no network.
     from dualmode.ctl.snapshot_save import save
 
     endpoints = Session(call.options).endpoints
@@ -55,7 +58,7 @@ def _status(call: Call, words: tuple[str, ...]) -> None:
     with open_mapped(file) as mapped:
         try:
             check(mapped.bbolt, lambda count: progress("checking the file", count))
-            if mapped.has_hash:  # a flipped bit within a value shows nowhere else
+            if mapped.has_hash:  # Only the hash detects a flipped bit inside a value.
                 mapped.check_hash()
         except StorageError as error:
             raise StorageError(f"snapshot file integrity check failed: {file}: {error}") from None
@@ -151,7 +154,7 @@ def _warn_of_lost_leases(loaded: Any) -> None:
 
 
 def restore_command(needs_data_dir: bool = False) -> Command:
-    """etcdutl wants to be told where; everybody else takes NAME.etcd."""
+    """Return the `restore` command. etcdutl requires --data-dir; otherwise it defaults to NAME.etcd."""
     urls = "http://localhost:2380"
     return Command(
         "restore",

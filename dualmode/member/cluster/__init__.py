@@ -1,1 +1,1 @@
-"""Who the members are."""
+"""Cluster membership: joining, discovery, reconfiguration, versions and corruption checks."""

@@ -1,6 +1,6 @@
-"""Decides: whether --initial-cluster has a member, with the peer URLs that it advertises, in etcd's words.
+"""Check, with etcd's messages, that --initial-cluster lists a member with the peer URLs that it advertises.
 
-Two ways of writing them are one mistake that shows late: the member runs, and the others call where nobody is.
+A mismatch would otherwise show late: the member runs, but its peers connect to the wrong address.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dualmode.errors import StartError
 
 
 def listed_for(name: str, initial_cluster: Mapping[str, Sequence[str]]) -> Sequence[str]:
-    """The URLs that --initial-cluster has for a member. Raises StartError when it does not have the member."""
+    """Return the URLs of the member `name` in --initial-cluster. Raises StartError if it is not listed."""
     if name in initial_cluster:
         return initial_cluster[name]
     raise StartError(
@@ -21,7 +21,7 @@ def listed_for(name: str, initial_cluster: Mapping[str, Sequence[str]]) -> Seque
 
 
 def difference(name: str, listed: Sequence[str], advertised: Sequence[str]) -> str:
-    """What is wrong with the URLs of the member `name`; empty: nothing."""
+    """Describe how the listed and the advertised URLs of the member `name` differ; return "" if they agree."""
     missing = [f"{name}={url}" for url in sorted(listed) if url not in advertised]
     if missing:
         text = (

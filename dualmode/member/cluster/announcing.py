@@ -1,8 +1,8 @@
-"""Does: tells the cluster, through the log, who this member is and which version the cluster has.
+"""Publish this member's name and client URLs, and the cluster version, through the Raft log.
 
-Members of etcd 3.4 understand these only as writes to the v2 store, those of 3.7 only as requests of their own, and
-each ends itself at the other's form; 3.5 and 3.6 take both. The cluster's version says which one all understand. A new
-cluster has none yet: there the members are heard first, for a moment, and the old form is for those that need it.
+etcd 3.4 understands these updates only as v2 store writes and etcd 3.7 only as v3 requests; each crashes on the other
+form. 3.5 and 3.6 accept both. The cluster version determines the form. A new cluster has no version yet, so the member
+briefly waits to learn its peers' releases and uses the v2 form only if one of them needs it.
 """
 
 from __future__ import annotations
@@ -30,19 +30,21 @@ PEER_VERSIONS_TIMEOUT_SECONDS: Final = 2.0
 
 
 class Announcer:
-    """What one member has to say about itself and the cluster."""
+    """The publisher of a member's attributes and of the cluster version."""
 
     def __init__(
         self, replica: Replica, next_request_id: Callable[[], int], server_version: Callable[[int], str | None]
     ) -> None:
-        """`server_version` gives the release of another member, as it has said itself; None: it has not been heard."""
+        """Create the announcer.
+
+        `server_version` returns the release that a peer reported, or None if it has not yet.
+        """
         self._replica = replica
         self._next_request_id = next_request_id
         self._server_version = server_version
 
     async def publish(self, name: str, client_urls: Sequence[str]) -> None:
-        """Returns when it is applied here. Goes on trying while it does not get through; raises nothing but
-        cancellation."""
+        """Publish this member's name and client URLs, retrying until the entry is applied locally."""
         replica = self._replica
         await replica.leadership.wait_for_leader()
         headers = replica.applier.headers
@@ -73,13 +75,13 @@ class Announcer:
         await self._announce(requests.CLUSTER_MEMBER_ATTR_SET, request, path, json.dumps(fields, separators=(",", ":")))
 
     async def announce_version(self, version: str) -> None:
-        """Returns when it is applied here. Raises `RpcError` when it did not get through."""
+        """Set the cluster version and wait until it is applied locally. Raises `RpcError` if the proposal fails."""
         request = membershippb.ClusterVersionSetRequest(ver=version)
         await self._announce(requests.CLUSTER_VERSION_SET, request, "/0/version", version)
         _log.info("updated cluster version", cluster_version=version)
 
     async def end_downgrade(self) -> None:
-        """All members have the version of the downgrade. Raises as `announce_version`."""
+        """Mark the downgrade as finished. Raises `RpcError` if the proposal fails."""
         request = membershippb.DowngradeInfoSetRequest(enabled=False)
         reply = AwaitableReply()
         self._replica.pending.propose(requests.DOWNGRADE_INFO_SET, request.SerializeToString(), request, reply)
@@ -87,8 +89,7 @@ class Announcer:
         _log.info("the downgrade is complete")
 
     async def has_old_members(self) -> bool:
-        """Whether a member is of a release before 3.5. While the cluster's version is not decided, the members are
-        heard first."""
+        """Return whether any member is older than 3.5. Without a cluster version, wait briefly to find out."""
         membership = self._replica.applier.membership
         if membership.knows_releases:
             return membership.has_old_members
@@ -106,14 +107,14 @@ class Announcer:
 
     async def _needs_v2_request(self) -> bool:
         membership, own_id = self._replica.applier.membership, self._replica.node.id
-        # Who has just joined has not heard the log yet, which knows the version.
-        while membership.get(own_id) is None:  # noqa: ASYNC110 - nobody tells
+        # A member that has just joined learns the cluster version from the log, so wait for that.
+        while membership.get(own_id) is None:  # noqa: ASYNC110  # there is no event for it
             await trio.sleep(_RETRY_SECONDS)
         return await self.has_old_members()
 
 
 def _v2_request(request_id: int, path: str, value: str) -> bytes:
-    """A write to etcd's v2 store, with all the fields that its encoder writes."""
+    """Encode a v2 store write, with every field that etcd's encoder writes."""
     request = etcdserverpb.Request(
         ID=request_id,
         Method="PUT",
@@ -135,7 +136,7 @@ def _v2_request(request_id: int, path: str, value: str) -> bytes:
 
 
 async def is_any_before_3_5(membership: Membership, own_id: int, server_version: Callable[[int], str | None]) -> bool:
-    """Waits a moment for those that have not said it yet; who stays silent is taken for a newer one."""
+    """Return whether a peer is older than 3.5. A peer that does not report its release in time counts as newer."""
     versions: list[str | None] = [None]
     with trio.move_on_after(PEER_VERSIONS_TIMEOUT_SECONDS):
         while True:

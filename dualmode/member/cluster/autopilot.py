@@ -1,9 +1,9 @@
-"""Decides: which change of members the leader asks for by itself, when it is told to (beyond etcd; off by default).
+"""Choose the membership changes that the leader makes automatically. This extends etcd and is disabled by default.
 
-Two things an operator would do by hand: a learner that has caught up, and has been connected for a while, becomes a
-voter; a member that has been dead for long is removed. Neither ever lowers the number of failures that the cluster
-survives from then on: a learner counts before it is promoted; a voter is only removed while the others are all there,
-and never below three voters, since a cluster of two stands no loss at all. One change at a time.
+A learner is promoted once it has been connected and caught up for a while, and a member that has been unreachable for a
+long time is removed. Neither change lowers the number of further failures that the cluster tolerates: a voter is
+removed only while all other voters are connected, and at least three remain, because two voters tolerate no failure.
+Changes are made one at a time.
 """
 
 from __future__ import annotations
@@ -15,27 +15,29 @@ from typing import Final
 from dualmode.config.settings import AutopilotSettings
 from dualmode.peer.member import Member
 
-#: Voters below which nobody is removed.
+#: A removal must leave at least this many voters.
 _MIN_VOTERS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Promotion:
-    """Make a voter of this learner."""
+    """The decision to promote a learner."""
 
     member_id: int
 
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """Remove this member."""
+    """The decision to remove a member."""
 
     member_id: int
 
 
 class Autopilot:
-    """Remembers since when each member has been as it is. `decide` is asked now and then, on the leader; `reset` when
-    it begins to lead, since what was before is not known to it."""
+    """The autopilot's policy, and how long each member has been ready or unreachable.
+
+    The leader calls `decide` periodically, and `reset` whenever the leadership changes.
+    """
 
     def __init__(self, settings: AutopilotSettings) -> None:
         self._settings = settings
@@ -43,7 +45,7 @@ class Autopilot:
         self._dead_since: dict[int, float] = {}
 
     def reset(self) -> None:
-        """Another reign begins."""
+        """Forget all observations, because they were interrupted by a change of leadership."""
         self._ready_since.clear()
         self._dead_since.clear()
 
@@ -55,7 +57,7 @@ class Autopilot:
         caught_up: Mapping[int, bool],
         now: float,
     ) -> Promotion | Removal | None:
-        """What to ask for now. `connected` and `caught_up` are by member id, of all but this member."""
+        """Return the change to propose now, if any. `connected` and `caught_up` are indexed by member ID."""
         others = [one for one in members if one.id != own_id]
         for one in others:
             is_connected = connected.get(one.id, False)
@@ -77,7 +79,7 @@ class Autopilot:
         wait = self._settings.remove_after_seconds
         if not wait:
             return None
-        # A learner without a name has been added and has not come yet. It costs nothing, so it is awaited.
+        # A learner without a name was added but has not started yet. It does not affect the quorum, so it stays.
         awaited = [one.id for one in others if one.is_learner and not one.name]
         dead = [one for one in others if now - self._dead_since.get(one.id, now) >= wait and one.id not in awaited]
         for one in dead:
@@ -92,7 +94,7 @@ class Autopilot:
 
 
 def _note(since: dict[int, float], member_id: int, holds: bool, now: float) -> None:
-    """Since when it holds, without a break."""
+    """Track in `since` the time from which a condition has held continuously for a member."""
     if holds:
         since.setdefault(member_id, now)
     else:

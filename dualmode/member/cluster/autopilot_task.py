@@ -1,4 +1,4 @@
-"""Does: has the autopilot look at the cluster now and then, while this member leads, and asks for what it decides."""
+"""Run the autopilot periodically on the leader, and propose the changes that it chooses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _log = log.get("autopilot")
 
 
 class AutopilotTask:
-    """Of one member; `run` is its task."""
+    """The task that drives one member's autopilot."""
 
     def __init__(
         self, settings: AutopilotSettings, replica: Replica, cluster: ClusterService, connected_since: ConnectedSince
@@ -26,12 +26,12 @@ class AutopilotTask:
         self._replica = replica
         self._cluster = cluster
         self._connected_since = connected_since
-        #: What became of its decisions, for the metrics: by what was decided, and whether it was done.
+        #: The number of decisions by kind and outcome; exported as a metric.
         self.decisions = cluster.autopilot_decisions
         replica.leadership.on_change.append(lambda is_leading: self._pilot.reset())
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Evaluate the cluster periodically while this member is the leader, until cancelled."""
         while True:
             await trio.sleep(limits.AUTOPILOT_SECONDS)
             if self._replica.is_leader:

@@ -1,8 +1,7 @@
-"""Decides: which version a cluster has, and as which release of etcd a member of ours counts in it.
+"""The rules for the cluster version, and for the etcd release that a dualmode member reports to its peers.
 
-etcd's members decide the cluster's version by the releases of its members, and let it go back down when the programs
-have been exchanged for older ones. Ours speaks all of these releases, so it says the one that it is wanted as:
-`--highest-cluster-version`, or what its cluster has already.
+etcd derives the cluster version from the releases of the members. dualmode is compatible with all of these releases, so
+it reports the one it is configured for (`--highest-cluster-version`), or the cluster version if that is higher.
 """
 
 from __future__ import annotations
@@ -13,12 +12,12 @@ from typing import Final
 from dualmode.peer.identity_headers import release_of
 from dualmode.version import ETCD_VERSION
 
-#: What is agreed on while nobody knows better.
+#: The cluster version until every member's release is known.
 _LOWEST: Final = "3.0.0"
 
 
 def counts_as(highest: str, cluster_version: str | None) -> str:
-    """The release that a member says to others: "3.7.1"."""
+    """Return the release that a member reports to its peers, such as "3.6.0"."""
     release = max(release_of(highest), release_of(cluster_version))
     if release == release_of(ETCD_VERSION):
         return ETCD_VERSION
@@ -26,7 +25,7 @@ def counts_as(highest: str, cluster_version: str | None) -> str:
 
 
 def cluster_version_of(versions: Mapping[int, str | None]) -> str | None:
-    """The version of a cluster whose members have these; None while one has not been heard of."""
+    """Return the lowest minor version among `versions`, or None if any member's version is unknown."""
     known = [release_of(version) for version in versions.values() if version is not None]
     if not known or len(known) < len(versions):
         return None
@@ -35,8 +34,11 @@ def cluster_version_of(versions: Mapping[int, str | None]) -> str | None:
 
 
 def next_version(current: str | None, decided: str | None, downgrade_target: str) -> str | None:
-    """What is to be agreed on now; None: nothing new. Down it goes whoever has not been heard: that may be the member
-    which waits for it, and all others understand what is older."""
+    """Return the cluster version to propose, or None if it should not change.
+
+    A downgrade does not wait for unreachable members: one of them may be waiting for it, and all others support the
+    lower version.
+    """
     if current is None:
         return decided or _LOWEST
     if downgrade_target:
@@ -47,7 +49,7 @@ def next_version(current: str | None, decided: str | None, downgrade_target: str
 
 
 def has_arrived(versions: Mapping[int, str | None], downgrade_target: str) -> bool:
-    """Whether a downgrade is over: every member has the release that it goes to."""
+    """Return whether every member reports the target version, which completes a downgrade."""
     return all(
         version is not None and release_of(version) == release_of(downgrade_target) for version in versions.values()
     )

@@ -1,5 +1,4 @@
-"""Does: keeps what a data dir remembers from one start to the next: by which data dirs this member knows the others,
-and whether --force-new-cluster has done its work."""
+"""Persist across restarts the IDs of the peers' data directories, and whether --force-new-cluster has taken effect."""
 
 from __future__ import annotations
 
@@ -20,10 +19,10 @@ _RUN_BYTES: Final = 4
 
 
 class DataDirTracker:
-    """Of one member, from before its data dir is opened. `run` is its task."""
+    """The owner of a member's `identity.json`. It is created before the data directory is opened."""
 
     def __init__(self, member_dir: Path, run_blocking: RunBlocking = run_in_thread) -> None:
-        """Raises `StorageError`."""
+        """Read the existing record, if any. Raises `StorageError`."""
         self._member_dir = member_dir
         self._run_blocking = run_blocking
         self._written = read_record(member_dir)
@@ -31,8 +30,11 @@ class DataDirTracker:
         self._wake = WakeUp()
 
     def is_to_force(self, has_flag: bool) -> bool:
-        """Whether this start makes a new cluster of this member alone. A flag that stays in a unit file is done once:
-        at further starts it would forget members that have joined since."""
+        """Return whether this start should force a new single-member cluster.
+
+        The flag takes effect only once. If it stayed in a unit file, every restart would remove the members added
+        since.
+        """
         if has_flag and self._record.forced_new_cluster:
             _log.warning(
                 "ignoring --force-new-cluster because it took effect at an earlier start: remove it from the "
@@ -42,11 +44,14 @@ class DataDirTracker:
 
     @property
     def is_fresh(self) -> bool:
-        """Whether this is the first start on a data dir that was restored."""
+        """Whether this is the first start after a restore."""
         return self._record.is_fresh
 
     def begin(self, is_new: bool, has_joined: bool, has_force_flag: bool) -> KnownDataDirs:
-        """The data dir is open. Durable when this returns; raises `StorageError`."""
+        """Durably record this start once the data directory is open, and return the known IDs.
+
+        Raises `StorageError`.
+        """
         if is_new:
             self._record = new_record(None if has_joined else 0)
         self._record = replace(self._record, forced_new_cluster=has_force_flag, is_fresh=False)
@@ -58,13 +63,13 @@ class DataDirTracker:
         return self._data_dirs
 
     async def run(self) -> None:
-        """Writes down what is learnt, until cancelled."""
+        """Save the peers' data directory IDs whenever they change, until cancelled."""
         while True:
             await self._wake.wait()
             record = replace(self._record, peers=dict(self._data_dirs.known))
             try:
                 await self._run_blocking(write_record, self._member_dir, record)
-            except StorageError as error:  # a full disk, mostly: it is all written with the next change
+            except StorageError as error:  # Usually a full disk. The next change saves everything.
                 _log.warning(
                     "cannot save the data dir IDs of the other members; retrying at the next change",
                     error=str(error),

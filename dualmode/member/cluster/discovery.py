@@ -1,6 +1,6 @@
-"""Does: finds the members of a new cluster that are not named: by DNS, or in another etcd (etcd's v3 discovery).
+"""Discover the members of a new cluster through DNS SRV records or through etcd's v3 discovery service.
 
-Both give what --initial-cluster would have said: name -> peer URLs, this member among them.
+Both return the equivalent of --initial-cluster: the peer URLs of every member by name, including this one.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
 
-#: A discovery service that does not answer is asked again after ever longer pauses, up to this.
+#: The longest delay between attempts to reach the discovery service.
 DISCOVERY_PAUSE_SECONDS: Final = 256.0
-#: Servers send away who pings faster than each five seconds; etcd's own client goes no lower than this either.
+#: The minimum keep-alive interval, as in etcd's client. Servers disconnect clients that ping within 5 seconds.
 DISCOVERY_PING_SECONDS: Final = 10.0
-#: Members that a new cluster may be made of: more voters than this only make it slower.
+#: The largest cluster size that discovery accepts.
 DISCOVERY_MEMBERS: Final = 64
 
 _log = log.get("discovery")
@@ -48,9 +48,11 @@ async def members_by_srv(
     lookup: Lookup = look_up,
     resolve: Resolve = resolve_host,
 ) -> Members:
-    """From the records `_etcd-server-ssl._tcp` (https) and `_etcd-server._tcp` (http) of the domain. The record that
-    leads to one of our own peer URLs is us; the others have numbers for names, which is all that is needed. Raises
-    StartError in etcd's words."""
+    """Look up the members in the SRV records `_etcd-server-ssl._tcp` (https) and `_etcd-server._tcp` (http).
+
+    The record that resolves to an advertised peer URL gets this member's name; the others are numbered. Raises
+    StartError.
+    """
     own_addresses: set[tuple[str, int]] = set()
     for url in advertised:
         own_addresses |= await resolve(url.host, url.port)
@@ -85,12 +87,15 @@ def _free_number(found: Members) -> str:
     return str(number)
 
 
-# --- Another etcd --------------------------------------------------------------------------------------------
+# --- Discovery service ----------------------------------------------------------------------------------------
 
 
 async def members_by_service(name: str, member_id: int, urls: Sequence[str], settings: DiscoverySettings) -> Members:
-    """Registers this member under the token and waits until the cluster has its size. Raises StartError; connections
-    that fail are tried again, at growing intervals, for as long as it takes."""
+    """Register this member under the discovery token, and wait until the cluster has reached its size.
+
+    Failed requests are retried indefinitely with exponential back-off. Raises StartError if the cluster is full or the
+    registry is invalid.
+    """
     tls = ClientTlsOptions(
         trusted_ca_file=settings.trusted_ca_file,
         cert_file=settings.cert_file,
@@ -118,14 +123,14 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
             raise outcome
         _log.warning("the discovery service request failed; retrying", error=str(outcome), url=str(endpoint))
         if trio.current_time() - began > DISCOVERY_PING_SECONDS:
-            backoff.reset()  # it did answer, for a while
+            backoff.reset()  # The service was reachable for a while.
         await trio.sleep(backoff.next_delay_seconds())
 
 
 async def _attempt(
     client: EtcdClient, settings: DiscoverySettings, name: str, member_id: int, urls: Sequence[str]
 ) -> Members | StartError | CallError:
-    """One try. What it ends with is given rather than raised, since the channel's nursery would wrap it up."""
+    """Try to join once. Errors are returned, because the channel's nursery would wrap them in an exception group."""
     try:
         await _log_in(client, settings)
         return await _Registry(client, settings.token).join(name, member_id, urls)
@@ -141,7 +146,7 @@ async def _log_in(client: EtcdClient, settings: DiscoverySettings) -> None:
 
 
 class _Registry:
-    """The keys of one token."""
+    """The keys of one discovery token."""
 
     def __init__(self, client: EtcdClient, token: str) -> None:
         self._client = client
@@ -150,7 +155,7 @@ class _Registry:
         self._members_high = f"{self._prefix}/members0".encode()
 
     async def join(self, name: str, member_id: int, urls: Sequence[str]) -> Members:
-        """All members, once they are there."""
+        """Register this member unless it already is, and return all members once the cluster is complete."""
         key = self._members_low + f"{member_id:x}".encode()
         size = await self._size()
         found, _ = await self._registered(size)
@@ -170,7 +175,7 @@ class _Registry:
         return int(text)
 
     async def _registered(self, size: int) -> tuple[list[mvccpb.KeyValue], int]:
-        """The first `size` of those who are there, oldest first, and the revision they were read at."""
+        """Return the first `size` registrations, oldest first, and the revision at which they were read."""
         response = await self._client.range(self._members_low, self._members_high)
         return sorted(response.kvs, key=lambda one: one.create_revision)[:size], response.header.revision
 

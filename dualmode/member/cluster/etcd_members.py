@@ -1,5 +1,8 @@
-"""Does: finds out which members are etcd's and of which release, has the log say which checks these do not make
-(`state.missing_checks`), and tells operators of releases that lack them."""
+"""Track which peers run etcd, and which release.
+
+The checks that those releases omit are recorded in the Raft log (`state.missing_checks`), and outdated releases are
+reported to the operator.
+"""
 
 from __future__ import annotations
 
@@ -20,16 +23,16 @@ from dualmode.runtime import log
 
 _log = log.get("member")
 
-#: A member that was replaced by a newer release is noticed within this time; asking costs nothing while none was.
+#: How often peer releases are compared. No request is sent unless a peer's reported version has changed.
 CHECK_INTERVAL_SECONDS: Final = 1.0
-#: How long a member that starts waits for the log to say it, before it serves clients.
+#: How long a starting member waits for the omitted checks to be recorded before it serves clients.
 SETTLE_SECONDS: Final = 2.0
-#: What a page /version of ours has, and etcd's has not.
+#: The field that distinguishes dualmode's /version response from etcd's.
 DUALMODE_FIELD: Final = "dualmode"
 
 
 class EtcdMembers:
-    """Seen from one member of ours. `run` is its task."""
+    """One member's view of the etcd members in its cluster."""
 
     def __init__(
         self,
@@ -38,12 +41,12 @@ class EtcdMembers:
         server_version: Callable[[int], str | None],
         next_request_id: Callable[[], int],
     ) -> None:
-        """`server_version` is what a member has said when it was last connected."""
+        """Create the tracker. `server_version` returns the version that a peer reported when it last connected."""
         self._replica = replica
         self._client = client
         self._server_version = server_version
         self._next_request_id = next_request_id
-        #: By member id: what it said when it was asked who it is, and its release if it is etcd's.
+        #: By member ID: the version that the peer reported, and its etcd release (None for dualmode).
         self._known: dict[int, tuple[str, str | None]] = {}
         self._had_fewer = False
 
@@ -53,19 +56,19 @@ class EtcdMembers:
         return any(release is not None and not is_before(release, 3, 5, 5) for _, release in self._known.values())
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Keep the recorded checks up to date, until cancelled."""
         while True:
             await self.check()
             await trio.sleep(CHECK_INTERVAL_SECONDS)
 
     async def settle(self) -> None:
-        """Returns when the log says what is known of those that are connected, or after a moment."""
+        """Wait, for at most `SETTLE_SECONDS`, until the log reflects the releases of the connected peers."""
         with trio.move_on_after(SETTLE_SECONDS):
-            while not await self.check():  # noqa: ASYNC110 - a peer that gets connected tells nobody
+            while not await self.check():  # noqa: ASYNC110  # there is no event for a peer connecting
                 await trio.sleep(CHECK_INTERVAL_SECONDS / 10)
 
     async def check(self) -> bool:
-        """Looks who is there, and has the log say what has changed. False when it does not say it yet."""
+        """Identify the peers, propose any change to the omitted checks, and return whether the log is up to date."""
         own_id = self._replica.node.id
         others = [one for one in self._replica.applier.membership.members() if one.id != own_id]
         is_complete = True
@@ -75,11 +78,11 @@ class EtcdMembers:
         missing = etcd_releases.missing_in_any(release for _, release in self._known.values() if release is not None)
         counted = self._replica.applier.missing_checks
         if not is_complete:
-            missing |= counted.checks  # whoever is not heard may be why they are there
+            missing |= counted.checks  # An unreachable peer may be the reason for the recorded omissions.
         if missing == counted.checks and (counted.is_kept or not missing):
             self._had_fewer = False
             return True
-        # Another member may have seen a newer release a moment later: checks begin to count when it has had the time.
+        # Checks are re-enabled only on the second observation, so that other members have time to see the upgrade too.
         has_fewer = not missing & ~counted.checks and counted.is_kept
         if not has_fewer or self._had_fewer:
             await self._propose(missing)

@@ -1,4 +1,4 @@
-"""Decides: what members of a release of etcd do not check when they apply an entry, and from which patch on they do."""
+"""The checks that each etcd release omits when it applies an entry, and the patch releases that added them."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from dualmode.member.state.missing_checks import (
 )
 from dualmode.peer.identity_headers import is_before
 
-#: Check -> by minor version, the first patch that makes it. Minor versions between have it from the beginning, those
-#: before the first never have it.
+#: For each check, the first patch release that has it in each minor version. Earlier minor versions never have the
+#: check, and later ones always do.
 _SINCE: Final[dict[int, tuple[tuple[int, int, int], ...]]] = {
     NESTED_RIGHTS: ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
     PUT_RIGHTS: ((3, 4, 44), (3, 5, 30), (3, 6, 11)),
@@ -37,24 +37,24 @@ def _has_check(release: str, since: tuple[tuple[int, int, int], ...]) -> bool:
 
 
 def missing_in(release: str) -> int:
-    """The checks (`state.missing_checks`) that an etcd of this release does not make."""
+    """Return the bit mask of the checks (`state.missing_checks`) that etcd `release` omits."""
     return sum(check for check, since in _SINCE.items() if not _has_check(release, since))
 
 
 def missing_in_any(releases: Iterable[str]) -> int:
-    """The checks that one of them does not make."""
+    """Return the bit mask of the checks that at least one of `releases` omits."""
     missing = 0
     for release in releases:
         missing |= missing_in(release)
     return missing
 
 
-#: The least patch of each minor version that has all that was mended in it.
+#: For each minor version, the first patch release that has all of that version's fixes.
 LEAST: Final = ((3, 5, 33), (3, 6, 14), (3, 7, 1))
 
 
 def least_of(release: str) -> str | None:
-    """The release that an etcd should have instead of this one; None when it has all."""
+    """Return the release to which an etcd of `release` should be upgraded, or None if it is recent enough."""
     for major, minor, patch in LEAST:
         if is_before(release, major, minor + 1, 0):
             return f"{major}.{minor}.{patch}" if is_before(release, major, minor, patch) else None

@@ -1,7 +1,7 @@
-"""Decides: whose data differs, from the hashes that members give of everything up to one revision.
+"""Identify corrupt members from the hashes that they report for one revision.
 
-Hashes tell something only when they are of the same revision and of the same compaction. Who is right, the majority of
-all voters says; where there is none, it is only known that somebody is wrong (etcd 3.6 `CompactHashCheck`).
+Hashes are comparable only if they have the same revision and compacted revision. The majority of all members is taken
+to be right. Without a majority, the corrupt member is unknown (as in etcd 3.6's `CompactHashCheck`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 
 from dualmode.peer.interface import KvHash
 
-#: In place of a member's id: the data differs, and nobody knows whose is wrong.
+#: Used instead of a member ID when the data differs but there is no majority.
 UNKNOWN_MEMBER: Final = 0
 
 
@@ -36,8 +36,10 @@ def outvoted(values: Mapping[int, int], members: int) -> list[int]:
 
 
 def ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) -> list[int]:
-    """The ids of those who have a revision, or a compaction, that the leader has not come to: it has confirmed that it
-    leads after they answered, so they cannot have it from the log."""
+    """Return the IDs of the members whose revision or compacted revision is ahead of the leader's.
+
+    The leader confirmed its leadership after they responded, so they cannot have reached that state through the log.
+    """
     return sorted(
         one
         for one, response in others.items()

@@ -1,8 +1,8 @@
-"""Does: finds out, before a new member starts, what cluster it is to be a member of.
+"""The checks and lookups that a member without a log makes before it starts.
 
-Joining, it asks those who are members already: they know the cluster's id, and the member's own. Making a new cluster
-with others, it asks whether it has been there before: a member that lost its data must not come back as if it had not.
-It may have promised a vote, or counted toward the quorum of a write, that nobody would know of any more.
+A joining member gets the cluster ID and its own ID from the existing members. A member of a new cluster asks its peers
+whether it has run before. One that lost its data must not return under the same ID, because it may have cast a vote or
+acknowledged a write that it no longer remembers.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ from dualmode.version import ETCD_VERSION
 
 _log = log.get("member")
 
-#: Name -> peer URLs, as --initial-cluster has them.
+#: Peer URLs by member name, as in --initial-cluster.
 InitialCluster = Mapping[str, Sequence[str]]
-#: Puts a new member in the place of this one of these; gives the cluster with it.
+#: Replaces the given lost member of the given cluster, and returns the cluster with the new member.
 ReplaceLost = Callable[[Member, Sequence[Member]], Awaitable[JoinedCluster]]
-#: URL -> what it stands for. A URL that is not in there stands for itself.
+#: The addresses that each URL resolves to. A URL without an entry matches only itself.
 Addresses = Mapping[str, frozenset[object]]
 
 
@@ -42,8 +42,10 @@ def match_members(
     cluster_id: int,
     addresses_of_url: Addresses | None = None,
 ) -> JoinedCluster:
-    """Which of the cluster's members is which of those we were told of, by their peer URLs (etcd
-    `ValidateClusterAndAssignIDs`). Raises StartError."""
+    """Match --initial-cluster to the cluster's members by peer URLs (etcd's `ValidateClusterAndAssignIDs`).
+
+    Raises StartError if they do not correspond.
+    """
     addresses_of_url = addresses_of_url or {}
     advertised_urls.listed_for(name, initial_cluster)
     if len(initial_cluster) != len(members):
@@ -64,7 +66,7 @@ def match_members(
 
 
 def _are_same_urls(some: Sequence[str], others: Sequence[str], addresses_of_url: Addresses) -> bool:
-    """Whether these URLs lead to the same places, one by one."""
+    """Return whether two lists of URLs can be paired so that each pair shares an address."""
     left = [addresses_of_url.get(url, frozenset((url,))) for url in others]
     for url in some:
         addresses = addresses_of_url.get(url, frozenset((url,)))
@@ -78,7 +80,7 @@ def _are_same_urls(some: Sequence[str], others: Sequence[str], addresses_of_url:
 async def check_own_urls(
     name: str, initial_cluster: InitialCluster, advertised: Sequence[str], resolve: Resolve = resolve_host
 ) -> None:
-    """That a member which begins now is where its cluster will look for it. Raises StartError."""
+    """Raise StartError unless --initial-cluster lists this member at the addresses that it advertises."""
     listed = advertised_urls.listed_for(name, initial_cluster)
     problem = advertised_urls.difference(name, listed, advertised)
     if problem and not _are_same_urls(listed, advertised, await resolve_urls(sorted({*listed, *advertised}), resolve)):
@@ -86,7 +88,7 @@ async def check_own_urls(
 
 
 async def resolve_urls(urls: Sequence[str], resolve: Resolve) -> dict[str, frozenset[object]]:
-    """Where these URLs lead to: members may be listed by address in one place and by name in another."""
+    """Resolve `urls`, since a member may be listed by IP address in one place and by host name in another."""
     found: dict[str, frozenset[object]] = {}
     for text in urls:
         url = parse_url(text)
@@ -106,8 +108,11 @@ async def join(
     resolve: Resolve = resolve_host,
     replace_lost: ReplaceLost | None = None,
 ) -> JoinedCluster:
-    """Asks the members of a running cluster. Raises StartError when none answers, we are not among them, or we have
-    been there before, our data is gone, and nobody said that we may be replaced."""
+    """Get the cluster's ID and members from a running cluster.
+
+    Raises StartError if no member responds, if this member has not been added, or if it has run before and
+    `replace_lost` is None.
+    """
     others = [url for one, urls in initial_cluster.items() if one != name for url in urls]
     cluster_id, members = await _ask_for_members(others, client)
     try:
@@ -120,15 +125,17 @@ async def join(
     own = next(one for one in joined.members if one.id == joined.member_id)
     if not own.name and not own.client_urls:
         return joined
-    # A member tells the others its name when it starts for the first time.
+    # A member publishes its name at its first start, so this one has run before.
     if replace_lost is None:
         raise StartError(_how_to_replace(name, own))
     return await replace_lost(own, joined.members)
 
 
 async def _ask_for_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:
-    """(cluster id, members) as the first peer that answers knows them. Each is asked twice: one that is busy with its
-    disk may be silent for longer than a call may take, and there may be no other."""
+    """Return the cluster ID and the members from the first peer that responds.
+
+    Each peer is tried twice, because the only one may be stalled by its disk for longer than the request timeout.
+    """
     problems: dict[str, str] = {}
     for url in (*urls, *urls):
         try:
@@ -150,7 +157,7 @@ def _how_to_replace(name: str, own: Member) -> str:
 
 
 def manual_replacement(name: str, lost: Member, is_learner: bool = False) -> str:
-    """What an operator types to replace a member."""
+    """Return the instructions for replacing a member manually, to follow the word "run" in an error message."""
     learner_flag = "--learner " if is_learner else ""
     return (
         f"these commands with the --endpoints of the other members: etcdctl member remove {lost.id:x}; etcdctl "
@@ -159,8 +166,10 @@ def manual_replacement(name: str, lost: Member, is_learner: bool = False) -> str
 
 
 async def _check_versions(urls: Sequence[str], client: PeerClient) -> None:
-    """At least one member must say the cluster's version, and none may say one that is above ours; while the cluster is
-    on its way down to ours, one minor version above is allowed (etcd `isCompatibleWithCluster`)."""
+    """Raise StartError unless some member reports a cluster version and none reports an unsupported one.
+
+    During a downgrade, one minor version above the newest supported one is allowed (etcd's `isCompatibleWithCluster`).
+    """
     known: list[str] = []
     for url in urls:
         try:
@@ -178,7 +187,7 @@ async def _check_versions(urls: Sequence[str], client: PeerClient) -> None:
 
 
 def _why_incompatible(known: Sequence[str]) -> str:
-    """For a cluster whose members say these versions of it."""
+    """Return the error message for a cluster whose members report the cluster versions `known`."""
     begin = "incompatible with current running cluster: "
     if not known:
         return begin + "no member reports the cluster version. Start this member again when the cluster has a leader"
@@ -203,8 +212,10 @@ async def _is_downgrading(urls: Sequence[str], client: PeerClient) -> bool:
 
 
 async def check_is_new(name: str, initial_cluster: InitialCluster, token: str, client: PeerClient) -> None:
-    """Whether the other members of a cluster to be made know us from before. Raises StartError then; members that do
-    not answer (they start like us) say nothing."""
+    """Raise StartError if a peer of the new cluster knows this member from an earlier run.
+
+    Peers that do not respond are ignored, since they are probably starting too.
+    """
     own_id = identity.member_id(initial_cluster.get(name, ()), token)
     others = [url for one, urls in initial_cluster.items() if one != name for url in urls]
     if await _urls_that_know(own_id, others, client):
@@ -215,8 +226,11 @@ async def check_is_new(name: str, initial_cluster: InitialCluster, token: str, c
 
 
 async def check_is_restored_with_others(own_id: int, members: Sequence[Member], client: PeerClient) -> None:
-    """Before the first start on a restored data dir: members that know us from before were not restored. Raises
-    StartError where they are a majority, and go on with what was there; fewer are kept out."""
+    """Before the first start after a restore, raise StartError if a majority of the members was not restored.
+
+    Those members know this one from an earlier run and still form the old cluster. A minority is rejected later, by the
+    transport.
+    """
     others = [one for one in members if one.id != own_id]
     known_at = await _urls_that_know(own_id, [url for one in others for url in one.peer_urls], client)
     if sum(not known_at.isdisjoint(one.peer_urls) for one in others) > len(members) // 2:
@@ -227,7 +241,7 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
 
 
 async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) -> set[str]:
-    """At which of these somebody answers who knows a member that has run: it has told its client URLs then."""
+    """Return the `urls` whose member knows that `own_id` has run, which shows in its published client URLs."""
     known_at = set[str]()
 
     async def ask(url: str) -> None:

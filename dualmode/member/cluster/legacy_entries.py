@@ -1,9 +1,8 @@
-"""Does: has this member's log let go of entries that members of etcd end at.
+"""Compact the Raft log past entries that would crash a joining etcd member, which then gets a snapshot instead.
 
-Members of 3.4 and 3.5 write their names, and the cluster's version, as requests to the v2 store. 3.7 does not know
-these any more. Once the cluster's version is above 3.5 nobody writes them. And where the cluster has come down to a
-release, members of that release end themselves at the version from before. Who joins then, and would be sent the log
-with such entries, gets a snapshot that lies behind them.
+etcd 3.4 and 3.5 publish their attributes and the cluster version as v2 store requests, which etcd 3.7 cannot apply. No
+member writes them once the cluster version is above 3.5. Similarly, after a downgrade, an etcd of the lower version
+exits when it replays the entry that set the higher version.
 """
 
 from __future__ import annotations
@@ -24,13 +23,13 @@ from dualmode.runtime import log
 _log = log.get("member")
 _CHECK_INTERVAL_SECONDS: Final = 1.0
 _LAST_TO_WRITE_THEM: Final = (3, 5)
-#: Of the field of an InternalRaftRequest that has the cluster's version, and more than such an entry's length.
+#: The tag of `InternalRaftRequest.cluster_version_set`, and an upper bound on the size of such an entry.
 _VERSION_TAG: Final = b"\xa2\x51"
 _VERSION_BYTES: Final = 256
 
 
 def set_version(entry: Entry) -> str:
-    """The version that this entry gives the cluster; empty for any other."""
+    """Return the cluster version that `entry` sets, or "" if it is another kind of entry."""
     data = entry.data
     if entry.type != EntryType.NORMAL or len(data) > _VERSION_BYTES or not (_VERSION_TAG in data or is_legacy(data)):
         return ""
@@ -39,35 +38,35 @@ def set_version(entry: Entry) -> str:
 
 
 def last_unreadable(entries: Sequence[Entry], version: str) -> int:
-    """Up to which index the log has to go for members that join a cluster of this `version`; 0: they can read it."""
+    """Return the index up to which the log must be compacted for a cluster of `version`, or 0 if it need not be."""
     release = release_of(version)
     last = 0
     if release > _LAST_TO_WRITE_THEM:
         last = max((entry.index for entry in entries if is_legacy(entry.data)), default=0)
     versions = [(entry.index, release_of(reported)) for entry in entries if (reported := set_version(entry))]
     if any(reported > release for _, reported in versions):
-        last = max(last, versions[-1][0])  # a snapshot of before would have the higher version
+        last = max(last, versions[-1][0])  # An earlier snapshot would contain the higher version.
     return last
 
 
 class LegacyEntryCompactor:
-    """Of one member. `run` is its task."""
+    """The task that removes such entries from one member's log."""
 
     def __init__(self, membership: Membership, storage: MemoryStorage, compactor: LogCompactor) -> None:
         self._membership = membership
         self._storage = storage
         self._compactor = compactor
-        #: The version of the cluster for which the log was looked through.
+        #: The cluster version for which the log was last checked.
         self._done_for: str | None = None
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Check the log whenever the cluster version changes, until cancelled."""
         while True:
             await self.check()
             await trio.sleep(_CHECK_INTERVAL_SECONDS)
 
     async def check(self) -> None:
-        """Returns when none is left, if the cluster has come so far."""
+        """Compact the log past the entries that are unreadable at the current cluster version, if there are any."""
         version = self._membership.cluster_version
         if version is None or version == self._done_for:
             return
@@ -79,7 +78,7 @@ class LegacyEntryCompactor:
             self._compactor.shorten()
             await self._compactor.wait_until_taken()
             if self._compactor.newest.index < last:
-                return  # the store is behind: another time
+                return  # The store has not applied them yet; retry later.
             if storage.first_index() <= last:
                 storage.compact(last)
             _log.info("compacted the Raft log past entries that would crash joining etcd members", index=last)

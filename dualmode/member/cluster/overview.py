@@ -1,7 +1,7 @@
-"""Does: finds out how all members are, and who watches what, for who looks at the cluster as a whole.
+"""Collect the state and the watches of all members for the status page and other cluster-wide views.
 
-Each member is asked on its peer listener, all at once and not for long: a dead, hung or unreachable one is told of by
-its name. However many look, the members are asked twice a second at most.
+Members are queried concurrently on their peer listeners with a short timeout, and one that does not respond is reported
+by name. The member state is cached, so members are queried at most twice per second however many clients ask.
 """
 
 from __future__ import annotations
@@ -19,17 +19,17 @@ from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 
-#: A member that says nothing for so long is told of as silent. Pages promise to tell it within three seconds.
+#: A member that does not respond in this time is reported as unreachable. The status page shows that within 3 s.
 _TIMEOUT_SECONDS: Final = 1.5
-#: An answer serves all who ask within this time.
+#: How long the collected member state is reused.
 _CACHE_SECONDS: Final = 0.5
 
-#: What is asked of another member, by one of its peer URLs. Raises PeerError.
+#: A request to a peer at one of its peer URLs. Raises PeerError.
 Request = Callable[[str], Awaitable[Any]]
 
 
 class Overview:
-    """Of one cluster, as one of its members sees it."""
+    """The state of the cluster as seen from one member."""
 
     def __init__(self, replica: Replica, client: PeerClient, own: MemberPeerService) -> None:
         self._replica = replica
@@ -40,7 +40,7 @@ class Overview:
         self._found_at = -_CACHE_SECONDS
 
     async def members(self) -> dict[str, Any]:
-        """Leader, faults, alarms, and a row for each member."""
+        """Return the leader, any quorum error, the alarms, and a row for each member."""
         async with self._lock:
             if trio.current_time() - self._found_at >= _CACHE_SECONDS:
                 self._found = await self._check()
@@ -49,7 +49,8 @@ class Overview:
 
     async def _check(self) -> dict[str, Any]:
         problems: list[str] = []
-        committed = self._replica.node.committed  # what everybody should have who answers a moment later
+        # Read first, so that a healthy member has applied it when it responds.
+        committed = self._replica.node.committed
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._try_to_read, problems)
             responses = await self._ask_others(self._client.state)
@@ -65,7 +66,7 @@ class Overview:
         }
 
     async def _try_to_read(self, problems: list[str]) -> None:
-        """A majority has to confirm it."""
+        """Attempt a linearizable read, and append the reason to `problems` if it fails."""
         with trio.move_on_after(_TIMEOUT_SECONDS) as timeout:
             try:
                 await self._replica.pending.wait_until_readable()
@@ -75,11 +76,11 @@ class Overview:
             problems.append("a linearizable read was not confirmed by a quorum")
 
     def _logged(self) -> dict[int, int]:
-        """How far each member's log is, as the leader knows it; empty elsewhere."""
+        """Return each member's match index if this member is the leader, and an empty dict otherwise."""
         return {member_id: one.match for member_id, one in self._replica.node.status().progress.items()}
 
     async def watches(self) -> dict[str, Any]:
-        """Who watches what, member by member; null where a member does not tell."""
+        """Return each member's client watches; None for a member that does not report them."""
         responses: dict[int, list[ClientWatches] | str | None] = await self._ask_others(self._client.watches)
         responses[self._replica.node.id] = self._own.watches()
         listed = []
@@ -90,7 +91,7 @@ class Overview:
         return {"members": listed}
 
     async def _ask_others(self, request: Request) -> dict[int, Any]:
-        """By member id: the answer, or why there is none."""
+        """Send `request` to all peers, and return each one's response or error message by member ID."""
         responses: dict[int, Any] = {}
         others = [one for one in self._replica.applier.membership.members() if one.id != self._replica.node.id]
         responses.update((one.id, f"no response within {_TIMEOUT_SECONDS:g} s") for one in others)
@@ -120,9 +121,11 @@ def rows(
     logged: dict[int, int],
     committed: int,
 ) -> list[dict[str, Any]]:
-    """A row for each member. One that answers and has no such page is of etcd: of it the leader alone knows something.
-    `committed` is the last entry that this member knew to be committed before it asked; the others may know of later
-    ones, and then it is itself behind."""
+    """Return a status row for each member.
+
+    A response of None comes from an etcd member, whose lag only the leader knows. `committed` is this member's commit
+    index from before the requests. If a peer has applied more, this member is the one that lags.
+    """
     newest = max(committed, *(one.applied_index for one in responses.values() if isinstance(one, MemberState)))
     made = []
     for member in members:

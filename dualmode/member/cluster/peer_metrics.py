@@ -1,4 +1,4 @@
-"""Decides: which numbers of the transport stand behind which of etcd's metric names."""
+"""Bind the peer transport's counters to etcd's metric names."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dualmode.status.rpc_metrics import Bindings
 
 
 def peer_bindings(transport: PeerTransport) -> Bindings:
-    """Name -> what reads the numbers, one for each peer."""
+    """Return, for each metric name, a function that reads its value for every peer."""
     own_id = f"{transport.identity.member_id:x}"
 
     def of_each(number: Callable[[RemotePeer], Any], *more: str) -> Callable[[], Value]:

@@ -1,4 +1,4 @@
-"""Does: what this member answers other members on plain pages of its peer listener (`peer.interface.PeerService`)."""
+"""A member's implementation of `peer.interface.PeerService`, the HTTP endpoints of its peer listener."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dualmode.version import ETCD_VERSION, __version__
 
 
 class MemberPeerService:
-    """Of one member."""
+    """The handlers for requests from other members."""
 
     def __init__(
         self,
@@ -30,22 +30,22 @@ class MemberPeerService:
         quota_bytes: int = 0,
         watches: Callable[[], list[ClientWatches]] = list,
     ) -> None:
-        """A quota of 0 is none; `highest_cluster_version` is the option."""
+        """Create the service. A `quota_bytes` of 0 means no quota."""
         self._highest_cluster_version = highest_cluster_version
         self._replica = replica
         self._cluster = cluster
         self._lease = lease
         self._hash_by_revision = hash_by_revision
         self._quota_bytes = quota_bytes
-        #: What clients of this member watch.
+        #: Returns the watches of this member's clients.
         self.watches = watches
 
     def members(self) -> list[Member]:
-        """As of what this member has applied."""
+        """Return the members as of the applied index."""
         return self._cluster.members
 
     def versions(self) -> dict[str, str]:
-        """As clients hear them, but for the release: the leader goes by it (`cluster_version`)."""
+        """Return the /version response for peers, whose release determines the cluster version (`cluster_version`)."""
         membership = self._replica.applier.membership
         return {
             "etcdserver": counts_as(self._highest_cluster_version, membership.cluster_version),
@@ -74,6 +74,6 @@ class MemberPeerService:
         return response.SerializeToString()
 
     async def hash_kv(self, revision: int) -> KvHash:
-        """See PeerService. Raises COMPACTED, FUTURE_REVISION."""
+        """Return HashKV at `revision`. Raises COMPACTED or FUTURE_REVISION."""
         checksum, compact_revision, current = await self._hash_by_revision(revision)
         return KvHash(current, checksum, compact_revision, revision if revision > 0 else current)

@@ -1,5 +1,8 @@
-"""Decides: which peer URLs a client may give a member. All members of etcd have to be able to read them: one that
-cannot ends, and ends again at each start, since the URL is in the log."""
+"""Validate the peer URLs that a client gives a member.
+
+Every etcd member must be able to parse them. One that cannot crashes, and crashes again at every start, because the URL
+is in the log.
+"""
 
 from __future__ import annotations
 
@@ -10,19 +13,19 @@ from typing import Final
 from dualmode import errors
 from dualmode.urls import Url, parse_url
 
-#: As Go's URLs have it: text beyond ASCII may be escaped, a percent sign has to be, and nothing else.
+#: A host character in a Go URL. Non-ASCII bytes may be percent-encoded, a percent sign must be, and nothing else may.
 _NAME: Final = r"(?:[^\x00-\x7f]|[\w.~!$&'()*+,;=<>\"-]|%25|%[89A-Fa-f][0-9A-Fa-f])"
 _HOST: Final = re.compile(_NAME + "+")
-#: The zone stands behind an escaped percent sign.
+#: A zone follows an encoded percent sign.
 _IPV6: Final = re.compile(rf"[0-9A-Fa-f:.]+(?:%25{_NAME}+)?")
-#: What follows `unix://`: up to the first slash that is a host, too.
+#: The text after `unix://`. Go parses everything before the first slash as a host.
 _SOCKET: Final = re.compile(rf"(?:{_NAME}*(?::[0-9]*)?)(?:/(?:[^%\x00-\x1f\x7f]|%[0-9A-Fa-f]{{2}})*)?")
-#: The same for etcd 3.4, which asks for a port here too.
+#: etcd 3.4 also requires a port in a `unix://` URL.
 _OLD_SOCKET: Final = re.compile(rf"{_NAME}*:[0-9]*")
 
 
 def checked(urls: Sequence[str], has_old_members: bool) -> list[str]:
-    """The URLs as they are written down. Raises BAD_MEMBER_URLS. `has_old_members`: there is an etcd before 3.5."""
+    """Return `urls` in normalized form, or raise BAD_MEMBER_URLS. `has_old_members` applies etcd 3.4's rules."""
     try:
         parsed = [parse_url(url) for url in urls]
     except ValueError:

@@ -1,5 +1,7 @@
-"""Does: proposes what members of etcd in this cluster do not judge as ours do (`state.missing_checks`): what ours would
-not do is refused here, before anybody hears of it."""
+"""Check requests before proposing them while etcd members omit checks at apply time (`state.missing_checks`).
+
+A request that dualmode would refuse but those members would apply must not reach the log.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +21,14 @@ from dualmode.member.state.missing_checks import RANGES, RIGHTS_UNDER_ALARM
 from dualmode.member.state.quota import cost_bytes
 from dualmode.rpc.calls import Reply
 
-#: An etcd 3.5 ends where one is raised.
+#: etcd 3.5 panics when it applies an alarm of an unknown type.
 _UNKNOWN_ALARM: Final = RpcError(
     Code.INVALID_ARGUMENT, "etcdserver: unknown type of alarm, which would crash etcd members before 3.6"
 )
 
 
 class PrecheckingProposer:
-    """Of one member."""
+    """A wrapper around `PendingRequests.propose` that first makes the checks that etcd members omit."""
 
     def __init__(self, pending: PendingRequests, applier: Applier) -> None:
         self._pending = pending
@@ -34,7 +36,7 @@ class PrecheckingProposer:
         self._gate = Gate(applier.accounts, applier.store.leases)
 
     def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
-        """As `PendingRequests.propose`. Raises why the request would not be done."""
+        """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
         if not self._applier.missing_checks.checks:
             self._pending.propose(kind, message, request, reply, caller)
             return
@@ -43,7 +45,7 @@ class PrecheckingProposer:
         except RpcError as error:
             if self._pending.can_read_now:
                 raise
-            error.forget_raising()  # this member may lag behind: it looks again when it knows all that was acknowledged
+            error.forget_raising()  # This member may lag, so check again after a linearizable read.
             self._pending.when_readable(lambda: self._check_again(kind, message, request, reply, caller), reply)
         else:
             self._propose(kind, message, request, reply, caller)
@@ -53,7 +55,7 @@ class PrecheckingProposer:
         self._propose(kind, message, request, reply, caller)
 
     def _check(self, kind: int, request: Any, caller: Caller) -> None:
-        """What every check says now, those that do not count for entries too."""
+        """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
         applier = self._applier
         is_known = kind != requests.ALARM or 0 <= request.alarm <= CORRUPT
         if not is_known and applier.missing_checks.checks & RIGHTS_UNDER_ALARM:
@@ -79,7 +81,7 @@ class PrecheckingProposer:
 
 
 class _Unnested:
-    """Gives whoever asked the answer to what they asked."""
+    """A reply that converts the response of a transaction with nested ranges back to the shape of the request."""
 
     def __init__(self, reply: Reply, request: etcdserverpb.TxnRequest) -> None:
         self._reply = reply

@@ -1,4 +1,4 @@
-"""Does: says in the log that nobody leads, how many voters that takes, and who is missing; and when it is over."""
+"""Log when the cluster has no leader, with the voters that are missing, and when it has one again."""
 
 from __future__ import annotations
 
@@ -13,16 +13,16 @@ from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
 from dualmode.runtime import log
 
-#: Elections take one or two timeouts. Who has none for so many has no quorum, or is kept from electing anybody.
+#: An election takes one or two timeouts. This many without a leader means that something prevents it.
 ELECTION_TIMEOUTS: Final = 4
-#: While it lasts it is said again.
+#: How often the error is repeated.
 REPEAT_SECONDS: Final = 60.0
 
 _log = log.get("member")
 
 
 def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
-    """What keeps these voters from electing a leader, and what ends that."""
+    """Describe why `voters` elect no leader while `missing` are not connected, and the remedy."""
     needed = len(voters) // 2 + 1
     if len(voters) - len(missing) >= needed:
         return (
@@ -39,7 +39,7 @@ def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
 
 
 class QuorumMonitor:
-    """Of one member; `run` is its task."""
+    """The task that reports a prolonged absence of a leader."""
 
     def __init__(self, replica: Replica, connected_since: ConnectedSince, election_seconds: float) -> None:
         self._replica = replica
@@ -47,7 +47,7 @@ class QuorumMonitor:
         self._election_seconds = election_seconds
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Check for a leader once per election timeout, until cancelled."""
         led_at, logged_at = trio.current_time(), -math.inf
         while True:
             await trio.sleep(self._election_seconds)

@@ -1,8 +1,8 @@
-"""Decides: whether a change of members may be asked for now (etcd's --strict-reconfig-check).
+"""Decide whether a membership change is safe to propose (etcd's --strict-reconfig-check).
 
-A voter that is added counts at once and may take long to start, one that is removed may have been holding the quorum
-up: so a change is refused that would leave the cluster without a majority of started, connected voters. One member that
-is down is no reason to refuse what the others can carry.
+An added voter counts immediately but may be slow to start, and a removed voter may have been part of the quorum. A
+change is refused if it would leave the cluster without a majority of started, connected voters. A member that is down
+does not block a change that the others can sustain.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ LEARNER_READY_PERCENT: Final = 90
 #: How long a peer must have been connected to count as healthy for a membership change (etcd's `HealthInterval`).
 HEALTHY_AFTER_SECONDS: Final = 5.0
 
-#: Since when (the loop's clock) a member is connected; None when it is not.
+#: Returns the event loop time since which a member has been connected, or None if it is not connected.
 ConnectedSince = Callable[[int], float | None]
 
 
 def check_addition(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> None:
-    """Of a voter. Raises NOT_ENOUGH_STARTED, UNHEALTHY."""
+    """Raise NOT_ENOUGH_STARTED or UNHEALTHY if adding a voter could cost the quorum."""
     voters = [one for one in members if not one.is_learner]
     started = sum(bool(one.name) for one in voters)
-    # A member alone could never grow otherwise: the second one cannot have started.
+    # A single-member cluster could never grow otherwise, because its second member cannot have started yet.
     if len(voters) == started == 1:
         return
     if started < _majority(len(voters) + 1):
@@ -38,7 +38,7 @@ def check_addition(members: Sequence[Member], own_id: int, connected_since: Conn
 def check_removal(
     members: Sequence[Member], member_id: int, own_id: int, connected_since: ConnectedSince, now: float
 ) -> None:
-    """Raises NOT_ENOUGH_STARTED, UNHEALTHY."""
+    """Raise NOT_ENOUGH_STARTED or UNHEALTHY if removing the member could cost the quorum."""
     voters = [one for one in members if not one.is_learner]
     if all(one.id != member_id for one in voters):
         return
@@ -46,13 +46,13 @@ def check_removal(
     if not others or sum(bool(one.name) for one in others) < _majority(len(others)):
         raise errors.NOT_ENOUGH_STARTED
     if member_id != own_id and connected_since(member_id) is None:
-        return  # one that is down holds nothing up
+        return  # A member that is down does not contribute to the quorum.
     if _connected(voters, own_id, connected_since, now) - 1 < _majority(len(others)):
         raise errors.UNHEALTHY
 
 
 def check_promotion(members: Sequence[Member], member_id: int) -> None:
-    """Of a learner, which counts as started. Raises NOT_ENOUGH_STARTED."""
+    """Raise NOT_ENOUGH_STARTED if promoting the learner, which counts as started, could cost the quorum."""
     voters = [one for one in members if not one.is_learner and one.id != member_id]
     if sum(bool(one.name) for one in voters) + 1 < _majority(len(voters) + 1):
         raise errors.NOT_ENOUGH_STARTED
@@ -64,7 +64,7 @@ def is_caught_up(match_index: int, leader_index: int) -> bool:
 
 
 def spare_voters(voters: int, connected: int) -> int:
-    """How many of the connected voters may fail before nothing can be written any more; below 0: nothing can now."""
+    """Return how many more connected voters can fail without losing the quorum; negative if it is lost already."""
     return connected - _majority(voters)
 
 
@@ -73,7 +73,7 @@ def _majority(count: int) -> int:
 
 
 def not_connected(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> list[Member]:
-    """The voters that are not there, or not for long enough to be called healthy."""
+    """Return the other voters that are disconnected, or have not been connected long enough to count as healthy."""
     voters = [one for one in members if not one.is_learner and one.id != own_id]
     return [one for one in voters if (since := connected_since(one.id)) is None or now - since < HEALTHY_AFTER_SECONDS]
 

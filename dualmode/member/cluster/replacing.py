@@ -1,11 +1,11 @@
-"""Does: puts a new member in the place of one whose data is lost, before it starts (`--replace-lost-member`).
+"""Replace a member whose data is lost with a new one, before it starts (`--replace-lost-member`).
 
-What an operator would do by hand, in the same order: remove the old member, add a new one with its peer URLs as a
-learner, start that empty, and promote it when it has caught up. It is only done while that costs nothing:
+The steps are those of a manual replacement: remove the old member, add a learner with its peer URLs, start that empty,
+and promote it once it has caught up. This is done only when it is safe:
 
-- the others that answer are a majority of all voters, the lost one counted, so they hold everything that was ever
-  acknowledged, and can decide without it;
-- nobody answers at the addresses of the lost member, so it is not alive somewhere else.
+- The responding members are a majority of all voters, including the lost one, so they have every acknowledged write and
+  can commit without it.
+- Nothing responds at the lost member's peer URLs, so it is not still running elsewhere.
 """
 
 from __future__ import annotations
@@ -41,14 +41,14 @@ Response = TypeVar("Response")
 
 
 def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int]) -> None:
-    """`answering` are the ids of the members that answer, at their own addresses. Raises StartError."""
+    """Raise StartError unless `lost` can be replaced safely. `responding` are the IDs that respond at their URLs."""
     if lost.id in responding:
         raise StartError(
             f"member {lost.id:x} is not lost: it responds at {', '.join(lost.peer_urls)}. Give this member "
             "different URLs, or stop the other one first"
         )
     if lost.is_learner:
-        # The new one would have itself promoted, and the cluster another majority.
+        # The replacement would promote itself and so change the size of the quorum.
         raise StartError(
             f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
             f"{manual_replacement(lost.name, lost, is_learner=True)}, without --replace-lost-member"
@@ -68,9 +68,11 @@ def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int])
 
 
 async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
-    """The answer to a change of members. It is asked for again while the cluster says that it is not healthy: members
-    count as connected some seconds after they have started, and after a power cut all of them start together. Raises
-    CallError."""
+    """Make a membership change and return its response, retrying for a while if the cluster is unhealthy.
+
+    Members count as healthy only some seconds after they connect, and after a power failure they all start together.
+    Raises CallError.
+    """
     until = trio.current_time() + _HEALTHY_WITHIN_SECONDS
     while True:
         try:
@@ -82,14 +84,14 @@ async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
 
 
 class LostMemberReplacer:
-    """Replaces one. `tls` is for the client URLs of the others."""
+    """The procedure that replaces a lost member. `tls` is used for the other members' client URLs."""
 
     def __init__(self, peers: PeerClient, tls: ClientTlsOptions) -> None:
         self._peers = peers
         self._tls = tls
 
     async def replace(self, lost: Member, members: Sequence[Member]) -> JoinedCluster:
-        """Gives the cluster with the new member, as which we start. Raises StartError."""
+        """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
         check_is_safe(lost, members, await self._responding(members))
         problems: list[str] = []
         for one in members:
@@ -117,7 +119,7 @@ class LostMemberReplacer:
 
         async def ask(member: Member) -> None:
             for url in member.peer_urls:
-                # Our own listener has the lost member's port already, and says nothing yet.
+                # This process already listens on the lost member's port but does not respond yet, hence the timeout.
                 with trio.move_on_after(limits.PEER_DIAL_SECONDS):
                     try:
                         await self._peers.version(url)
@@ -132,10 +134,10 @@ class LostMemberReplacer:
         return found
 
     async def _remove_and_add(self, lost: Member, url: str) -> int:
-        """Removes the old one, adds the new one and gives its id. Raises CallError."""
+        """Remove `lost`, add a learner with its peer URLs, and return the learner's ID. Raises CallError."""
         pb = etcdserverpb
         outcome: list[int | CallError] = []
-        async with open_channel(url, self._tls) as channel:  # its nursery would wrap up what is raised in it
+        async with open_channel(url, self._tls) as channel:  # Its nursery would wrap an exception in a group.
             client = EtcdClient(channel, timeout=2 * limits.PEER_CALL_SECONDS)
             try:
                 removal = pb.MemberRemoveRequest(ID=lost.id)
@@ -151,7 +153,7 @@ class LostMemberReplacer:
         return outcome[0]
 
     async def _joined(self, peer: Member, new_id: int) -> JoinedCluster:
-        """As the member that has done it knows them."""
+        """Return the cluster as known to `peer`, the member that made the change."""
         for url in peer.peer_urls:
             try:
                 cluster_id, members = await self._peers.members(url)

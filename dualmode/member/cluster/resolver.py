@@ -1,4 +1,4 @@
-"""Does: asks the machine's resolver where names lead to."""
+"""Resolve host names with the system resolver."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-#: Host and port -> the TCP addresses they stand for.
+#: Returns the TCP addresses of a host and port.
 Resolve = Callable[[str, int], Awaitable[set[tuple[str, int]]]]
 
 
 async def resolve_host(host: str, port: int) -> set[tuple[str, int]]:
-    """By the machine's resolver; nothing for a name that is not known."""
+    """Return the TCP addresses of `host` and `port`; none if the name cannot be resolved."""
     try:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:

@@ -1,4 +1,4 @@
-"""Does: the Cluster service: who the members are, and changes of that through the log."""
+"""The Cluster service: list the members, and change the membership through the Raft log."""
 
 from __future__ import annotations
 
@@ -29,18 +29,20 @@ _log = log.get("member")
 
 
 class LeaderClient(Protocol):
-    """The way to the leader, where it is another member (`peer.client.PeerClient`). Raises `PeerError`, and `RpcError`
-    for what the leader says."""
+    """The requests that a follower forwards to the leader (`peer.client.PeerClient`).
+
+    They raise `PeerError` if the leader cannot be reached, and `RpcError` if it refuses.
+    """
 
     def promote(self, url: str, member_id: int, token: str | None) -> Awaitable[list[Member]]:
-        """At a peer URL, with the token of whoever asks."""
+        """Promote a learner through the leader's peer URL, on behalf of the client with `token`."""
 
     def promote_as_client(self, url: str, member_id: int, token: str | None) -> Awaitable[list[Member]]:
-        """At a client URL."""
+        """Promote a learner through the leader's client URL, on behalf of the client with `token`."""
 
 
 class ClusterService:
-    """`etcdserverpb.Cluster` of one member."""
+    """The handlers of `etcdserverpb.Cluster`."""
 
     def __init__(
         self,
@@ -60,13 +62,13 @@ class ClusterService:
         self._request_timeout_seconds = request_timeout_seconds
         self.connected_since = connected_since
         self._leader_client = leader_client
-        #: For the metrics; refusals by what they say.
+        #: Counters for the metrics. Refusals are counted by error message.
         self.promotions = 0
         self.promotions_refused: dict[tuple[str, ...], int] = {}
         self.autopilot_decisions: dict[tuple[str, ...], int] = {}
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the entries for the method table."""
         handlers = {
             "MemberList": self.member_list,
             "MemberAdd": self.member_add,
@@ -82,20 +84,20 @@ class ClusterService:
 
     @property
     def members(self) -> list[Member]:
-        """All members, by id, as of what this member has applied."""
+        """All members as of the applied index, sorted by ID."""
         return self._replica.applier.membership.members()
 
     @property
     def spare_voters(self) -> int:
-        """How many voters may fail, of those connected to this member, before nothing can be written."""
+        """How many of the voters connected to this member can fail before the quorum is lost."""
         voters = [one.id for one in self.members if not one.is_learner]
         connected = sum(one == self._own_id or self.connected_since(one) is not None for one in voters)
         return reconfiguration.spare_voters(len(voters), connected)
 
-    # --- Asking ----------------------------------------------------------------------------------------------
+    # --- Queries ---------------------------------------------------------------------------------------------
 
     def member_list(self, call: UnaryCall, message: bytes) -> None:
-        """Linearizable when asked so. The header carries no revision, as etcd has it for all member calls."""
+        """List the members, linearizably if requested. As in etcd, the headers of member RPCs have no revision."""
         request = decode(etcdserverpb.MemberListRequest, message)
         if request.linearizable:
             self._replica.pending.when_readable(lambda: self._respond_with_list(call), call)
@@ -111,11 +113,13 @@ class ClusterService:
     def _messages(self) -> list[etcdserverpb.Member]:
         return [member.to_message() for member in self.members]
 
-    # --- Changing --------------------------------------------------------------------------------------------
+    # --- Changes ---------------------------------------------------------------------------------------------
 
     def member_add(self, call: UnaryCall, message: bytes) -> None:
-        """A voter or a learner. Raises BAD_MEMBER_URLS, NOT_ENOUGH_STARTED, UNHEALTHY; what is wrong with it when it is
-        applied is told by then."""
+        """Add a voter or a learner. Raises BAD_MEMBER_URLS, NOT_ENOUGH_STARTED or UNHEALTHY.
+
+        Errors found when the change is applied are sent as the response.
+        """
         request = decode(etcdserverpb.MemberAddRequest, message)
         urls = self._checked(request.peerURLs)
         if self._is_strict and not request.isLearner:
@@ -128,7 +132,7 @@ class ClusterService:
         return peer_urls.checked(urls, self._replica.applier.membership.has_old_members)
 
     def _check(self, check: Callable[..., None], *member_ids: int) -> None:
-        """That the members can carry a change. Clients hear etcd's few words when not, so the log says what to do."""
+        """Run a reconfiguration check. Clients get only etcd's terse error, so log the details and the remedy."""
         members, now = self.members, trio.current_time()
         try:
             check(members, *member_ids, self._own_id, self.connected_since, now)
@@ -156,14 +160,14 @@ class ClusterService:
         self._respond(call, response)
 
     def member_remove(self, call: UnaryCall, message: bytes) -> None:
-        """For ever. Raises MEMBER_NOT_FOUND, NOT_ENOUGH_STARTED, UNHEALTHY."""
+        """Remove a member permanently. Fails with MEMBER_NOT_FOUND, NOT_ENOUGH_STARTED or UNHEALTHY."""
         member_id = decode(etcdserverpb.MemberRemoveRequest, message).ID
         if self._is_strict:
             self._check(reconfiguration.check_removal, member_id)
         call.spawn(self._remove, call, member_id)
 
     async def remove_here(self, member_id: int) -> None:
-        """Removes a member. Raises what is wrong with it when it is applied."""
+        """Propose a member's removal and wait until it is applied. Raises `RpcError` if the change is refused."""
         await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
         _log.info("removed member", member_id=f"{member_id:x}")
 
@@ -172,7 +176,10 @@ class ClusterService:
         self._respond(call, etcdserverpb.MemberRemoveResponse(members=self._messages()))
 
     def member_update(self, call: UnaryCall, message: bytes) -> None:
-        """Other peer URLs. Raises MEMBER_NOT_FOUND; BAD_MEMBER_URLS where etcd would write them down as they are."""
+        """Change a member's peer URLs.
+
+        Raises MEMBER_NOT_FOUND, or BAD_MEMBER_URLS for URLs that etcd accepts unchecked.
+        """
         request = decode(etcdserverpb.MemberUpdateRequest, message)
         known = self._replica.applier.membership.get(request.ID)
         if known is None:
@@ -186,8 +193,10 @@ class ClusterService:
         self._respond(call, etcdserverpb.MemberUpdateResponse(members=self._messages()))
 
     def member_promote(self, call: UnaryCall, message: bytes) -> None:
-        """A learner to a voter, at the leader, wherever it is. Raises MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER,
-        LEARNER_NOT_READY, NOT_ENOUGH_STARTED."""
+        """Promote a learner to a voter, forwarding the request to the leader if necessary.
+
+        Fails with MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER, LEARNER_NOT_READY or NOT_ENOUGH_STARTED.
+        """
         member_id = decode(etcdserverpb.MemberPromoteRequest, message).ID
         call.spawn(self._promote, call, member_id)
 
@@ -197,7 +206,7 @@ class ClusterService:
         self._respond(call, etcdserverpb.MemberPromoteResponse(members=messages))
 
     async def promote_anywhere(self, member_id: int, token: str | None = None) -> list[Member]:
-        """Here or at the leader, for whoever has this token. Raises as `member_promote`."""
+        """Promote a learner here or through the leader, on behalf of `token`. Raises the errors of `member_promote`."""
         try:
             with trio.fail_after(self._request_timeout_seconds):
                 while True:
@@ -225,7 +234,7 @@ class ClusterService:
         return None
 
     async def promote_here(self, member_id: int) -> list[Member]:
-        """At the leader, for clients and for other members. Raises as `member_promote`, and NOT_LEADER."""
+        """Promote a learner on the leader. Raises NOT_LEADER or the errors of `member_promote`."""
         try:
             self._check_is_ready(member_id)
             if self._is_strict:
@@ -240,7 +249,7 @@ class ClusterService:
         return self.members
 
     def _check_is_ready(self, member_id: int) -> None:
-        """A learner that lags far behind would hold commits up as a voter."""
+        """Raise unless the member is a learner that has caught up. A lagging voter would delay commits."""
         node = self._replica.node
         progress = node.status().progress
         if not progress:

@@ -1,9 +1,8 @@
-"""Does: finds out which version the whole cluster has, and has it agreed on when this member leads (etcd
-`monitorVersions`).
+"""Determine the cluster version and, on the leader, propose changes to it (etcd's `monitorVersions`).
 
-The cluster's version is the lowest of its members'. It only rises, and only when every member has been heard; an
-operator who enables a downgrade has it go down by one minor version at once, so that members of that version may join,
-and the downgrade is over when all have it.
+The cluster version is the lowest version among the members. It rises only when every member has responded. Enabling a
+downgrade lowers it by one minor version immediately, so that members of that version can join, and the downgrade ends
+when all members report that version.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ _log = log.get("member")
 
 
 class VersionMonitor:
-    """Looks every few seconds, and when this member begins to lead. `run` is its task."""
+    """The task that checks the members' versions every few seconds, and when this member becomes the leader."""
 
     def __init__(
         self,
@@ -36,14 +35,14 @@ class VersionMonitor:
         highest: str,
         downgrade_check_seconds: float = limits.VERSION_CHECK_SECONDS,
     ) -> None:
-        """While the cluster is downgraded it is looked at every `downgrade_check_seconds`."""
+        """Create the monitor. During a downgrade it checks every `downgrade_check_seconds`."""
         self._downgrade_check_seconds = downgrade_check_seconds or limits.VERSION_CHECK_SECONDS
         self._replica = replica
         self._client = client
         self._announcer = announcer
         self._highest = highest
         self._wake = WakeUp()
-        #: By member id; None: not heard of at the last look.
+        #: By member ID; None if the member did not respond to the last check.
         self.versions: dict[int, str | None] = {}
         self.on_version: Callable[[], None] = lambda: None
         replica.leadership.on_change.append(self._on_leadership)
@@ -53,7 +52,7 @@ class VersionMonitor:
             self._wake.set()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Check the versions while this member is the leader, until cancelled."""
         while True:
             is_downgraded = self._replica.applier.downgrade.is_enabled
             with trio.move_on_after(self._downgrade_check_seconds if is_downgraded else limits.VERSION_CHECK_SECONDS):

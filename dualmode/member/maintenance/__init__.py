@@ -1,1 +1,1 @@
-"""The Maintenance service, and compaction in the background."""
+"""The Maintenance service, background compaction and the storage quota."""

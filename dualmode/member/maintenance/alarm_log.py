@@ -1,5 +1,4 @@
-"""Does: says in every member's log which alarms are raised, and how they end: whoever asks why writes are refused looks
-at any of them."""
+"""Log alarms and their remedies on every member, since an operator may read any member's log when writes fail."""
 
 from __future__ import annotations
 
@@ -21,7 +20,7 @@ _log = log.get("member")
 
 
 def log_alarms(alarms: Alarms) -> None:
-    """Of those that are raised, and of all changes from now on."""
+    """Log the active alarms, and every later change."""
     alarms.on_change = _log_alarm
     for one in alarms.raised():
         _log_alarm(one, True)

@@ -1,4 +1,4 @@
-"""Does: follows a plan of compaction: while this member leads, it proposes what the plan says is due."""
+"""Automatic compaction: the leader proposes the compactions that a plan makes due."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _log = log.get("compactor")
 
 
 class AutoCompactor:
-    """`run` is its task. Members that follow sample too, so that whoever leads next knows what is old."""
+    """The task that follows a compaction plan. Followers also sample revisions, so that a new leader can continue."""
 
     def __init__(
         self,
@@ -39,7 +39,7 @@ class AutoCompactor:
         self._now = now
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Sample the revision and, on the leader, propose due compactions, until cancelled."""
         plan = self._plan
         while True:
             plan.sample(self._revision())
@@ -60,7 +60,7 @@ class AutoCompactor:
             await reply.result()
         except RpcError as error:
             error.forget_raising()
-            if error != errors.COMPACTED:  # somebody else did it: as good
+            if error != errors.COMPACTED:  # Already compacted by a client, which counts as success.
                 _log.warning(
                     f"failed auto {plan.name} compaction",
                     **fields,

@@ -1,4 +1,4 @@
-"""Does: deletes what compaction has made unreachable, in small steps between which everyone else gets the loop."""
+"""Delete compacted history in the background, in short steps that yield to the event loop."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ from dualmode.storage.mvcc.store import Store
 
 _log = log.get("maintenance")
 
-#: A step of that long is aimed at: everybody waits while it runs.
+#: The target duration of a step, which blocks the event loop.
 COMPACTION_STEP_SECONDS: Final = 0.002
-#: After a step that only took so long because others had the core, no longer than this: etcd rests as long.
+#: The longest pause, as in etcd. A step may have been slow only because the process was descheduled.
 COMPACTION_LONGEST_PAUSE_SECONDS: Final = 0.01
 #: The pause after a step, as a multiple of the step's duration.
 COMPACTION_PAUSE_FACTOR: Final = 3
@@ -31,16 +31,20 @@ _MIN_ROWS: Final = 20
 
 
 class CompactionPace:
-    """Asked for `rows` before each step and told, by `pause_seconds`, what it took."""
+    """The size of compaction steps and the pauses between them.
+
+    A row costs between 2 and 30 microseconds, so `rows` adapts to reach a target duration. One slow step can be caused
+    by a busy machine, so slow steps halve the size and fast ones increase it by an eighth.
+    """
 
     def __init__(self, max_rows: int, pause_seconds: float) -> None:
-        """`pause_seconds` is the shortest pause (0: none is needed)."""
+        """Limit steps to `max_rows` rows, and pause for at least `pause_seconds`."""
         self._max_rows = max_rows
         self._shortest_seconds = pause_seconds
         self.rows = min(_FIRST_ROWS, max_rows)
 
     def pause_seconds(self, step_seconds: float) -> float:
-        """After a step that took so long."""
+        """Adapt `rows` to a step that took `step_seconds`, and return how long to pause."""
         if step_seconds > 2 * COMPACTION_STEP_SECONDS:
             self.rows = max(self.rows // 2, min(_MIN_ROWS, self._max_rows))
         elif step_seconds < COMPACTION_STEP_SECONDS:
@@ -50,7 +54,7 @@ class CompactionPace:
 
 
 class Compactor:
-    """Owns the deletion; `run` is its task. A compaction left half-done by a crash goes on at the next start."""
+    """The task that deletes compacted history. A compaction interrupted by a crash resumes at the next start."""
 
     def __init__(
         self,
@@ -72,34 +76,36 @@ class Compactor:
         #: Awaited with the previous and the new compacted revision, while the history between them is still complete.
         self.before_deletion: Callable[[int, int], Awaitable[None]] | None = None
         self._backend, self._target = store.backend, store.compacted
-        #: Records removed, and when the last compaction ended, as Unix time (0: none has).
+        #: The number of records removed, and the Unix time at which the last compaction ended (0 if none has).
         self.removed = 0
         self.ended_at = 0.0
-        #: Of steps, in which nobody else gets the loop, and of whole compactions; with etcd's bounds.
+        #: The durations of steps and of whole compactions, with etcd's histogram buckets.
         self.step_milliseconds = Histogram(exponential_buckets(1, 2, 13))
         self.milliseconds = Histogram(exponential_buckets(100, 2, 14))
 
     @property
     def is_at_work(self) -> bool:
-        """Whether something is, or may be, left to delete."""
+        """Whether a deletion is running or scheduled."""
         return self._is_deleting or self._wake.is_set
 
     def physical(self, reply: Reply, revision: int) -> PhysicalReply:
-        """A reply for a compaction whose answer waits until the deletion is done."""
+        """Wrap the reply to a physical compaction so that it is sent only after the deletion."""
         return PhysicalReply(self, reply, revision)
 
     def schedule(self) -> None:
-        """There may be something to delete."""
+        """Wake the task to check for history to delete."""
         self._wake.set()
 
     def wait_for(self, waiting: PhysicalReply) -> None:
-        """Answers this reply at the end of a deletion that begins from now on: one that is under way may be over but
-        for its last pause."""
+        """Send `waiting` after the next deletion that starts.
+
+        A running deletion may already have taken its last step.
+        """
         self._waiting.append(waiting)
         self._wake.set()
 
     async def run(self) -> None:
-        """Deletes step by step until cancelled."""
+        """Delete compacted history whenever there is some, until cancelled."""
         while True:
             waiting, self._waiting = self._waiting, []
             self._is_deleting = True
@@ -122,7 +128,7 @@ class Compactor:
                 await self._until_writable()
             self._backend, self._target = self._store.backend, self._store.compacted
             began, records = trio.current_time(), self._store.state.record_count
-            with suppress(NoSpaceError):  # the store says when it takes something again
+            with suppress(NoSpaceError):  # Retried once the store is writable again.
                 is_done = self._store.compaction_step(self._pace.rows)
             step_seconds = trio.current_time() - began
             self.removed += records - self._store.state.record_count
@@ -144,7 +150,7 @@ class Compactor:
             compaction = self._store.compaction
             try:
                 await self._run_blocking(self._store.backend.flush)
-            except NoSpaceError as error:  # reads are slower until there is room
+            except NoSpaceError as error:
                 _log.warning(
                     "no disk space to flush the store during a compaction; reads are slower until space is freed",
                     error=str(error),
@@ -153,7 +159,7 @@ class Compactor:
 
 
 class PhysicalReply:
-    """Holds the answer of a physical compaction back until the rows are gone."""
+    """The reply to a physical compaction, delayed until the rows are deleted."""
 
     __slots__ = ("_compactor", "_message", "_reply", "revision")
 
@@ -168,14 +174,14 @@ class PhysicalReply:
         return self._reply.is_awaited
 
     def reply(self, message: bytes) -> None:
-        """Applied: the deletion is scheduled."""
+        """Hold the response of the applied compaction until the deletion is done."""
         self._message = message
         self._compactor.wait_for(self)
 
     def fail(self, error: RpcError) -> None:
-        """Refused."""
+        """Pass on the error immediately."""
         self._reply.fail(error)
 
     def done(self) -> None:
-        """The deletion is done."""
+        """Send the held response."""
         self._reply.reply(self._message)

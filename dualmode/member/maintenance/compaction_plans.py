@@ -1,10 +1,10 @@
-"""Decides: when history is compacted by itself, and up to which revision (`--auto-compaction-mode`, `-retention`).
+"""When to compact automatically, and at which revision (`--auto-compaction-mode` and `-retention`), as in etcd.
 
-Two plans, as in etcd. By age: the revision is sampled ten times within the retention (or within an hour, if that is
-shorter), and what is older than the retention goes; the first time when the server has run for as long as that, from
-then on every hour at most. By count: every five minutes all but the newest so many revisions go.
+The periodic plan samples the revision ten times per retention period, or per hour if that is shorter, and compacts
+history older than the period. It first does so after one period, and then every period or every hour, whichever is
+shorter. The revision plan keeps a fixed number of revisions and compacts every five minutes.
 
-Whoever drives a plan calls `sample`, waits `interval_seconds`, then asks `due`; and tells it of success by `done`.
+The driver calls `sample`, waits `interval_seconds`, calls `due`, and reports a successful compaction with `done`.
 """
 
 from __future__ import annotations
@@ -20,35 +20,35 @@ _COUNT_INTERVAL_SECONDS: Final = 300.0
 
 
 class Plan(Protocol):
-    """When to compact, and what."""
+    """A policy for automatic compaction."""
 
-    name: str  #: as the log has it
-    interval_seconds: float  #: between two questions
+    name: str  # The mode's name in log messages.
+    interval_seconds: float  # The time between two calls of `due`.
 
     def sample(self, revision: int) -> None:
-        """The revision of the store now: at the beginning of an interval."""
+        """Record the store's revision at the start of an interval."""
 
     def due(self, now: float, revision: int) -> int | None:
-        """At the end of an interval, on the leader: what to compact at, if anything."""
+        """Return the revision to compact at, if any. Called on the leader at the end of an interval."""
 
     def done(self, now: float, compacted: int) -> None:
-        """It was compacted, by us or by somebody else."""
+        """Record that the history is compacted at `compacted`, by this plan or by a client."""
 
     def log_fields(self) -> dict[str, str | int]:
-        """What is configured, under etcd's names."""
+        """Return the plan's settings under etcd's log field names."""
 
 
 class PeriodicPlan:
-    """By age. `now` is any clock in seconds; the plan begins at `started`."""
+    """A plan that retains history for a period. `started` and `now` are seconds on the same clock."""
 
     name = "periodic"
 
     def __init__(self, period_seconds: float, started: float) -> None:
         self._period_seconds = period_seconds
-        #: After the first compaction, so often.
+        #: The time between compactions after the first.
         self._repeat_seconds = min(period_seconds, _HOUR_SECONDS)
         self.interval_seconds = self._repeat_seconds / _SAMPLES
-        #: The oldest is the revision of one period ago. Whole intervals count; a little is added for what floats lose.
+        #: The oldest sample is one period old. The small addend compensates for floating-point rounding.
         intervals = int(period_seconds / self.interval_seconds + 1e-6)
         self._revisions: deque[int] = deque(maxlen=intervals + 1)
         self._wait_seconds = period_seconds
@@ -74,7 +74,7 @@ class PeriodicPlan:
 
 
 class RevisionPlan:
-    """By count: the newest `retention` revisions stay."""
+    """A plan that retains the latest `retention` revisions."""
 
     name = "revision"
     interval_seconds = _COUNT_INTERVAL_SECONDS
@@ -84,7 +84,7 @@ class RevisionPlan:
         self._last_compacted = 0
 
     def sample(self, revision: int) -> None:
-        """It needs no past."""
+        """Do nothing: this plan needs no samples."""
 
     def due(self, now: float, revision: int) -> int | None:
         target = revision - self._retention
@@ -98,7 +98,7 @@ class RevisionPlan:
 
 
 def make_plan(mode: str, retention_seconds: float, retention_revisions: int, started: float) -> Plan | None:
-    """What the options say; None when nothing is to be compacted by itself."""
+    """Return the plan for the given options, or None if automatic compaction is disabled."""
     if mode == "revision":
         return RevisionPlan(retention_revisions) if retention_revisions else None
     return PeriodicPlan(retention_seconds, started) if retention_seconds else None

@@ -1,4 +1,4 @@
-"""Decides: what the status routes are told of a member (`status.facts.ServerFacts`)."""
+"""A member's implementation of `status.facts.ServerFacts`, which the health and status endpoints report."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ _ALARM_NAMES: Final = {1: "NOSPACE", 2: "CORRUPT"}
 
 
 def alarm_name(alarm: int) -> str:
-    """As protobuf names it; a type that is none is raised and put down like the others, under its number."""
+    """Return the protobuf name of an alarm type, or its number if the type is unknown."""
     return _ALARM_NAMES.get(alarm, str(alarm))
 
 
 def alarm_text(one: etcdserverpb.AlarmMember) -> str:
-    """An AlarmMember as etcd's Status tells it: protobuf's text format, without what is zero."""
+    """Format an alarm as etcd's Status does: in protobuf text format, without a zero member ID."""
     member = f"memberID:{one.memberID} " if one.memberID else ""
     return f"{member}alarm:{alarm_name(one.alarm)} "
 
 
 class MemberFacts:
-    """One member, as /health, /readyz, /version and /debug/vars show it."""
+    """The state of a member for /health, /readyz, /version and /debug/vars."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -62,9 +62,9 @@ class MemberFacts:
         }
 
     async def linearizable_read(self) -> None:
-        """At once for a member alone that leads; else a round of asking the others."""
+        """Wait until a linearizable read is possible, which needs a quorum unless this is the only voter."""
         await self._replica.pending.wait_until_readable()
 
     async def serializable_read(self) -> None:
-        """Reads a row: a store that cannot be read raises."""
+        """Read one row, which raises if the store is unreadable."""
         self._replica.store.get(b"\0")

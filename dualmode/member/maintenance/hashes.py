@@ -1,4 +1,4 @@
-"""Does: computes hashes of the store in steps of a few milliseconds, between which everyone else gets the loop."""
+"""Compute hashes of the store in steps of a few milliseconds that yield to the event loop."""
 
 from __future__ import annotations
 
@@ -15,31 +15,30 @@ from dualmode.storage.mvcc.hashing import HASH_STEP_BYTES, HashRun, StoreHash
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
 
-#: A step of a hash holds the loop no longer than this; rows are as many as fit, these at first and at most.
+#: The target duration of a step, and the initial and maximum number of rows in one.
 HASH_STEP_SECONDS: Final = 0.002
 HASH_FIRST_ROWS: Final = 64
 HASH_STEP_ROWS: Final = 2048
-#: Hashes computed at once: each keeps a view of the store alive.
+#: The limit on concurrent hash requests, each of which keeps a view of the store open.
 MAX_CONCURRENT_HASHES: Final = 2
 
 #: Compaction hashes that are kept, as in etcd.
 KEPT_COMPACTION_HASHES: Final = 10
 
 _META: Final = b"meta"
-#: Rows that differ between members that hold the same.
+#: Rows of `meta` that can differ between members with the same data.
 _NOT_HASHED: Final = frozenset((b"consistent_index", b"term", b"storageVersion"))
 
 
 class Run(Protocol):
-    """A hash being computed."""
+    """A hash computation in progress."""
 
     def step(self, budget_rows: int) -> bool:
-        """Takes that many rows in; True when all are."""
+        """Hash up to `budget_rows` rows, and return whether the hash is complete."""
 
 
 class BucketsRun:
-    """The hash of Maintenance.Hash: everything in the store, bucket by bucket, by name and rows (etcd
-    `backend.Hash`)."""
+    """The computation for Maintenance.Hash, which covers the name and rows of every bucket (etcd's `backend.Hash`)."""
 
     def __init__(self, view: View) -> None:
         self._view = view
@@ -50,7 +49,7 @@ class BucketsRun:
         self.crc: int = 0
 
     def step(self, budget_rows: int) -> bool:
-        """Takes up to `budget_rows` rows of one bucket in, or as many as have `HASH_STEP_BYTES`; True when all are."""
+        """Hash up to `budget_rows` rows or `HASH_STEP_BYTES` of one bucket, and return whether the hash is complete."""
         bucket = self._buckets[0]
         start, end = _rows_of(bucket, self.revision)
         if not self._next_row:
@@ -76,21 +75,21 @@ class BucketsRun:
 
 def _rows_of(bucket: bytes, revision: int) -> tuple[bytes, bytes]:
     if bucket == b"key":
-        # Behind the store's revision may be records of a deletion that is being prepared.
+        # Rows beyond the current revision belong to a deletion that is still being prepared.
         return rows.REVISION, rows.revision_row(revision + 1, 0)
     prefix = rows.bucket_prefix(bucket)
     return prefix, prefix_end(prefix)
 
 
 class StepSize:
-    """How many rows a step takes: as many as fit its time, since records may have ten bytes or a million."""
+    """The number of rows per step, adapted to a target duration because record sizes vary widely."""
 
     def __init__(self, max_rows: int = HASH_STEP_ROWS) -> None:
         self._max_rows = max_rows
         self.rows = min(HASH_FIRST_ROWS, max_rows)
 
     def note(self, took_seconds: float) -> None:
-        """A step has taken this long."""
+        """Adapt `rows` to a step that took `took_seconds`."""
         if took_seconds > HASH_STEP_SECONDS:
             self.rows = max(1, self.rows // 2)
         elif took_seconds < HASH_STEP_SECONDS / 4:
@@ -98,10 +97,10 @@ class StepSize:
 
 
 class Hasher:
-    """Runs a bounded number of hashes at once; others wait for their turn."""
+    """The source of a store's hashes. Requests beyond `MAX_CONCURRENT_HASHES` wait."""
 
     def __init__(self, store: Store, max_rows: int = HASH_STEP_ROWS, turn: Turn = trio.lowlevel.checkpoint) -> None:
-        """`turn` is awaited between steps."""
+        """Create the hasher. `turn` is awaited between steps."""
         self._store = store
         self._max_rows = max_rows
         self._turn = turn
@@ -110,7 +109,7 @@ class Hasher:
         self._compaction_hashes: dict[int, StoreHash] = {}
 
     async def by_revision(self, revision: int) -> StoreHash:
-        """HashKV at a revision (0: now). Raises COMPACTED and FUTURE_REVISION."""
+        """Return HashKV at `revision`, or at the current one if that is 0. Raises COMPACTED or FUTURE_REVISION."""
         if (kept := self._compaction_hashes.get(revision)) is not None:
             return kept._replace(current_revision=self._store.revision)
         async with self._slots:
@@ -137,7 +136,7 @@ class Hasher:
             del self._compaction_hashes[next(iter(self._compaction_hashes))]
 
     async def everything(self) -> tuple[int, int]:
-        """(the hash of all that this member has stored, the revision of that)."""
+        """Return the hash of all buckets, and the revision at which it was taken."""
         async with self._slots:
             run = BucketsRun(self._store.backend.view())
             await self._complete(run)

@@ -1,6 +1,6 @@
-"""Does: the Maintenance service: status, alarms, hashes, defragmentation, handing the leadership over, downgrades.
+"""The Maintenance service: status, alarms, hashes, defragmentation, leadership transfer and downgrades.
 
-Snapshots are in `member/snapshots/service.py`.
+The Snapshot RPC is in `member/snapshots/service.py`.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ _UNKNOWN_ACTION: Final = RpcError(Code.UNKNOWN, "etcdserver: unknown method")
 
 
 class MaintenanceService:
-    """`etcdserverpb.Maintenance` of one member. `quota_bytes` None is no quota."""
+    """The handlers of `etcdserverpb.Maintenance`. A `quota_bytes` of None means no quota."""
 
     def __init__(
         self,
@@ -50,21 +50,21 @@ class MaintenanceService:
         propose: ProposeFor,
         turn: Turn,
     ) -> None:
-        """`turn` is awaited between the steps of long work."""
+        """Create the service. `turn` is awaited between the steps of a hash."""
         self._replica = replica
         self._propose = propose
         self._quota_bytes = quota_bytes
         self._heartbeat_seconds = heartbeat_seconds
         self.hasher = Hasher(replica.store, turn=turn)
-        #: One at a time, and the store is not closed meanwhile.
+        #: Serializes work on the store in threads, and keeps the store from being closed meanwhile.
         self._store_guard = store_guard
         self.is_defragmenting = False
         self.defragmentation_seconds = Histogram(exponential_buckets(0.1, 2, 13))
-        #: Hears when a defragmentation begins (True) and ends.
+        #: Called with True when a defragmentation starts and with False when it ends.
         self.on_defragmentation: Callable[[bool], None] = lambda is_running: None
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the entries for the method table."""
         pb = etcdserverpb
         return [
             Method(_SERVICE, "Status", Kind.UNARY, pb.StatusRequest, pb.StatusResponse, self.status),
@@ -83,7 +83,7 @@ class MaintenanceService:
     # --- Status and alarms -------------------------------------------------------------------------------------
 
     def status(self, call: UnaryCall, message: bytes) -> None:
-        """This member as it is, asked of nobody else."""
+        """Report this member's local state, without contacting its peers."""
         decode(etcdserverpb.StatusRequest, message)
         replica = self._replica
         store, node, applier = replica.store, replica.node, replica.applier
@@ -109,14 +109,17 @@ class MaintenanceService:
         self._respond(call, response)
 
     def alarm(self, call: UnaryCall, message: bytes) -> None:
-        """All of it goes through the log, asking too: who was refused for want of space finds the alarm raised."""
+        """List, raise or disarm alarms.
+
+        Listing also goes through the log, so a client refused for space sees the alarm.
+        """
         request = decode(etcdserverpb.AlarmRequest, message)
         self._propose(requests.ALARM, message, request, call, NOBODY)
 
     # --- Hashes ------------------------------------------------------------------------------------------------
 
     def hash(self, call: UnaryCall, message: bytes) -> None:
-        """The hash over all that this member has stored; members may differ in it and hold the same keys."""
+        """Return the hash of all buckets, which can differ between members that have the same keys."""
         decode(etcdserverpb.HashRequest, message)
         call.spawn(self._hash, call)
 
@@ -126,12 +129,12 @@ class MaintenanceService:
         call.reply(self._replica.applier.headers.field(revision) + bytes(response.SerializeToString()))
 
     def hash_kv(self, call: UnaryCall, message: bytes) -> None:
-        """The hash over all revisions up to one of this member, equal on every member (etcd `HashByRev`)."""
+        """Return the hash of the history up to a revision, which is equal on all members (etcd's `HashByRev`)."""
         request = decode(etcdserverpb.HashKVRequest, message)
         call.spawn(self._hash_kv, call, request.revision)
 
     async def hash_by_revision(self, revision: int) -> StoreHash:
-        """The same for other members. Raises COMPACTED, FUTURE_REVISION."""
+        """Return HashKV for a peer or a corruption check. Raises COMPACTED or FUTURE_REVISION."""
         return await self.hasher.by_revision(revision)
 
     async def _hash_kv(self, call: UnaryCall, revision: int) -> None:
@@ -144,8 +147,11 @@ class MaintenanceService:
     # --- Defragmentation ---------------------------------------------------------------------------------------
 
     def defragment(self, call: UnaryCall, message: bytes) -> None:
-        """Has RocksDB put its files in order, while reads and writes go on; the size that the quota counts has no gaps
-        to close. The answer has no header, as in etcd."""
+        """Compact RocksDB's files without blocking reads or writes.
+
+        The size that counts towards the quota does not change, because it has no fragmentation. As in etcd, the
+        response has no header.
+        """
         decode(etcdserverpb.DefragmentRequest, message)
         call.spawn(self._defragment, call)
 
@@ -158,9 +164,9 @@ class MaintenanceService:
             self.on_defragmentation(True)
             try:
                 await self._in_thread(backend.flush)
-                for low, high in rows.GROWING:  # one by one: whoever stops the server need not wait for all
+                for low, high in rows.GROWING:  # One range at a time, so that a shutdown waits for only one.
                     if self._replica.store.backend is not backend:
-                        break  # a snapshot from the leader has taken its place
+                        break  # A snapshot from the leader has replaced the store.
                     await self._in_thread(backend.compact, low, high)
             finally:
                 self.is_defragmenting = False
@@ -184,7 +190,10 @@ class MaintenanceService:
     # --- Leadership --------------------------------------------------------------------------------------------
 
     def move_leader(self, call: UnaryCall, message: bytes) -> None:
-        """Hands the leadership to another voter. Raises NOT_LEADER, BAD_LEADER_TRANSFEREE. No header, as in etcd."""
+        """Transfer the leadership to another voter. Raises NOT_LEADER or BAD_LEADER_TRANSFEREE.
+
+        As in etcd, the response has no header.
+        """
         target = decode(etcdserverpb.MoveLeaderRequest, message).targetID
         if not self._replica.is_leader:
             raise errors.NOT_LEADER
@@ -197,17 +206,19 @@ class MaintenanceService:
             call.spawn(self._move_leader, call, target)
 
     async def _move_leader(self, call: UnaryCall, target: int) -> None:
-        """Only the client's patience bounds this."""
+        """Start the transfer and respond when it is complete. Only the client's deadline limits the wait."""
         self._replica.transfer_leadership(target)
-        while self._replica.node.leader != target:  # noqa: ASYNC110 - nobody tells of every change of leader
+        while self._replica.node.leader != target:  # noqa: ASYNC110  # no event covers every leader change
             await trio.sleep(self._heartbeat_seconds)
         call.reply(b"")
 
     # --- Downgrade ---------------------------------------------------------------------------------------------
 
     def downgrade(self, call: UnaryCall, message: bytes) -> None:
-        """Whether a downgrade of the cluster may begin, and its beginning and end. Each answer has the version of the
-        cluster. Raises WRONG_DOWNGRADE_VERSION_FORMAT, INVALID_DOWNGRADE_TARGET, DOWNGRADE_IN_PROCESS."""
+        """Validate, enable or cancel a downgrade, and respond with the cluster version.
+
+        Raises WRONG_DOWNGRADE_VERSION_FORMAT, INVALID_DOWNGRADE_TARGET or DOWNGRADE_IN_PROCESS.
+        """
         request = decode(etcdserverpb.DowngradeRequest, message)
         if request.action not in (_VALIDATE, _ENABLE, _CANCEL):
             raise _UNKNOWN_ACTION
@@ -219,7 +230,7 @@ class MaintenanceService:
         applier = self._replica.applier
         state, version = applier.downgrade, applier.membership.cluster_version
         if action == _CANCEL:
-            # etcd 3.6 answers well even when there is nothing to cancel, and says so in its log only.
+            # etcd 3.6 reports success even if there is nothing to cancel, and only logs the error.
             if state.is_enabled:
                 await self._set_downgrade(False, "")
             else:

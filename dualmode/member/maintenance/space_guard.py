@@ -1,4 +1,4 @@
-"""Does: watches over the quota: refuses what would pass it, raises the alarm NOSPACE, and warns in good time."""
+"""Enforce the storage quota: warn when it is near, refuse requests that exceed it, and raise the NOSPACE alarm."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _ACTIVATE: Final = 1
 
 
 class SpaceGuard:
-    """The quota of one member. It is the `Reply` of the alarms it proposes, one at a time."""
+    """The quota check of one member. It is also the `Reply` of the alarm it proposes, one at a time."""
 
     def __init__(self, quota: Quota, store: Store, alarms: Alarms, member_id: int, propose: Propose) -> None:
         self._quota = quota
@@ -31,7 +31,7 @@ class SpaceGuard:
         self._is_raising = False
 
     def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
-        """Before a request is proposed. Gives who is to hear its outcome. Raises NO_SPACE."""
+        """Check a request before it is proposed, and return the reply to use. Raises NO_SPACE."""
         size_bytes = self._store.state.record_bytes
         if size_bytes >= self._quota.sure_bytes and not self._quota.has_room(size_bytes, kind, request):
             self.raise_alarm()
@@ -39,7 +39,7 @@ class SpaceGuard:
         return reply
 
     def raise_alarm(self) -> None:
-        """The quota was passed: the whole cluster is told, unless it knows."""
+        """Propose the NOSPACE alarm for this member, unless it is active or already proposed."""
         if self._is_raising or self._alarms.has(self._member_id, NOSPACE):
             return
         self._is_raising = True
@@ -61,11 +61,11 @@ class SpaceGuard:
         return True
 
     def reply(self, message: bytes) -> None:
-        """The alarm is raised."""
+        """Note that the alarm was raised."""
         self._is_raising = False
 
     def fail(self, error: RpcError) -> None:
-        """It is not, or not known to be; the next request that finds no room tries again."""
+        """Note that the alarm may not have been raised, so that the next request over the quota proposes it again."""
         self._is_raising = False
         _log.warning(
             "failed to raise alarm; the next write that exceeds the quota will retry",
@@ -74,7 +74,7 @@ class SpaceGuard:
         )
 
     def note_size(self) -> None:
-        """A pass of the store has ended."""
+        """Warn if the store has come close to its quota. Called after each apply batch."""
         if self._quota.is_to_warn(self._store.state.record_bytes):
             _log.warning(
                 "store is close to its quota: compact it, or increase --quota-backend-bytes",

@@ -1,1 +1,1 @@
-"""How a member that is too far behind for the log gets the whole state from the leader."""
+"""Snapshots of the store: sent to lagging followers and to clients, and restored, imported or exported offline."""

@@ -1,4 +1,4 @@
-"""Decides: etcd's JSON of who votes, which it keeps in bucket `meta` of its database."""
+"""The JSON form of the Raft configuration that etcd stores in its bucket `meta`."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ _LISTS: Final = ("voters", "learners", "voters_outgoing", "learners_next")
 
 
 def encode_conf_state(conf_state: ConfState) -> bytes:
-    """Empty lists are left out, as etcd does."""
+    """Encode `conf_state` as JSON, omitting empty lists as etcd does."""
     fields: dict[str, object] = {name: list(getattr(conf_state, name)) for name in _LISTS if getattr(conf_state, name)}
     return json.dumps(fields | {"auto_leave": conf_state.auto_leave}, separators=(",", ":")).encode()
 
 
 def decode_conf_state(text: bytes) -> ConfState:
-    """Reads what etcd wrote. Raises `StorageError` when it is something else."""
+    """Decode etcd's JSON form of a Raft configuration. Raises `StorageError` if it is invalid."""
     try:
         fields = json.loads(text)
         lists = {name: tuple(int(one) for one in fields.get(name) or ()) for name in _LISTS}

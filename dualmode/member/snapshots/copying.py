@@ -1,8 +1,8 @@
-"""Does: copies what a stopped member has into a new data dir, whose member is alone in a cluster of its own.
+"""Copy a stopped member's data into a new data directory for a single-member cluster.
 
-Nothing changes in the source, and nothing of it is lost: the store is copied, and the log, with what a crash has left
-unapplied. The copy forgets all other members, as with --force-new-cluster, and its log begins anew under another
-cluster id: by that the members of the old cluster refuse it, whatever address it is started at.
+The source is not modified. Both the store and the log are copied, so entries that a crash left unapplied are kept. The
+copy removes all other members, as --force-new-cluster does, and gets a new cluster ID, so that the members of the old
+cluster reject it at any address.
 """
 
 from __future__ import annotations
@@ -26,15 +26,15 @@ from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.files import list_segments, made_aside, newest_run, sync_directory
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 
-#: Of a member that its own cluster has sent away; any other keeps the URLs that it has.
+#: Used only if the member was removed from its cluster. Otherwise it keeps its peer URLs.
 _PEER_URLS: Final = ("http://localhost:2380",)
-#: Entries that are written and synced at once.
+#: Entries per write and sync.
 _BATCH_ENTRIES: Final = 1000
 
 
 @dataclass(frozen=True, slots=True)
 class Copied:
-    """What the copy begins with. `waiting_entries` are those that its first start applies."""
+    """The state of a copy. `waiting_entries` is the number of entries that its first start will apply."""
 
     revision: int
     waiting_entries: int
@@ -47,8 +47,11 @@ def copy_member(
     target_wal_dir: Path | None = None,
     progress: ProgressCallback = lambda *_: None,
 ) -> Copied:
-    """The caller keeps others from `member_dir`. Raises StartError when `target` is taken, StorageError for what is
-    damaged or a disk that is full; nothing is left in `target` then."""
+    """Copy the member in `member_dir` to the new data directory `target`.
+
+    The caller must hold the lock of `member_dir`. Raises StartError if `target` is not empty, and StorageError if the
+    data is damaged or the disk is full. A failure leaves nothing in `target`.
+    """
     new_wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
     check_is_unused(target, new_wal_dir)
     with creating_member_dir(target, new_wal_dir) as new_member_dir:
@@ -90,7 +93,7 @@ def open_copy(
 
 
 def copy_files(files: list[Path], target: Path) -> None:
-    """Into a new folder, and onto the disk."""
+    """Create the directory `target`, copy `files` into it, and sync them. Raises OSError."""
     make_private_directory(target)
     for file in files:
         with open(shutil.copyfile(file, target / file.name), "rb") as copied:
@@ -99,7 +102,7 @@ def copy_files(files: list[Path], target: Path) -> None:
 
 
 def _begin_log(wal_dir: Path, opened: OpenMember) -> None:
-    """A log with the same entries, for the same member of another cluster."""
+    """Write a log with the same entries and member ID, but a new random cluster ID."""
     metadata = etcdserverpb.Metadata(NodeID=opened.member_id, ClusterID=secrets.randbits(63) | 1)
     base, storage = opened.log_snapshot, opened.raft_storage
     end = storage.last_index() + 1

@@ -1,10 +1,10 @@
-"""Does: makes the store, as it is at one moment, into a bbolt file without a name.
+"""Write a point-in-time snapshot of the store to an anonymous temporary file, to be sent to a follower.
 
-It is for followers, and made whole before any of it is sent: a slow one keeps no view of the store open. It has no name
-in the file system, so it is gone when whoever sends it is done, however that happens. It is made in a thread, from a
-view of the store; making it is Python's work, so the thread lets go of the interpreter every millisecond or so, for the
-member's other clients, and not in between (the file is buffered by the megabyte): a thread that lets go at every write
-starves beside a busy loop.
+The file is completed before it is sent, so that a slow follower does not keep a view of the store open. It has no name,
+so it disappears when it is closed or the process dies.
+
+A thread writes it. The thread releases the GIL about once per millisecond so that clients are still served, but not
+more often: a thread that releases it for every write is starved by a busy event loop. Hence the 1 MiB file buffer.
 """
 
 from __future__ import annotations
@@ -32,13 +32,12 @@ from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
 
-#: How long it lets go for; the loop gets at least a third of the time even when it is busy.
+#: How long the thread releases the GIL. A busy event loop gets at least a third of the time.
 SNAPSHOT_PAUSE_SECONDS: Final = 0.0002
 
 
 def pause() -> None:
-    """Lets the loop have the interpreter for a moment, when called in a thread. Raises Cancelled there when nobody
-    waits for the thread any more."""
+    """Briefly release the GIL if called in a worker thread, and raise `trio.Cancelled` if its task was cancelled."""
     if _is_in_thread():
         trio.from_thread.check_cancelled()
         time.sleep(SNAPSHOT_PAUSE_SECONDS)
@@ -53,7 +52,7 @@ def _is_in_thread() -> bool:
 
 
 class SnapshotFiles:
-    """Makes them in `directory`, one at a time: several threads at Python's work would leave the loop little of it."""
+    """A factory for snapshot files in `directory`. It writes one at a time, since more would starve the event loop."""
 
     def __init__(
         self,
@@ -63,22 +62,24 @@ class SnapshotFiles:
         reserve_bytes: int = limits.FREE_SPACE_BYTES,
         pause: Callable[[], None] = pause,
     ) -> None:
-        """So much room is left on the disk. `breathe` is called every few hundred rows."""
+        """Leave `reserve_bytes` of disk space free, and call `pause` every few hundred rows."""
         self._store = store
         self._directory = directory
         self._run_blocking = run_blocking
         self._reserve_bytes = reserve_bytes
         self._pause = pause
         self._lock = trio.Lock()
-        #: How long the files took, those of `snapshots/service.py` too.
+        #: The durations of snapshots, including those streamed to clients.
         self.seconds = Histogram(exponential_buckets(0.01, 2, 17))
 
     async def make(
         self, stack: ExitStack, conf_state: Callable[[], ConfState], readable_by: tuple[int, int] | None
     ) -> tuple[IO[bytes], int]:
-        """The file, which `stack` closes, at its beginning, and its size in bytes. It is of the store as it is at the
-        moment when `conf_state` is asked. `readable_by` is as `dump` has it. Raises `StorageError`, which for a disk
-        without room is a `NoSpaceError`."""
+        """Write a snapshot, and return the file, positioned at its start, and its size in bytes. `stack` closes it.
+
+        The snapshot shows the store at the moment `conf_state` is called. See `dump` for `readable_by`. Raises
+        `NoSpaceError` if there is too little disk space, and `StorageError` for other failures.
+        """
         async with self._lock:
             self._check_free_space()
             began = time.monotonic()
@@ -101,7 +102,7 @@ class SnapshotFiles:
             view.close()
 
     def _check_free_space(self) -> None:
-        """The file must not take the room that the log and the store need to go on."""
+        """Raise `NoSpaceError` if the file would use disk space that the log and the store need."""
         try:
             free = free_bytes(os.statvfs(self._directory))
         except OSError as error:
@@ -114,7 +115,7 @@ class SnapshotFiles:
 def _write(
     view: View, conf_state: bytes, file: IO[bytes], pause: Callable[[], None], readable_by: tuple[int, int] | None
 ) -> int:
-    """Runs in a thread. Ends early, by raising Cancelled, when nobody wants it any more."""
+    """Write the snapshot and return its size. Runs in a thread, which `pause` interrupts on cancellation."""
     dump(view, conf_state, Writer(file), pause, readable_by)
     size = file.seek(0, 2)
     file.seek(0)

@@ -1,9 +1,8 @@
-"""Does: makes a data dir of ours from that of an etcd that has stopped: the same member, which goes on where it was.
+"""Convert the data directory of a stopped etcd member, which then continues as the same member under dualmode.
 
-What `member/snap/db` holds becomes our store, with etcd's consistent index as the applied index. The write-ahead log is
-in the same format and is copied, from the newest log snapshot that lies behind that index on. So the first start does
-what any start after a crash does: it reads the log, and its applier takes the entries that the store has not seen.
-They are looked at here already, so that an entry nobody can apply is found now.
+`member/snap/db` becomes the store, with etcd's consistent index as the applied index. The write-ahead log has the same
+format and is copied, starting from the latest log snapshot at or before that index. The first start then applies the
+remaining entries, as after any crash. They are decoded during the import, so that an invalid entry is found early.
 """
 
 from __future__ import annotations
@@ -41,16 +40,16 @@ from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import read_snapshots
 from dualmode.storage.wal.files import segments_from
 
-#: Buckets that say who the members are: in a new cluster they begin empty, here they come along.
+#: An import keeps the cluster's state and membership, unlike a restore, which replaces the members.
 _MEMBER_BUCKETS = (b"cluster", b"members", b"members_removed")
 
 
 @dataclass(frozen=True, slots=True)
 class Imported:
-    """What has become of it. `waiting_entries` are those that the first start applies."""
+    """The result of an import. `waiting_entries` is the number of entries that the first start will apply."""
 
     loaded: Loaded
-    members: int  #: in its cluster, as the database knows it
+    members: int  # The size of the cluster according to the database.
     member_id: int
     cluster_id: int
     waiting_entries: int
@@ -63,8 +62,11 @@ def import_data_dir(
     target_wal_dir: Path | None = None,
     progress: ProgressCallback = lambda stage, count: None,
 ) -> Imported:
-    """Raises StartError for directories that are not as they should be, StorageError for what is damaged or in use;
-    nothing is left in `target` then, and `source` is never changed."""
+    """Convert the etcd data directory `source` into the new data directory `target`.
+
+    Raises StartError for an unsuitable directory, and StorageError if the data is damaged or in use. A failure leaves
+    nothing in `target`, and `source` is never modified.
+    """
     snap_dir = source / Mode.MEMBER / "snap"
     old_wal_dir = source_wal_dir or source / Mode.MEMBER / "wal"
     wal_dir = target_wal_dir or target / Mode.MEMBER / "wal"
@@ -80,7 +82,7 @@ def import_data_dir(
             loaded = _make_store(mapped, store_directories.current(member_dir), records, base)
             progress("copying the write-ahead log", None)
             _copy_log(old_wal_dir, wal_dir, base.index)
-            # There is a log, so nothing of a bootstrap is looked at.
+            # The bootstrap settings are unused because a log exists.
             opened = open_member(member_dir, wal_dir, Bootstrap("", {}, ""))
             try:
                 members = len(Membership(opened.store))
@@ -90,9 +92,9 @@ def import_data_dir(
 
 
 def find_base(snap_dir: Path, wal_dir: Path, consistent_index: int) -> LogSnapshot:
-    """The newest log snapshot that the log records and that the database is not behind: from there the log is read.
+    """Return the latest log snapshot at or before `consistent_index`, from which the log is replayed.
 
-    Index 0 when the log goes back to its beginning. Raises StorageError when there is none.
+    Its index is 0 if the log is complete from the first entry. Raises StorageError if there is none.
     """
     recorded = [one for one in read_snapshots(wal_dir) if one[0] <= consistent_index]
     for index, term in sorted(recorded, reverse=True):
@@ -105,7 +107,7 @@ def find_base(snap_dir: Path, wal_dir: Path, consistent_index: int) -> LogSnapsh
 
 
 def read_conf_state(path: Path, index: int, term: int) -> ConfState:
-    """Who voted at a log snapshot, from etcd's snapshot file. Raises StorageError when it is damaged."""
+    """Read the Raft configuration from one of etcd's `.snap` files. Raises StorageError if the file is damaged."""
     try:
         outer = snappb.snapshot.FromString(path.read_bytes())
         if crc32c(outer.data) != outer.crc:
@@ -121,7 +123,7 @@ def read_conf_state(path: Path, index: int, term: int) -> ConfState:
 
 
 def check_entries(opened: OpenMember, consistent_index: int) -> int:
-    """How many committed entries the store has not seen. Raises StorageError for one that cannot be applied."""
+    """Return the number of committed entries that the store lacks. Raises StorageError if one cannot be decoded."""
     storage = opened.raft_storage
     commit = storage.initial_state()[0].commit
     low = max(consistent_index + 1, storage.first_index())
@@ -158,8 +160,11 @@ def _make_store(mapped: MappedFile, directory: Path, records: list[RunTables], b
 
 
 def _keep_voters(store: Store, encoded_conf_state: bytes, base: LogSnapshot) -> None:
-    """Some releases of etcd leave a member that was promoted a learner in this table. Who votes is what Raft knew, then
-    or before, since nobody becomes a learner again."""
+    """Mark as voters the members that Raft knows as voters.
+
+    Some etcd releases leave a promoted member marked as a learner in the database. A voter never becomes a learner
+    again, so an older Raft configuration is reliable too.
+    """
     voters = {*base.conf_state.voters, *(decode_conf_state(encoded_conf_state).voters if encoded_conf_state else ())}
     membership = Membership(store)
     for member in membership.members():

@@ -1,8 +1,8 @@
-"""Does: makes a snapshot from the leader into a store of ours, and puts it in place of the one we have.
+"""Load a snapshot from the leader into a new store, and replace the current store with it.
 
-Making it takes long and happens before Raft hears of the snapshot: from the file, into a folder beside the store. When
-Raft then says that it is to be taken, the write-ahead log records it, and that record is the decision: a start after a
-crash finishes what it says (`member.replica.places`).
+Loading is slow, so it happens in a separate directory before Raft sees the snapshot. If Raft accepts the snapshot, the
+write-ahead log records it. That record is the commit point: after a crash, start-up completes the replacement
+(`member.replica.store_directories`).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal.files import sync_directory
 
-#: The same for a store that has come whole and is to be opened.
+#: The delay before opening a received store is retried on a full disk.
 SNAPSHOT_FULL_RETRY_SECONDS: Final = 1.0
 
 _log = log.get("snapshot")
@@ -39,7 +39,7 @@ Result = TypeVar("Result")
 
 
 class SnapshotReceiver:
-    """One per member. The transport calls `receive`, the replica `install`."""
+    """The receiver of a member's snapshots. The transport calls `receive`, and the replica calls `install`."""
 
     def __init__(
         self,
@@ -50,24 +50,27 @@ class SnapshotReceiver:
         store_guard: trio.Lock,
         reload: Callable[[LogSnapshot], None],
     ) -> None:
-        """`store_guard` is held by whoever has a store worked on in a thread; `reload` has everybody read anew what
-        they remember of it."""
+        """Create the receiver.
+
+        `store_guard` is held while a thread works on a store. `reload` makes all components reread their state after
+        the store has been replaced.
+        """
         self._replica = replica
         self._log_writer = log_writer
         self._member_dir = member_dir
         self._run_blocking = run_blocking
         self._store_guard = store_guard
         self._reload = reload
-        #: Stores that were replaced, and are not closed yet.
+        #: Stores that were replaced but are not closed yet.
         self._replaced: list[Backend] = []
         self._wake = WakeUp()
-        #: Held while a store is filled: a leader that gives up, and the next one, may send at the same time.
+        #: Held while a snapshot is loaded, because a former leader and the new one may send at the same time.
         self._loading = trio.Lock()
-        #: Whether the store is being replaced now, for the metrics.
+        #: Whether the store is being replaced; exported as a metric.
         self.is_installing = False
 
     async def run(self) -> None:
-        """Closes stores that were replaced, as soon as nobody works on them; until cancelled."""
+        """Close replaced stores once no thread uses them, until cancelled."""
         try:
             while True:
                 await self._wake.wait()
@@ -83,8 +86,10 @@ class SnapshotReceiver:
                     await self._run_blocking(_close_and_delete, self._replaced.pop(0))
 
     async def receive(self, message: Message, file: Path) -> None:
-        """The database of a snapshot has arrived. Raises `StorageError` when it cannot be used; the file is gone
-        afterwards in any case, and what was made of it as well unless Raft takes it."""
+        """Load the received database `file`, then pass `message` to Raft. Raises `StorageError` if it is unusable.
+
+        The file is always deleted. A loaded store that Raft does not accept is deleted later.
+        """
         snapshot = message.snapshot
         assert snapshot is not None, "the transport passes only snapshot messages"
         try:
@@ -97,14 +102,14 @@ class SnapshotReceiver:
 
     async def _load(self, snapshot: Snapshot, file: Path) -> None:
         applied_index, index = self._replica.store.applied_index, snapshot.metadata.index
-        # Stores that Raft had no use for: they would heap up while snapshots come that it does not take.
+        # Delete the stores of snapshots that Raft did not accept, which would otherwise accumulate.
         await self._run_blocking(store_directories.drop_older, self._member_dir, applied_index)
         if index > applied_index:
             _log.info("loading a snapshot from the leader", snapshot_index=index)
             await self._run_blocking(make_incoming, self._member_dir, snapshot, file)
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
-        """Raft has taken the snapshot: the log says so, then the store is replaced. Raises `StorageError`."""
+        """Record the snapshot that Raft accepted in the log, then replace the store. Raises `StorageError`."""
         metadata = snapshot.metadata
         incoming = store_directories.incoming(self._member_dir, metadata.index)
         if not incoming.exists():
@@ -118,7 +123,7 @@ class SnapshotReceiver:
             self.is_installing = False
 
     async def _retry_until_space(self, function: Callable[..., Result], *arguments: object) -> Result:
-        """The log says that this is the store in use, so a full disk is waited for."""
+        """Run `function` in a thread, retrying while the disk is full: the log has already committed to this store."""
         while True:
             try:
                 result: Result = await self._run_blocking(function, *arguments)
@@ -145,7 +150,7 @@ class SnapshotReceiver:
 
 
 def _close_and_delete(replaced: Backend) -> None:
-    """Who still reads in it keeps it alive as long as that takes; its folder is of no use to anyone else."""
+    """Close a replaced store and delete its directory. Open views keep their files alive until they finish."""
     try:
         replaced.close()
     except NoSpaceError:
@@ -154,7 +159,7 @@ def _close_and_delete(replaced: Backend) -> None:
 
 
 def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
-    """Runs in a thread: the complete store of `snapshot`, or nothing. Raises `StorageError`."""
+    """Create the complete store for `snapshot` atomically. Runs in a thread; raises `StorageError`."""
     metadata = snapshot.metadata
     loading, incoming = store_directories.loading(member_dir), store_directories.incoming(member_dir, metadata.index)
     if incoming.exists():
@@ -171,7 +176,7 @@ def make_incoming(member_dir: Path, snapshot: Snapshot, file: Path) -> None:
 
 
 def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
-    from dualmode.storage.bbolt.check import check  # few members are ever sent a snapshot
+    from dualmode.storage.bbolt.check import check  # Imported late: few members ever receive a snapshot.
     from dualmode.storage.bbolt.files import open_mapped
     from dualmode.storage.bbolt.load import load
 
@@ -181,7 +186,7 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
         backend = Backend.open(directory)
         try:
             loaded = load(mapped.bbolt, backend)
-            # A database may be ahead of its snapshot, never behind it: what comes twice is passed over.
+            # The database may be ahead of the snapshot's index. Entries that it already contains are skipped later.
             index = max(metadata.index, loaded.meta.consistent_index)
             if loaded.meta.consistent_index > metadata.index and loaded.meta.term:
                 loaded.write_state(backend, index, loaded.meta.term)
@@ -202,7 +207,7 @@ def _fill(directory: Path, snapshot: Snapshot, file: Path) -> None:
 
 
 def _write_members(store: Store, snapshot: Snapshot, items: Callable[[bytes], Iterable[tuple[bytes, bytes]]]) -> None:
-    """From the JSON of the v2 store, which is right in every release that sends it; from the database without one."""
+    """Write the membership from the v2 store, which is correct in every release that sends it, or else from `items`."""
     if not snapshot.data:
         for bucket in (b"members", b"members_removed"):
             for key, value in items(bucket):
@@ -221,7 +226,7 @@ def _write_members(store: Store, snapshot: Snapshot, items: Callable[[bytes], It
 
 
 def _keep_learners(membership: Membership, snapshot: Snapshot) -> None:
-    """Some releases of etcd write a learner down for a voter (`state.cluster.conf_changes`). Raft knows better."""
+    """Mark Raft's learners as learners. Some etcd releases record them as voters (`state.cluster.conf_changes`)."""
     for member in membership.members():
         if not member.is_learner and member.id in snapshot.metadata.conf_state.learners:
             membership.put(replace(member, is_learner=True, is_promotable=False))

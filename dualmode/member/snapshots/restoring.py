@@ -1,10 +1,11 @@
-"""Does: makes the data dir of a new cluster's member from a snapshot, etcd's or ours, as `etcdutl snapshot restore`.
+"""Create the data directory of a new cluster's member from a snapshot, like `etcdutl snapshot restore`.
 
-Keys with all their revisions, leases, alarms, users and roles come from the file; who the members are comes from the
-caller, and every member of the new cluster is restored from the same file. The log begins anew, with one entry for each
-member, and the store counts as having applied them. Behind these stands a log snapshot: a member that joins later gets
-the store, since the log does not have what came from the file. A data dir that is half made has no mark of ours, so
-nothing ever starts on it; when restoring fails it is removed again.
+Keys with their history, leases, alarms, users, roles and the cluster version come from the file. The membership comes
+from the caller, and every member must be restored from the same file. The new log has one entry per member, all marked
+as applied, followed by a log snapshot. A member that joins later therefore receives the store, whose contents are not
+in the log.
+
+The marker file is written last, so an interrupted restore cannot be started. A failed restore is removed.
 """
 
 from __future__ import annotations
@@ -38,13 +39,13 @@ from dualmode.storage.bbolt.record_tables import RunTables, write_in_parallel
 from dualmode.storage.mvcc.store import Store
 from dualmode.version import ETCD_VERSION
 
-#: Hears what is being done, and how far it has come (None: it begins).
+#: Called with the name of a stage and the number of items done, or None when the stage starts.
 ProgressCallback = Callable[[str, int | None], None]
 
 
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
-    """What is wanted. `wal_dir` None is the data dir's own; `bump_revision` 0 leaves revisions as they are."""
+    """The options of a restore. By default the WAL goes into the data directory and revisions are not bumped."""
 
     data_dir: Path
     name: str
@@ -57,8 +58,11 @@ class RestorePlan:
 
 
 def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback = lambda stage, count: None) -> Loaded:
-    """Raises StartError for a plan that cannot be followed, StorageError for a file that is damaged or a disk that is
-    full; nothing is left behind then."""
+    """Restore the snapshot `source` according to `plan`.
+
+    Raises StartError for an invalid plan, and StorageError if the file is damaged or the disk is full. A failure leaves
+    nothing behind.
+    """
     check_members(plan)
     wal_dir = plan.wal_dir or plan.data_dir / Mode.MEMBER / "wal"
     check_is_unused(plan.data_dir, wal_dir)
@@ -80,8 +84,10 @@ def restore_snapshot(source: Path, plan: RestorePlan, progress: ProgressCallback
 
 
 def check_members(plan: RestorePlan) -> None:
-    """That the member is one of its cluster, with the URLs that it advertises, and no two members have one URL: they
-    would be one to Raft, which counts both. Raises StartError in etcd's words."""
+    """Raise StartError, with etcd's message, unless the initial cluster lists this member's URLs and no URL twice.
+
+    Two members with one URL would be a single process that Raft counts twice.
+    """
     listed = advertised_urls.listed_for(plan.name, plan.initial_cluster)
     if problem := advertised_urls.difference(plan.name, listed, plan.advertise_peer_urls):
         raise StartError(problem)
@@ -93,7 +99,7 @@ def check_members(plan: RestorePlan) -> None:
 
 
 def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
-    """That nothing would be written over. Raises StartError in etcd's words."""
+    """Raise StartError, with etcd's message, if `data_dir` is not empty or `wal_dir` exists."""
     try:
         is_empty = not os.listdir(data_dir)
     except FileNotFoundError:
@@ -107,7 +113,7 @@ def check_is_unused(data_dir: Path, wal_dir: Path) -> None:
 
 
 def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
-    """That the whole file is as bbolt writes one. Raises StorageError."""
+    """Verify the structure of the whole file. Raises StorageError."""
     progress("checking the file", None)
     try:
         check(mapped.bbolt, lambda count: progress("checking the file", count))
@@ -117,7 +123,7 @@ def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
 
 @contextmanager
 def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
-    """Makes the member's directory and, at the end, its mark; when something fails, what was made is removed."""
+    """Create and yield the member directory. Mark it as complete on success, and remove it and the WAL on failure."""
     made = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
     member_dir = data_dir / Mode.MEMBER
     try:
@@ -135,7 +141,7 @@ def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
 
 
 def write_records(mapped: MappedFile, member_dir: Path, stage: str, progress: ProgressCallback) -> list[RunTables]:
-    """Most of the work, for the folder of a store that is not opened yet. Raises StorageError."""
+    """Convert the file's records into table files for a store that is not open yet. Raises StorageError."""
     progress(stage, None)
     store_dir = store_directories.current(member_dir)
     store_dir.mkdir(mode=0o700)

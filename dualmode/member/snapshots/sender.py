@@ -1,7 +1,7 @@
-"""Does: makes the snapshots that Raft wants followers to have, and hands them to the transport.
+"""Create the snapshots that Raft requests for lagging followers, and pass them to the transport.
 
-Raft names the peer; what is sent is the store as it is when its file is begun, with the index it has applied then.
-The log behind it is kept meanwhile (`replica/wanted_snapshots.py`).
+Raft only names the peer. The snapshot shows the store, and its applied index, at the moment the file is started. The
+log after that index is retained until the follower has caught up.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _NO_REQUEST: Final = 0
 
 
 class FileSource:
-    """A file, read in pieces (`peer.interface.SnapshotSource`)."""
+    """A `peer.interface.SnapshotSource` that reads a file in chunks."""
 
     def __init__(self, file: IO[bytes], stack: ExitStack, run_blocking: RunBlocking) -> None:
         self._file = file
@@ -38,7 +38,7 @@ class FileSource:
         self._run_blocking = run_blocking
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """All of it, once."""
+        """Yield the file's contents. Can be called only once."""
         while chunk := await self._run_blocking(self._file.read, limits.SNAPSHOT_READ_BYTES):
             yield chunk
 
@@ -47,7 +47,7 @@ class FileSource:
 
 
 class SnapshotSender:
-    """One per member. `send` is the transport's; `run` is its task, which `wake` tells that a snapshot is wanted."""
+    """The sender of a member's snapshots. `wake` signals that one is wanted, and `send` is the transport's method."""
 
     def __init__(
         self,
@@ -66,7 +66,7 @@ class SnapshotSender:
         self._send = send
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Send the wanted snapshots one at a time, until cancelled."""
         while True:
             await self._wake.wait()
             while self._wanted.messages:
@@ -101,7 +101,7 @@ class SnapshotSender:
         def describe() -> ConfState:
             nonlocal described
             described = self._describe()
-            # From here on: making the file takes long, and a log that goes on behind it is what the peer needs.
+            # Retain the log from now on: writing the file takes time, and the peer needs the entries that follow it.
             self._wanted.begin(peer, described.metadata.index)
             return described.metadata.conf_state
 

@@ -1,7 +1,7 @@
-"""Does: the Snapshot call of the Maintenance service: the whole store as a bbolt file, streamed while it is made.
+"""The Snapshot RPC of the Maintenance service, which streams the store as a bbolt file while generating it.
 
-A thread makes a piece while the one before it is sent. That is Python's work, so the thread lets go of the interpreter
-every millisecond or so, for the member's other clients.
+A thread generates each chunk while the previous one is being sent. It releases the GIL about once per millisecond, so
+that other clients are still served.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dualmode.storage.bbolt.writer import PAGE_BYTES, MiscountError, Writer
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 
-#: One message of a snapshot stream, as etcd has it.
+#: The payload of one stream message, as in etcd.
 SNAPSHOT_BLOB_BYTES: Final = 32 * 1024
 
 _log = log.get("snapshot")
@@ -37,8 +37,11 @@ _SERVICE: Final = "etcdserverpb.Maintenance"
 
 
 class SnapshotChunks:
-    """One snapshot. All of it is work for a thread, and `breathe` is called every few hundred rows. `spare_pages` are
-    added to those that the store seems to need. Raises `StorageError`, as `dump` does."""
+    """The bytes of one snapshot, generated chunk by chunk from a view that stays open meanwhile, as in etcd.
+
+    The size is computed in advance (`Dump.page_count`) plus `spare_pages`, so nothing is buffered. Create and use it in
+    a worker thread; `pause` is called every few hundred rows. Raises `StorageError` like `dump`.
+    """
 
     def __init__(
         self,
@@ -54,18 +57,18 @@ class SnapshotChunks:
         self._digest = hashlib.sha256()
         self._made = self._make()
         self.size_bytes = self._page_count * PAGE_BYTES
-        #: Of these, what was not taken yet.
+        #: The bytes that `take` has not returned yet.
         self.left_bytes = self.size_bytes
 
     def take(self) -> bytes:
-        """The next piece, b"" behind the last one."""
+        """Return the next chunk, or b"" at the end."""
         chunk = next(self._made, b"")
         self._digest.update(chunk)
         self.left_bytes -= len(chunk)
         return chunk
 
     def digest(self) -> bytes:
-        """The SHA-256 of what was taken."""
+        """Return the SHA-256 of the chunks returned so far."""
         return self._digest.digest()
 
     def _make(self) -> Iterator[bytes]:
@@ -80,7 +83,7 @@ class SnapshotChunks:
 
 
 class _ChunkSink:
-    """What the writer takes for its file."""
+    """A file that collects the written chunks in a list."""
 
     def __init__(self) -> None:
         self.chunks: list[bytes] = []
@@ -93,7 +96,7 @@ class _ChunkSink:
 
 
 class SnapshotService:
-    """`etcdserverpb.Maintenance/Snapshot` of one member."""
+    """The handler of `etcdserverpb.Maintenance/Snapshot`."""
 
     def __init__(
         self,
@@ -102,26 +105,26 @@ class SnapshotService:
         uncounted_pages: int = 0,
         observe_seconds: Callable[[float], None] = lambda seconds: None,
     ) -> None:
-        """`observe_seconds` hears how long each snapshot took."""
+        """Create the service. `observe_seconds` is called with the duration of each snapshot."""
         self._observe_seconds = observe_seconds
         self._replica = replica
         self._run_blocking = run_blocking
-        #: Pages that the store had and did not count when a snapshot failed for it; the next one has room for them.
+        #: Pages by which earlier snapshots exceeded their predicted size. Later snapshots reserve them.
         self._uncounted_pages = uncounted_pages
-        #: Whose turn it is to make a piece: several threads at Python's work would leave the loop little of it.
+        #: Allows one thread at a time to generate a chunk, since more would starve the event loop.
         self._lock = trio.Lock()
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the entries for the method table."""
         pb = etcdserverpb
         return [
             Method(_SERVICE, "Snapshot", Kind.SERVER_STREAM, pb.SnapshotRequest, pb.SnapshotResponse, self.snapshot)
         ]
 
     async def snapshot(self, stream: ServerStream) -> None:
-        """Blobs of 32 KiB, then one of 32 bytes: the SHA-256 of all before it.
+        """Stream the snapshot in blobs of up to 32 KiB, followed by its 32-byte SHA-256.
 
-        Raises UNKNOWN when the store cannot be read.
+        Fails with UNKNOWN, before the hash is sent, if the store is unreadable or incomplete.
         """
         decode(etcdserverpb.SnapshotRequest, await stream.receive() or b"")
         began = time.monotonic()
@@ -153,7 +156,7 @@ class SnapshotService:
             return await self._run_blocking(function, *arguments)
 
     async def _send(self, stream: ServerStream, chunks: SnapshotChunks) -> None:
-        """What is queued leaves while the next piece is made."""
+        """Send all chunks and the hash. Queued messages are transmitted while the next chunk is generated."""
         version = self._replica.applier.membership.storage_version or ""
         encoded_version = etcdserverpb.SnapshotResponse(version=version).SerializeToString()
         while chunks.left_bytes:
@@ -165,7 +168,7 @@ class SnapshotService:
 
 
 def _next_frames(chunks: SnapshotChunks, version: bytes) -> tuple[bytes, int]:
-    """Messages with the blobs of the next piece, framed, and how many they are."""
+    """Return the next chunk as framed gRPC messages, and the number of messages."""
     left_bytes = chunks.left_bytes
     chunk = memoryview(chunks.take())
     parts: list[bytes | memoryview] = []

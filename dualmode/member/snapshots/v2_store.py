@@ -1,8 +1,8 @@
-"""Decides: the JSON of etcd's v2 store, which a snapshot between members carries beside the database.
+"""The JSON form of etcd's v2 store, which a snapshot between members carries in addition to the database.
 
-Members of etcd 3.4 and 3.5 take the membership and the cluster's version from it, and 3.6 still sends it. Only that
-is in it: nodes under `/0`. The rest (`/1`, where the v2 API had its keys; a history of events) is there because etcd's
-reader does not check before it follows a pointer.
+etcd 3.4 and 3.5 read the membership and the cluster version from it, and 3.6 still sends it. Both are stored under
+`/0`. The empty `/1` (the v2 API's keys) and the event history are present only because etcd dereferences them without a
+check.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _EVENTS: Final = 1000
 
 @dataclass(frozen=True, slots=True)
 class ClusterState:
-    """What the JSON says. `version` is None while the cluster has decided none."""
+    """The contents of a v2 store. `version` is None until the cluster has agreed on one."""
 
     members: tuple[Member, ...]
     removed: tuple[int, ...]
@@ -29,7 +29,7 @@ class ClusterState:
 
 
 def encode(members: Iterable[Member], removed: Iterable[int], version: str | None, index: int) -> bytes:
-    """The JSON as of a log index."""
+    """Encode the membership and the cluster version at log index `index` as a v2 store."""
     cluster: dict[str, Any] = {
         "members": _directory("/0/members", {f"{one.id:x}": _member_node(one) for one in members}),
         "removed_members": _directory(
@@ -76,7 +76,7 @@ def _member_node(member: Member) -> dict[str, Any]:
 
 
 def decode(data: bytes) -> ClusterState:
-    """Reads what etcd, or `encode`, wrote. Raises `StorageError` when it is something else."""
+    """Decode a v2 store written by etcd or by `encode`. Raises `StorageError` if it is invalid."""
     try:
         cluster = json.loads(data)["Root"]["Children"]["0"]["Children"]
         members = [_member(key, node) for key, node in _children(cluster, "members").items()]

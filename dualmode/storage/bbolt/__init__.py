@@ -1,1 +1,1 @@
-"""Files of bbolt, etcd's storage engine: what snapshots are, and what etcd keeps in `member/snap/db`."""
+"""Read and write files of bbolt, etcd's storage engine: the format of snapshots and of etcd's `member/snap/db`."""

@@ -1,7 +1,7 @@
-"""Decides: whether a bbolt file is whole: what bbolt's own Check says, and that every element lies where it may.
+"""Verify the structure of a bbolt file: the checks of bbolt's own `Check`, plus the bounds of every element.
 
-Every page below the high-water mark is a meta page, the freelist, free, or reached once by the tree of a bucket. Files
-without a freelist (etcd's) have no list of free pages: there, what is not reached is free.
+Every page below the high-water mark must be a meta page, the freelist, a free page, or reachable from exactly one
+bucket. etcd writes no freelist; in such a file, unreachable pages are free.
 """
 
 from __future__ import annotations
@@ -15,18 +15,18 @@ from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.leaf_reader import LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 
-#: Buckets within each other in a bbolt file; etcd's do not nest at all.
+#: The maximum nesting of buckets. etcd does not nest them.
 BBOLT_BUCKET_DEPTH: Final = 64
 
 _IN_USE, _FREE = 1, 2
-#: Told after so many, so that the telling costs nothing.
+#: Elements between two progress reports.
 _PROGRESS_ELEMENTS: Final = 4096
 
 
 def check(file: BboltFile, progress: Callable[[int], None] = lambda elements: None) -> None:
-    """Walks the whole file. Raises `StorageError` with the number of the first page that is wrong.
+    """Verify the whole file. Raises `StorageError` with the number of the first invalid page.
 
-    `told` hears now and then how many elements were looked at.
+    `progress` is called periodically with the number of elements checked so far.
     """
     seen = bytearray(file.meta.high_water)
     seen[0] = seen[1] = _IN_USE
@@ -43,7 +43,7 @@ def _check_buckets(file: BboltFile, seen: bytearray, progress: Callable[[int], N
     count = 0
 
     def buckets_in(leaves: Iterator[LeafLocation], is_top: bool = False) -> Iterator[tuple[int, int]]:
-        """Where the values of the buckets among their elements are (start, size)."""
+        """Check `leaves` and yield the (offset, size) of each bucket value in them."""
         nonlocal count
         for location in leaves:
             leaf = read_leaf(file.data, location)
@@ -54,7 +54,7 @@ def _check_buckets(file: BboltFile, seen: bytearray, progress: Callable[[int], N
             if pages.IS_BUCKET in leaf.flags:
                 yield from [(start, length) for flags, _, start, length in leaf.elements() if flags]
 
-    # The walk of each bucket, innermost last; how deep they lie in each other is bounded.
+    # A stack of bucket traversals, innermost last. It replaces recursion, and its depth is limited.
     walks = [buckets_in(file.leaves(file.meta.root, seen), is_top=True)]
     while walks:
         bucket = next(walks[-1], None)
@@ -67,12 +67,12 @@ def _check_buckets(file: BboltFile, seen: bytearray, progress: Callable[[int], N
 
 
 def _take_freelist(file: BboltFile, seen: bytearray) -> None:
-    """Marks the page itself and all free pages, so that a tree which reaches one of them is found out."""
+    """Mark the freelist page and all free pages, so that a tree that references one of them is detected."""
     page = file.meta.freelist
     flags, count, begin, end = file.open_page(page, seen)
     if flags != pages.FREELIST:
         raise StorageError(f"page {page}: flags {flags:#x} where the freelist was expected")
-    if count == 0xFFFF:  # more than the field holds: the number stands in front of the list
+    if count == 0xFFFF:  # The count does not fit the header, so it precedes the list.
         (count,) = struct.unpack("<Q", file.data[begin : begin + 8])
         begin += 8
     if count > (end - begin) // 8:

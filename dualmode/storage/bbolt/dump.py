@@ -1,10 +1,11 @@
-"""Decides: etcd's buckets, made from the rows of our store as a view of it shows them.
+"""Convert a view of the store into etcd's buckets.
 
-Revision rows and the rows of small buckets are etcd's records byte for byte; only `meta` is put together here.
+Revision rows and the rows of the small buckets are already etcd's records, byte for byte. Only `meta` is assembled
+here, and `auth` and `cluster` are adjusted.
 
-A snapshot for an operator names itself of etcd 3.5 (no `storageVersion`, a lower `clusterVersion`): 3.6 reads it, and
-raises the cluster's version by itself, while a server that finds a cluster's version above its own ends itself. One for
-a member of the same cluster must not say anything else than that cluster does.
+A snapshot for an operator declares etcd 3.5 (a lowered `clusterVersion` and no `storageVersion`), because etcd exits if
+the cluster version is above its own, while later releases raise the version automatically. A snapshot for a member of
+the same cluster keeps the cluster's version.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from dualmode.storage.bbolt.writer import SNAPSHOT_WRITE_BYTES, Writer, max_page
 from dualmode.storage.mvcc import rows
 from dualmode.storage.view import View
 
-#: Rows that the snapshot's thread takes before it lets the loop have the interpreter: about 1 ms.
+#: Rows that the snapshot thread converts before it releases the GIL; about 1 ms of work.
 SNAPSHOT_CHUNK_ROWS: Final = 512
 
 #: Snapshots for operators declare at most this version, so that etcd 3.5 and every later release can restore them.
@@ -29,9 +30,9 @@ _CLUSTER_VERSION: Final = b"clusterVersion"
 #: etcd writes this row at its first start, dualmode with the first change of a user or role. An etcd that receives a
 #: snapshot without it counts from 0 and stays one behind, so the other members drop the writes that it authorizes.
 _INITIAL_AUTH_REVISION: Final = (b"authRevision", (1).to_bytes(8, "big"))
-#: etcd 3.6 wants to be told how its database is written; there is no such row before.
+#: The first release whose database has the `storageVersion` row.
 _FIRST_WITH_STORAGE_VERSION: Final = (3, 6)
-#: The longest key of the bucket `key`: that of a deletion.
+#: The longest key in the bucket `key`, which is that of a tombstone.
 _REVISION_BYTES: Final = 18
 
 
@@ -42,18 +43,18 @@ def dump(
     pause: Callable[[], None] = lambda: None,
     readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE,
 ) -> None:
-    """Writes all buckets. `breathe` is called every few hundred rows.
+    """Write all buckets to `writer`, calling `pause` every few hundred rows.
 
-    `conf_state` is etcd's JSON of who votes, as of the applied index. `readable_by` is the release (major, minor) that
-    the result names at most; None leaves the cluster's version as it is, for members of the same cluster.
-    Raises `StorageError` when the view cannot be read or is of no store.
+    `conf_state` is etcd's JSON for the Raft configuration at the applied index. `readable_by` is the highest (major,
+    minor) version that the file may declare; None keeps the cluster version. Raises `StorageError` if the view is
+    unreadable, incomplete or has no state row.
     """
     for _ in Dump(view, conf_state, readable_by).write(writer):
         pause()
 
 
 class Dump:
-    """The same in steps, for whoever has other things to do between them."""
+    """An incremental `dump`, for callers that do other work between the steps."""
 
     def __init__(
         self, view: View, conf_state: bytes, readable_by: tuple[int, int] | None = OLDEST_RESTORING_RELEASE
@@ -70,15 +71,17 @@ class Dump:
         self._is_lowered = self._version != version
 
     def page_count(self, pause: Callable[[], None] = lambda: None) -> int:
-        """Pages that are enough for all of it, and not many more. The store counts its revisions; the small buckets are
-        written to nowhere for it."""
+        """Return a close upper bound on the pages that the file needs.
+
+        The size of the revisions is known from the store's counters. The small buckets are measured by a dry run.
+        """
         writer = Writer(_NullSink())
         for _ in self.write(writer, has_revisions=False):
             pause()
         return writer.page_count + max_pages(self._state.record_bytes, _REVISION_BYTES)
 
     def write(self, writer: Writer, has_revisions: bool = True) -> Iterator[None]:
-        """Writes some hundred rows at each step."""
+        """Write the file, yielding after every few hundred rows."""
         for name in rows.ETCD_BUCKETS:
             with writer.bucket(name) as bucket:
                 if name == b"key":
@@ -124,7 +127,7 @@ class Dump:
 
 
 class _NullSink:
-    """A file that keeps nothing."""
+    """A file that discards what is written to it."""
 
     def write(self, data: bytes, /) -> None: ...
 
@@ -132,7 +135,7 @@ class _NullSink:
 
 
 def meta_rows(state: rows.State, conf_state: bytes, cluster_version: bytes | None) -> Iterator[tuple[bytes, bytes]]:
-    """The items of `meta`, in order."""
+    """Yield the items of the bucket `meta` in key order."""
     yield b"confState", conf_state
     yield b"consistent_index", state.applied_index.to_bytes(8, "big")
     if state.compaction_finished >= 0:
@@ -159,6 +162,6 @@ def _lowered(version: bytes, readable_by: tuple[int, int] | None) -> bytes:
 
 
 def _release(version: bytes) -> tuple[int, int]:
-    """(major, minor) of a version's text; (0, 0) of one that is none."""
+    """Parse a version into (major, minor), or return (0, 0) if it is invalid."""
     parts = version.split(b".")
     return (int(parts[0]), int(parts[1])) if len(parts) > 1 and all(part.isdigit() for part in parts[:2]) else (0, 0)

@@ -1,7 +1,7 @@
-"""Does: bbolt files on the disk: mapped into memory, locked against a running etcd, their SHA-256 looked after.
+"""Open bbolt files on disk: map them into memory, lock them against a running etcd, and verify their SHA-256.
 
-`snapshot save` puts the SHA-256 of the database behind it. Pages are multiples of 512 bytes, so a file whose size is 32
-more than such a multiple has one.
+`snapshot save` appends the SHA-256 of the database. Page sizes are multiples of 512 bytes, so a file has a hash if its
+size is 32 bytes more than such a multiple.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _SECTOR_BYTES: Final = 512
 
 
 class MappedFile:
-    """An open file: its bytes as a map, and what they are read as."""
+    """A memory-mapped bbolt file and its reader."""
 
     def __init__(self, path: Path, data: mmap.mmap) -> None:
         self.path = path
@@ -35,7 +35,7 @@ class MappedFile:
         self.bbolt = BboltFile(data, size)
 
     def check_hash(self) -> None:
-        """Raises `StorageError` when there is no hash or it does not fit."""
+        """Raise `StorageError` if the file has no hash or the hash does not match."""
         if not self.has_hash:
             raise StorageError("snapshot missing hash but --skip-hash-check=false")
         digest = hashlib.sha256()
@@ -48,20 +48,20 @@ class MappedFile:
 
 
 def _numbers(data: bytes) -> str:
-    """As Go prints bytes."""
+    """Format bytes as Go does, to match etcdutl's message."""
     return f"[{' '.join(map(str, data))}]"
 
 
 def has_hash(size: int) -> bool:
-    """Whether a file of that size ends with a hash."""
+    """Return whether a snapshot of `size` bytes ends with a hash."""
     return size % _SECTOR_BYTES == HASH_BYTES
 
 
 @contextmanager
 def open_mapped(path: Path, lock: bool = False) -> Iterator[MappedFile]:
-    """Opens a file to read. `lock`: against etcd, which holds the file of a data dir while it runs.
+    """Map a bbolt file for reading. With `lock`, fail if a running etcd holds the file.
 
-    Raises `StorageError` for a file that is not there, cannot be read, is in use, or is no database.
+    Raises `StorageError` if the file is missing, unreadable, in use, or not a bbolt database.
     """
     try:
         file = path.open("rb")

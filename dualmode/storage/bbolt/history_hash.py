@@ -1,6 +1,6 @@
-"""Decides: the hash of the history in a file, equal to what HashKV says of the member that the file is from.
+"""Compute HashKV from a snapshot file, with the same result as on the member that produced it.
 
-`storage.mvcc.hashing` computes it on a store, and says what counts.
+`storage.mvcc.hashing` does the same for a store and describes which records count.
 """
 
 from __future__ import annotations
@@ -20,19 +20,22 @@ _PROGRESS_RECORDS: Final = 4096
 
 
 class HistoryHash(NamedTuple):
-    """Of one file."""
+    """The HashKV result for a snapshot file."""
 
     hash: int
     revision: int
-    compact_revision: int  #: -1: never compacted
+    compact_revision: int  # -1 if the store was never compacted.
 
 
 def hash_history(
     file: BboltFile, revision: int = 0, progress: Callable[[int], None] = lambda records: None
 ) -> HistoryHash:
-    """Of everything up to `revision` (0: the newest). Raises `StorageError`. `told` hears of its progress."""
+    """Hash the history up to `revision`, or all of it if that is 0. Raises `StorageError`.
+
+    `progress` is called periodically with the number of records read.
+    """
     compacted = _compacted(dict(file.items(b"meta")))
-    #: Key -> the name of its newest record at that revision, if it is there then.
+    #: For each key that exists at `revision`, the bucket key of its latest record.
     alive: dict[bytes, bytes] = {}
     newest = max(1, compacted)
     for count, (name, record) in enumerate(file.items(_BUCKET)):
@@ -62,6 +65,6 @@ def hash_history(
 
 
 def _compacted(meta: dict[bytes, bytes]) -> int:
-    """A compaction that was begun is finished when the member starts."""
+    """Return the compacted revision. A scheduled compaction counts, because a member completes it at start-up."""
     found = [meta[name] for name in (b"finishedCompactRev", b"scheduledCompactRev") if name in meta]
     return max((revision_of(name)[0] for name in found), default=-1)

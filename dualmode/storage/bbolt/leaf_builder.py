@@ -1,10 +1,10 @@
-"""Decides: how items that lie behind each other are cut into leaves, and the bytes of those.
+"""Split a sorted sequence of items into leaves, and encode them.
 
-A page for each leaf would leave a fifth of the file empty for records of a kilobyte, and small records would cost more
-to put into pages than to read. So a leaf takes as many pages as it needs to fill them well. bbolt reads such leaves as
-it reads those that it makes itself for large items; it splits one when it changes it.
+With one page per leaf, 1 KiB records would leave a fifth of the file empty, and small records would cost more to lay
+out than to read. A leaf therefore takes as many overflow pages as it needs to fill them well. bbolt reads such a leaf
+like the ones it creates for large items, and splits it on the first change.
 
-Much of a snapshot's time is spent here, so the loops are left to C.
+This code dominates the time of a snapshot, so its loops are built-in functions that run in C.
 """
 
 from __future__ import annotations
@@ -18,37 +18,37 @@ from typing import Final
 from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES
 
-#: bbolt's bound.
+#: bbolt's limit.
 MAX_VALUE_BYTES: Final = (1 << 31) - 2
-#: The `count` of a page is 16 bits wide, and bbolt keeps the last value for itself.
+#: A page's `count` has 16 bits, and bbolt reserves the highest value.
 _MAX_ELEMENTS: Final = 0xFFFE
-#: A leaf ends where no more than this part of its pages stays empty, so it has so many pages at most, or one item more.
+#: A leaf ends as soon as at most 1/64 of its pages is unused. That limits it to about 64 pages plus one item.
 _EMPTY_PART: Final = 64
 
 Item = tuple[bytes, bytes]
 
 
 def max_leaf_pages(items_bytes: int, page_size: int) -> int:
-    """Pages that are enough for the leaves of a tree, whose keys, values and elements have so many bytes."""
-    # Where a leaf has ended, each of its pages has so many bytes of items at least; the last leaf has any number.
+    """Return an upper bound on the leaf pages of a tree whose keys, values and elements total `items_bytes`."""
+    # Every page of a completed leaf holds at least this many item bytes. The last leaf can be arbitrarily empty.
     filled = page_size - page_size // _EMPTY_PART - HEADER_BYTES
     return items_bytes // filled + 2
 
 
 class Run:
-    """Items behind each other, and the leaves that are cut from them."""
+    """Consecutive items from which leaves are cut."""
 
     def __init__(self, items: list[Item]) -> None:
         self._items = items
         self._key_bytes = [len(key) for key, _ in items]
         self._value_bytes = [len(value) for _, value in items]
         assert max(self._value_bytes, default=0) <= MAX_VALUE_BYTES, "a value exceeds bbolt's size limit"
-        #: What the first 0, 1, 2 ... of them take, with their elements.
+        #: `ends[n]` is the size of the first n items, including their elements.
         sizes = map(add, map(add, self._key_bytes, self._value_bytes), repeat(ELEMENT_BYTES))
         self.ends = list(accumulate(sizes, initial=0))
 
     def end_of_leaf(self, begin: int, page_size: int) -> int:
-        """Behind the last item of the leaf that begins there; 0 while more items may belong to it."""
+        """Return the end index of the leaf that starts at `begin`, or 0 if more items could still join that leaf."""
         ends = self.ends
         first = ends[begin] - HEADER_BYTES
         size = page_size
@@ -62,12 +62,14 @@ class Run:
         return 0
 
     def parts(self, begin: int, end: int, buckets: set[bytes]) -> list[bytes]:
-        """Elements, then their keys and values: all of a leaf behind its header. `buckets` are the keys whose values
-        are buckets."""
+        """Encode a leaf without its header: the elements, then the keys and values.
+
+        `buckets` are the keys whose values are buckets.
+        """
         items = self._items[begin:end]
         count = end - begin
         flags = [pages.IS_BUCKET if key in buckets else 0 for key, _ in items] if buckets else repeat(0, count)
-        # From its element to its key: the elements from there on, and the keys and values before it.
+        # The offset from an element to its key spans the remaining elements and the preceding keys and values.
         first = ELEMENT_BYTES * count - self.ends[begin]
         offsets_from = range(first, first - 2 * ELEMENT_BYTES * count, -2 * ELEMENT_BYTES)
         offsets = map(add, self.ends[begin:end], offsets_from)

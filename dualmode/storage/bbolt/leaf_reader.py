@@ -1,7 +1,7 @@
-"""Decides: the items of a leaf page, which have to lie behind each other as bbolt writes them.
+"""Decode and validate a leaf page, whose items must be contiguous, as bbolt writes them.
 
-A snapshot has millions of them, so the loops are left to C. Only where something is wrong are they looked at one by
-one, to name what it is.
+A snapshot has millions of items, so the loops are built-in functions that run in C. Items are examined one by one only
+to describe an error.
 """
 
 from __future__ import annotations
@@ -18,30 +18,32 @@ from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES
 
 Data = bytes | mmap.mmap
-Element = tuple[int, bytes, int, int]  #: flags, key, where the value begins in the file, its size
+Element = tuple[int, bytes, int, int]  # Flags, key, file offset of the value, size of the value.
 
 
 class LeafLocation(NamedTuple):
-    """A leaf that nobody has looked into yet. It has one element at least."""
+    """The position of a non-empty leaf that has not been decoded yet."""
 
     page: int
     element_count: int
-    begin: int  #: of its elements, in the file
-    end: int  #: of the page
-    low: bytes  #: the least key that may be here
-    high: bytes | None  #: the least key that lies behind it; None: there is no bound
+    begin: int  # File offset of the first element.
+    end: int  # File offset of the end of the page.
+    low: bytes  # Inclusive lower bound of the keys.
+    high: bytes | None  # Exclusive upper bound of the keys, if any.
 
 
 class Leaf:
-    """What one holds, in the order of keys."""
+    """The items of a leaf, in key order."""
 
     __slots__ = ("_begin", "_bounds", "content", "flags", "keys")
 
     def __init__(self, begin: int, chunk: bytes, flags: tuple[int, ...], bounds: list[int]) -> None:
-        """`piece` are keys and values, which stand at `begin` in the file. A key reaches from one of the `bounds` to
-        the next, and its value from there to the one behind."""
+        """Wrap `chunk`, the keys and values stored at file offset `begin`.
+
+        `bounds` are the offsets in `chunk` at which keys and values alternately start, followed by the end.
+        """
         self._begin = begin
-        #: Each key and its value, one behind the other.
+        #: All keys and values, concatenated.
         self.content = chunk
         self._bounds = bounds
         self.flags = flags
@@ -49,41 +51,42 @@ class Leaf:
 
     @property
     def end(self) -> int:
-        """Where the last value ends in the file."""
+        """The file offset at which the last value ends."""
         return self._begin + self._bounds[-1]
 
     def values(self) -> list[bytes]:
-        """What the keys hold."""
+        """Return the values in key order."""
         chunk = self.content
         return [chunk[start:end] for start, end in zip(self._bounds[1::2], self._bounds[2::2], strict=True)]
 
     def items(self) -> Iterator[tuple[bytes, bytes]]:
-        """Keys with their values, but for those of buckets."""
+        """Return the (key, value) pairs, without nested buckets."""
         found = zip(self.keys, self.values(), strict=True)
         if not any(self.flags):
             return found
         return (item for item, flags in zip(found, self.flags, strict=True) if not flags)
 
     def value_offsets(self) -> tuple[Iterator[int], Iterator[int]]:
-        """Where in the file they begin, and where they end."""
+        """Return the start offsets and the end offsets of the values in the file."""
         begin = repeat(self._begin)
         return map(add, self._bounds[1::2], begin), map(add, self._bounds[2::2], begin)
 
     def elements(self) -> Iterator[Element]:
-        """All there is to say of each."""
+        """Yield the flags, key, value offset and value size of each item."""
         begin, bounds = self._begin, self._bounds
         for flags, key, start, end in zip(self.flags, self.keys, bounds[1::2], bounds[2::2], strict=True):
             yield flags, key, begin + start, end - start
 
 
 def read_leaf(data: Data, location: LeafLocation) -> Leaf:
-    """Raises `StorageError` for an element that has an invalid offset or size, and for keys out of order."""
+    """Decode a leaf. Raises `StorageError` if an element is invalid or the keys are out of order."""
     _, count, begin, end, low, high = location
     items = begin + count * ELEMENT_BYTES
     numbers = unpack(f"<{4 * count}I", data[begin:items])
     flags, offsets, key_sizes = numbers[::4], numbers[1::4], numbers[2::4]
     bounds = list(accumulate(chain.from_iterable(zip(key_sizes, numbers[3::4], strict=True)), initial=0))
-    starts = list(map(add, offsets, range(begin - items, 0, ELEMENT_BYTES)))  # as the elements say
+    # The item offsets that the elements declare.
+    starts = list(map(add, offsets, range(begin - items, 0, ELEMENT_BYTES)))
     if starts != bounds[:-1:2] or items + bounds[-1] > end or not all(key_sizes) or max(flags) > pages.IS_BUCKET:
         raise _misplaced(data, location)
     leaf = Leaf(items, data[items : items + bounds[-1]], flags, bounds)
@@ -94,7 +97,7 @@ def read_leaf(data: Data, location: LeafLocation) -> Leaf:
 
 
 def _misplaced(data: Data, location: LeafLocation) -> StorageError:
-    """What is wrong with the first element that is not as it should be."""
+    """Return an error that describes the first invalid element."""
     page, count, begin, end, _, _ = location
     expected = begin + count * ELEMENT_BYTES
     number = 0
@@ -110,9 +113,9 @@ def _misplaced(data: Data, location: LeafLocation) -> StorageError:
 
 
 def _out_of_order(keys: list[bytes], location: LeafLocation) -> StorageError:
-    """Which key is the first that does not belong where it stands."""
+    """Return an error that names the first key that is out of order."""
     _, _, _, _, low, high = location
-    number, last = 0, b""  # no key is empty
+    number, last = 0, b""  # Keys are never empty.
     for key in keys:
         if key <= last or key < low or (high is not None and key >= high):
             break

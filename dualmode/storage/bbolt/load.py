@@ -1,7 +1,7 @@
-"""Does: fills an empty store of ours from etcd's buckets.
+"""Fill an empty store from etcd's buckets.
 
-Bucket `key` becomes table files (`record_tables.py`). Which keys hang on which lease is not in the file: as etcd does
-at its start, it is taken from the newest records of the keys once all are there.
+The bucket `key` is converted into table files (`record_tables.py`). The file does not list the keys of each lease, so
+they are derived from each key's latest record, as etcd does at start-up.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from dualmode.storage.bbolt.summary import revision_of
 from dualmode.storage.leases import decode_lease
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 
-#: Rows of a restored store that are written as one batch.
+#: The size of one write batch during a restore.
 RESTORE_BATCH_BYTES: Final = 4 * 1024 * 1024
 
-#: Buckets whose items are rows of ours under the same names. Who the members are is the caller's to say.
+#: Buckets that are copied unchanged. The caller writes the membership and the bucket `cluster`.
 COPIED_BUCKETS: Final = (b"alarm", b"auth", b"authRoles", b"authUsers", b"lease")
 
 
 @dataclass(slots=True)
 class EtcdMeta:
-    """Bucket `meta`, as far as a store needs it."""
+    """The items of the bucket `meta` that a store needs."""
 
     consistent_index: int = 0
     term: int = 0
@@ -37,7 +37,7 @@ class EtcdMeta:
 
     @classmethod
     def read(cls, file: BboltFile) -> EtcdMeta:
-        """Raises `StorageError` for items that are not as long as etcd makes them."""
+        """Read the bucket `meta` of `file`. Raises `StorageError` if an item has the wrong length."""
         meta = cls()
         for key, value in file.items(b"meta"):
             if key == b"confState":
@@ -59,15 +59,15 @@ class EtcdMeta:
 
 @dataclass(slots=True)
 class Loaded:
-    """What was loaded."""
+    """The result of `load`."""
 
     state: rows.State
     meta: EtcdMeta
     records: int = 0
-    lost_leases: set[int] = field(default_factory=set)  #: named by keys, and not there
+    lost_leases: set[int] = field(default_factory=set)  # Leases that keys refer to but that do not exist.
 
     def write_state(self, backend: Backend, applied_index: int, applied_term: int) -> None:
-        """Writes the state that belongs to the rows: until then they are no store (`Store` refuses them)."""
+        """Write the state row, without which `Store` refuses to open the loaded rows."""
         self.state.applied_index = applied_index
         self.state.applied_term = applied_term
         batch = backend.new_batch()
@@ -78,11 +78,11 @@ class Loaded:
 def load(
     file: BboltFile, backend: Backend, records: Iterable[RunTables] | None = None, bump_revision: int = 0
 ) -> Loaded:
-    """Writes all rows but the state, which is the caller's to write, last. `records` is bucket `key`, for who has it
-    written already.
+    """Write all rows except the state row, which the caller writes last with `Loaded.write_state`.
 
-    `bump_revision` raises the newest revision by so much and marks everything up to there as compacted, so that no
-    client goes on where it was before the restore. Raises `StorageError` for records that etcd could not have written.
+    `records` is the bucket `key`, if it has already been converted. `bump_revision` increases the latest revision and
+    marks it as compacted, so that no client resumes from a revision before the restore. Raises `StorageError` for
+    records that etcd could not have written.
     """
     meta = EtcdMeta.read(file)
     state = rows.State()
@@ -115,7 +115,7 @@ def load(
 
 
 def _mark_revision(writer: _BatchWriter, state: rows.State, main: int) -> None:
-    """Puts a record without key and value at this revision, as etcdutl does."""
+    """Write a record with an empty key and value at revision `main`, as etcdutl does."""
     row = rows.revision_row(main, 0)
     writer.put(row, b"")
     writer.put(rows.history_row(b"", main, 0), b"")
@@ -124,7 +124,7 @@ def _mark_revision(writer: _BatchWriter, state: rows.State, main: int) -> None:
 
 
 def _set_compaction(state: rows.State, meta: EtcdMeta, compacted: int) -> None:
-    """A compaction that etcd had scheduled and not finished goes on behind the last one that it finished."""
+    """Set the compaction state so that an unfinished compaction resumes after the last finished one."""
     state.compacted = compacted
     finished = min(meta.finished_compaction, compacted)
     if finished >= 0:
@@ -137,7 +137,7 @@ def _lease_ids(items: Iterable[tuple[bytes, bytes]]) -> set[int]:
 
 
 def _attach(backend: Backend, writer: _BatchWriter, leases: set[int]) -> set[int]:
-    """Hangs the keys on their leases; gives the leases that keys name and that are not there."""
+    """Attach the keys to their leases, and return the leases that keys refer to but that do not exist."""
     lost: set[int] = set()
     for row, head in backend.scan(rows.HEAD, rows.HEAD_END):
         lease = keyvalue.lease_of(large_records.record_of(backend, head))
@@ -150,26 +150,26 @@ def _attach(backend: Backend, writer: _BatchWriter, leases: set[int]) -> set[int
 
 
 class _BatchWriter:
-    """Gathers other rows into batches of a bounded size."""
+    """A writer that groups rows into batches of bounded size."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self._batch = self._backend.new_batch()
 
     def put(self, key: bytes, value: bytes) -> None:
-        """One row."""
+        """Add a row, and write the batch if it is full."""
         self._batch.put(key, value)
         if self._batch.size_in_bytes() >= RESTORE_BATCH_BYTES:
             self.flush()
 
     def delete_all(self, keys: list[bytes]) -> None:
-        """These rows go, before anything else happens."""
+        """Delete the rows `keys` and write the batch immediately."""
         for key in keys:
             self._batch.delete(key)
         if keys:
             self.flush()
 
     def flush(self) -> None:
-        """Writes what there is."""
+        """Write the pending rows."""
         self._backend.write(self._batch)
         self._batch = self._backend.new_batch()

@@ -1,16 +1,16 @@
-"""Decides: the layout of a bbolt file: pages, their elements, and the two meta pages.
+"""The layout of a bbolt file: pages, their elements, and the two meta pages.
 
-    file    = page*                               every page `page_size` bytes, the number of a page is its place
+    file    = page*                               each `page_size` bytes; a page's ID is its position
     page    = id u64, flags u16, count u16, overflow u32, body       little-endian; `overflow` more pages belong to it
     meta    = magic, version, page size, flags (u32 each), root page, root sequence, freelist page, high water,
-              transaction id (u64 each), FNV-1a of all that             pages 0 and 1
-    leaf    = element*, then keys and values      element: flags, offset of the key from here, key size, value size
-    branch  = element*, then keys                 element: offset of the key from here, key size, page u64
+              transaction ID (u64 each), FNV-1a of these fields        pages 0 and 1
+    leaf    = element*, then keys and values      element: flags, relative key offset, key size, value size
+    branch  = element*, then keys                 element: relative key offset, key size, page u64
     bucket  = root page u64, sequence u64         a leaf value with flag 1; root 0: a small leaf page follows inline
 
-A bucket is a tree of its own, and the top level is one too. Pages are written anew by every transaction, which ends
-with the meta page whose turn it is (transaction id modulo 2): the valid one with the higher id says where the tree is.
-Facts: the public sources of go.etcd.io/bbolt (page.go, meta.go, node.go).
+The top level and each bucket are B+ trees. A transaction writes new copies of the pages it changes and then the meta
+page numbered transaction ID modulo 2. The valid meta page with the higher transaction ID is current. The layout follows
+the sources of go.etcd.io/bbolt (page.go, meta.go, node.go).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from dualmode.errors import StorageError
 
 MAGIC: Final = 0xED0CDAED
 VERSION: Final = 2
-#: As the freelist page of a file that keeps none (etcd's do not): what no tree reaches is free.
+#: The freelist page ID of a file without a freelist, such as etcd's. Unreachable pages are then free.
 NO_FREELIST: Final = (1 << 64) - 1
 
 BRANCH: Final = 0x01
@@ -31,7 +31,7 @@ LEAF: Final = 0x02
 META: Final = 0x04
 FREELIST: Final = 0x10
 
-#: In the flags of a leaf element: the value is a bucket.
+#: The flag of a leaf element whose value is a bucket.
 IS_BUCKET: Final = 0x01
 
 PAGE_HEADER: Final = struct.Struct("<QHHI")
@@ -43,22 +43,22 @@ CHECKSUM: Final = struct.Struct("<Q")
 HEADER_BYTES: Final = PAGE_HEADER.size
 ELEMENT_BYTES: Final = 16
 
-#: bbolt takes the system's; these are the ones that systems have, and the smallest that holds a meta page comfortably.
+#: bbolt uses the operating system's page size. These cover all systems, from 512 bytes to 64 KiB.
 PAGE_SIZES: Final = tuple(1 << power for power in range(9, 17))
 
 
 @dataclass(frozen=True, slots=True)
 class Meta:
-    """What a meta page says."""
+    """The contents of a meta page."""
 
     page_size: int
     root: int
     freelist: int
-    high_water: int  #: number of pages in use: all ids are below
+    high_water: int  # The number of pages in use; all page IDs are lower.
     transaction: int
 
     def encode(self, page: int) -> bytes:
-        """The whole meta page, header included, filled up with zeros."""
+        """Encode the meta page with the ID `page`, including its header and padding."""
         body = META_BODY.pack(
             MAGIC, VERSION, self.page_size, 0, self.root, 0, self.freelist, self.high_water, self.transaction
         )
@@ -67,7 +67,7 @@ class Meta:
 
 
 def decode_meta(page: bytes, number: int) -> Meta:
-    """Reads a meta page (its first 80 bytes suffice). Raises `StorageError` naming the page and what is wrong."""
+    """Decode a meta page from at least its first 80 bytes. Raises `StorageError` if it is invalid."""
     if len(page) < HEADER_BYTES + META_BODY.size + CHECKSUM.size:
         raise StorageError(f"page {number}: the file ends inside the meta page")
     body = page[HEADER_BYTES : HEADER_BYTES + META_BODY.size]
@@ -85,7 +85,7 @@ def decode_meta(page: bytes, number: int) -> Meta:
 
 
 def fnv1a(data: bytes) -> int:
-    """The 64-bit FNV-1a hash."""
+    """Return the 64-bit FNV-1a hash of `data`."""
     value = 0xCBF29CE484222325
     for byte in data:
         value = (value ^ byte) * 0x100000001B3 & 0xFFFFFFFFFFFFFFFF

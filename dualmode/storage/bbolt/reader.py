@@ -1,11 +1,10 @@
-"""Decides: what a bbolt file holds, read from its bytes with nothing taken on faith.
+"""Read the buckets of an untrusted bbolt file.
 
-A file may come from anybody, so before a byte is used: page numbers lie within the file, a page says of itself the
-number it was asked for, elements lie within their page one behind the other (as bbolt writes them), keys ascend and lie
-within what the branch above promises, no page is met twice in one walk, and depth is bounded. Whatever is not so raises
-`StorageError` with the page's number, and no walk takes longer than the file is long.
+Everything is validated before use: page IDs are within the file and match the page headers, elements are contiguous and
+within their page, keys ascend within the bounds set by the parent branch, no traversal visits a page twice, and depth
+is limited. A violation raises `StorageError` with the page ID, and no traversal takes more than linear time.
 
-`data` is bytes, or a memory map: pages are looked at where they are, keys and values are copied out.
+The file is given as bytes or as a memory map. Pages are read in place; keys and values are copied.
 """
 
 from __future__ import annotations
@@ -18,15 +17,15 @@ from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.leaf_reader import Data, Element, LeafLocation, read_leaf
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES, Meta
 
-#: Branches above a leaf of a bbolt tree: with two children each that is more leaves than there can be pages.
+#: The maximum depth of a tree. With two children per branch, it allows more leaves than a file can have pages.
 BBOLT_TREE_DEPTH: Final = 64
 
 
 class BboltFile:
-    """One file. Raises `StorageError` when there is no valid meta page or the file is shorter than it says."""
+    """A bbolt database. Creating one raises `StorageError` if it has no valid meta page or is truncated."""
 
     def __init__(self, data: Data, size: int | None = None) -> None:
-        """`size` in bytes when something stands behind the database (the hash of a snapshot)."""
+        """Read the meta pages. `size` is the database's length in bytes if other data, such as a hash, follows it."""
         self.data = data
         self.size = len(data) if size is None else size
         self.meta = find_meta(data[: min(self.size, _META_SEARCH_BYTES)])
@@ -38,22 +37,24 @@ class BboltFile:
             )
 
     def buckets(self) -> list[bytes]:
-        """Names of the buckets of the top level, in order."""
+        """Return the names of the top-level buckets in order."""
         return [key for flags, key, _, _ in self._elements(self.leaves(self.meta.root)) if flags & pages.IS_BUCKET]
 
     def items(self, *path: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """The (key, value) pairs of a bucket, found through the buckets it lies in, in key order; buckets in it are
-        left out, a bucket that is not there has no items. Read as they are asked for."""
+        """Lazily yield the (key, value) pairs of the bucket at `path` in key order.
+
+        Nested buckets are skipped. A missing bucket has no items.
+        """
         for location in self.leaf_locations(*path):
             yield from read_leaf(self.data, location).items()
 
     def leaf_locations(self, *path: bytes) -> Iterator[LeafLocation]:
-        """Where the leaves of that bucket are, in key order: `read_leaf` reads them."""
+        """Return the locations of the leaves of the bucket at `path` in key order, for `read_leaf`."""
         location = self.find_bucket(path)
         return iter(()) if location is None else self.bucket_leaves(*location)
 
     def find_bucket(self, path: tuple[bytes, ...]) -> tuple[int, int] | None:
-        """Where the value of that bucket stands (start, size), None when there is none."""
+        """Return the (offset, size) of the value of the bucket at `path`, or None if it does not exist."""
         walk = self._elements(self.leaves(self.meta.root))
         location: tuple[int, int] | None = None
         for name in path:
@@ -66,11 +67,14 @@ class BboltFile:
         return location
 
     def walk_bucket(self, start: int, length: int) -> Iterator[Element]:
-        """The elements of the bucket whose value is there."""
+        """Return the elements of the bucket whose value is at offset `start`."""
         return self._elements(self.bucket_leaves(start, length))
 
     def bucket_leaves(self, start: int, length: int, seen: bytearray | None = None) -> Iterator[LeafLocation]:
-        """The leaves of that bucket, in key order. `seen` marks pages that were met (one byte each)."""
+        """Return the leaves of the bucket whose value is at offset `start`, in key order.
+
+        `seen` has one byte per page and records the pages visited.
+        """
         root, inline = self.bucket_root(start, length)
         return self.leaves(root, seen) if inline is None else self._inline_leaf(inline, start + length)
 
@@ -79,7 +83,7 @@ class BboltFile:
             yield from read_leaf(self.data, location).elements()
 
     def bucket_root(self, start: int, length: int) -> tuple[int, int | None]:
-        """(root page, None), or (0, where the inline page begins)."""
+        """Return (root page, None) for a bucket value, or (0, offset of its page) if the bucket is inline."""
         page = start // self.meta.page_size
         if length < pages.BUCKET_HEADER.size:
             raise StorageError(f"page {page}: a bucket of only {length} bytes")
@@ -91,10 +95,10 @@ class BboltFile:
         return 0, start + pages.BUCKET_HEADER.size
 
     def leaves(self, root: int, seen: bytearray | None = None) -> Iterator[LeafLocation]:
-        """The leaves below that page, likewise."""
+        """Yield the leaves of the tree at page `root` in key order, recording visited pages in `seen`."""
         if seen is None:
             seen = bytearray(self.meta.high_water)
-        # A stack of what is still to be visited: page, and the keys its own must lie between.
+        # The pages still to visit: page ID, depth, and the lower and upper bounds of its keys.
         waiting: list[tuple[int, int, bytes, bytes | None]] = [(root, 0, b"", None)]
         while waiting:
             page, depth, low, high = waiting.pop()
@@ -117,7 +121,7 @@ class BboltFile:
                 raise StorageError(f"page {page}: flags {flags:#x} where a branch or leaf was expected")
 
     def open_page(self, page: int, seen: bytearray) -> tuple[int, int, int, int]:
-        """(flags, count, where its elements begin, where it ends) of a page; marks it and its overflow as met."""
+        """Validate a page and mark it and its overflow as seen. Return (flags, count, offset of elements, end)."""
         page_size, high_water = self.meta.page_size, self.meta.high_water
         if not 2 <= page < high_water:
             raise StorageError(f"page {page}: out of bounds, the file has {high_water} pages")
@@ -171,14 +175,14 @@ class BboltFile:
         return children
 
 
-#: Meta page 1 stands behind page 0, wherever the page size puts it.
+#: Enough to include meta page 1 at the largest page size.
 _META_SEARCH_BYTES = pages.PAGE_SIZES[-1] + 128
 
 
 def find_meta(head: bytes) -> Meta:
-    """The meta page in force, from the beginning of a file: of the valid ones that with the higher transaction id.
+    """Return the valid meta page with the higher transaction ID, given the first bytes of a file.
 
-    When page 0 is damaged nobody knows where page 1 begins, so it is looked for at every page size.
+    If page 0 is damaged the page size is unknown, so page 1 is searched for at every page size.
     """
     found: list[Meta] = []
     problem: StorageError | None = None

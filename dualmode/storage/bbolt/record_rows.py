@@ -1,6 +1,4 @@
-"""Decides: what etcd's records come to in our store: the record itself, its place in the history of its key, and the
-head row of the key, as long as nothing newer comes.
-"""
+"""Convert etcd's records into the store's rows: revision rows, history rows, and a head row for each live key."""
 
 from __future__ import annotations
 
@@ -17,34 +15,39 @@ from dualmode.storage.mvcc import keyvalue, large_records, rows
 
 Row = tuple[bytes, bytes]
 
-#: In place of a record's number: the key was deleted.
+#: Used instead of a record number for a key that was deleted.
 _DELETED: Final = -1
 
 
 class RecordRows:
-    """Of a run of records, read leaf by leaf from the file `data`. Their own rows are in order as they come. The others
-    are kept, to be put in order once all are known: some 300 bytes for a record, whatever its size."""
+    """The rows for one run of records, read leaf by leaf from the file `data`.
+
+    Revision rows are already sorted. The other rows are collected and sorted at the end, which takes about 300 bytes of
+    memory per record, regardless of its size.
+    """
 
     def __init__(self, data: Data) -> None:
         self._data = data
         self._history: list[bytes] = []
-        #: Those among them that are of deletions.
+        #: The history rows that are tombstones.
         self._deletions: set[bytes] = set()
-        #: By number: where each record begins and ends in the file. By key: the number of its newest record.
+        #: The file offsets of each record by record number, and the number of each key's latest record.
         self._begins, self._ends = array("Q"), array("Q")
         self._heads: dict[bytes, int] = {}
-        #: Of large records, by number.
+        #: The bucket keys of large records, by record number.
         self._names: dict[int, bytes] = {}
         self.record_count = 0
-        #: As `rows.State` has it.
+        #: Counted like `rows.State.record_bytes`.
         self.record_bytes = 0
         #: The main revision of the last record.
         self.newest = 0
         self.has_leases = False
 
     def take(self, location: LeafLocation) -> Iterator[Row]:
-        """The rows of the records in this leaf of bucket `key`. Raises `StorageError` for one that etcd could not have
-        written."""
+        """Add a leaf of the bucket `key` and return its revision rows.
+
+        Raises `StorageError` for a record that etcd could not have written.
+        """
         leaf = read_leaf(self._data, location)
         names, records = leaf.keys, leaf.values()
         begins, ends = leaf.value_offsets()
@@ -69,7 +72,7 @@ class RecordRows:
                 heads[key] = _DELETED
                 continue
             if not key:
-                continue  # it marks where `--bump-revision` of an earlier restore has led: nothing can be read of it
+                continue  # The marker of an earlier restore with --bump-revision, which has no readable key.
             if name[:8] != main:
                 main = name[:8]
                 revision = varint(int.from_bytes(main, "big"))
@@ -83,14 +86,14 @@ class RecordRows:
         self.record_count += len(names)
 
     def history(self) -> Iterator[Row]:
-        """The history rows, in order."""
+        """Yield the history rows in order."""
         self._history.sort()
         deletions = self._deletions
         for row in self._history:
             yield row, rows.TOMBSTONE_MARK if row in deletions else b""
 
     def heads(self) -> Iterator[Row]:
-        """The head rows of the keys that are there, in order."""
+        """Yield the head rows of the live keys in order."""
         data, heads, begins, ends = self._data, self._heads, self._begins, self._ends
         for key in sorted(heads):
             number = heads[key]
@@ -103,7 +106,7 @@ class RecordRows:
             yield rows.HEAD + key, head
 
     def gone(self) -> list[bytes]:
-        """The head rows of keys that were deleted: the store may have some from before."""
+        """Return the head row keys of the deleted keys, which an earlier run may have written."""
         return [rows.HEAD + key for key, number in self._heads.items() if number == _DELETED]
 
 

@@ -1,7 +1,7 @@
-"""Does: writes what etcd's records come to in our store as table files, a run of records at a time.
+"""Convert etcd's records into RocksDB table files, one run of records at a time.
 
-Runs do not need each other, so several can be written at once, each by a process of its own: it is Python's work. The
-store takes them in their order.
+The conversion is CPU-bound Python code and runs are independent, so several processes can convert them in parallel. The
+store ingests the runs in order.
 """
 
 from __future__ import annotations
@@ -24,31 +24,31 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.record_rows import RecordRows
 from dualmode.storage.table_files import TableFiles
 
-#: Records of one run. Each takes some 300 bytes of memory until it ends, and every run is more to merge.
+#: Records per run. Each needs about 300 bytes of memory until the run ends, and each run adds merge work.
 RESTORE_RUN_RECORDS: Final = 128 * 1024
-#: The same where nobody else needs the memory.
+#: Records per run in offline commands, which do not share memory with a running member.
 RESTORE_LONG_RUN_RECORDS: Final = 512 * 1024
-#: Processes at most, since more would wait for the disk; and records that are worth one.
+#: The maximum number of processes, beyond which the disk is the limit, and the fewest records that justify one.
 RESTORE_PROCESSES: Final = 4
 RESTORE_PROCESS_RECORDS: Final = 32 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class RunTables:
-    """What a run of records has become."""
+    """The table files and counters of one converted run."""
 
     records: list[Path]
     others: list[Path]
-    #: Head rows that the store may have from earlier runs, and that are to go.
+    #: Head rows from earlier runs that must be deleted.
     gone: list[bytes]
     record_count: int
     record_bytes: int
-    newest: int  #: the main revision of the last record
+    newest: int  # The main revision of the last record.
     has_leases: bool
 
 
 def write_runs(file: BboltFile, directory: Path, max_records: int = RESTORE_RUN_RECORDS) -> Iterator[RunTables]:
-    """One run after the other, each when it is asked for. Raises `StorageError`."""
+    """Lazily convert one run after another into table files in `directory`. Raises `StorageError`."""
     for number, locations in enumerate(_runs(file, max_records)):
         yield _write_run(file.data, locations, directory, number)
 
@@ -59,8 +59,11 @@ def write_in_parallel(
     progress: Callable[[int], None] = lambda records: None,
     records_for_process: int = RESTORE_PROCESS_RECORDS,
 ) -> list[RunTables]:
-    """All runs, by several processes where there are so many records for each. They are forked, so no thread may be at
-    work in this one. `told` hears how many records are done. Raises `StorageError`."""
+    """Convert all runs, in several processes if each would get at least `records_for_process` records.
+
+    The processes are forked, so the caller must have no running threads. `progress` is called with the number of
+    records converted. Raises `StorageError`.
+    """
     record_count = sum(location.element_count for location in mapped.bbolt.leaf_locations(b"key"))
     processes = min(platform.usable_cpu_count(), RESTORE_PROCESSES, record_count // records_for_process)
     if processes < 2:
@@ -79,7 +82,7 @@ def _collect(runs: Iterator[RunTables], progress: Callable[[int], None]) -> list
     done: list[RunTables] = []
     for run in runs:
         done.append(run)
-        if len(done) > 1:  # a single run is over when it could be told of
+        if len(done) > 1:  # Progress is pointless for a single run.
             progress(sum(run.record_count for run in done))
     return done
 
@@ -87,7 +90,7 @@ def _collect(runs: Iterator[RunTables], progress: Callable[[int], None]) -> list
 def _in_order(
     pool: Executor, processes: int, path: Path, directory: Path, runs: Iterator[list[LeafLocation]]
 ) -> Iterator[RunTables]:
-    """Each process has a run, and one more waits."""
+    """Yield the converted runs in order, with one run per process in flight and one more queued."""
     pending: deque[Future[RunTables]] = deque()
     for number, locations in enumerate(runs):
         pending.append(pool.submit(_write_run_of, path, locations, directory, number))
@@ -98,7 +101,7 @@ def _in_order(
 
 
 def _ignore_interrupts() -> None:
-    """They reach all processes of a terminal; the one that was asked to restore ends the others."""
+    """Ignore Ctrl-C in a worker. It reaches the whole process group, and the parent stops the workers."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
 
 

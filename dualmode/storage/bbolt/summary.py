@@ -1,7 +1,7 @@
-"""Decides: what `snapshot status` tells of a file: a hash of everything in it, the newest revision, counts and sizes.
+"""Compute what `snapshot status` prints: a hash of the whole file, the latest revision, and counts and sizes.
 
-The hash is etcd's: CRC-32C over the name of every bucket, then its keys and values in order. etcd 3.5 counts the items
-of all buckets as keys, 3.7 the keys that are there.
+The hash is etcd's: CRC-32C over each bucket's name, keys and values in order. etcd 3.5 reports the items of all buckets
+as keys, and etcd 3.7 reports the live keys.
 """
 
 from __future__ import annotations
@@ -18,30 +18,32 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.mvcc import keyvalue, rows
 
 _REVISION_BYTES: Final = 17
-#: The keys of puts, one behind the other.
+#: Matches the concatenated bucket keys of puts.
 _PUTS: Final = re.compile(rb"(?s:[\0-\x7f].{7}_[\0-\x7f].{7})+")
 _PROGRESS_ITEMS: Final = 4096
 
 
 class Summary(NamedTuple):
-    """One file."""
+    """The status of a snapshot file."""
 
     hash: int
     revision: int
     #: Items of all buckets.
     total_keys: int
     total_bytes: int
-    #: Keys that are there, if they were counted.
+    #: Live keys, if they were counted.
     live_keys: int = 0
-    #: Of the storage; empty before etcd 3.6.
+    #: The storage version; empty before etcd 3.6.
     version: str = ""
 
 
 def summarise(
     file: BboltFile, progress: Callable[[int], None] = lambda items: None, counts_live_keys: bool = False
 ) -> Summary:
-    """Reads the whole file. Raises `StorageError`. `told` hears now and then how many items were read. It remembers
-    all keys that are there, if it is to count them."""
+    """Read the whole file and return its status. Raises `StorageError`.
+
+    `progress` is called periodically with the number of items read. Counting live keys holds all of them in memory.
+    """
     crc = revision = count = 0
     alive: set[bytes] = set()
     version = b""
@@ -68,8 +70,10 @@ def summarise(
 
 
 def newest_revision(keys: list[bytes]) -> int:
-    """The main revision of the last of these keys of bucket `key`, which come in order. Raises `StorageError` for one
-    that is none."""
+    """Return the main revision of the last of the sorted `keys` of the bucket `key`.
+
+    Raises `StorageError` if any of them is not a revision.
+    """
     if not are_puts(keys):
         for key in keys:
             revision_of(key)
@@ -77,12 +81,12 @@ def newest_revision(keys: list[bytes]) -> int:
 
 
 def are_puts(keys: list[bytes]) -> bool:
-    """Whether all of them are revisions of puts: with one look, since there may be millions."""
+    """Return whether all `keys` are revisions of puts. One regular expression match is faster than a loop."""
     return set(map(len, keys)) == {_REVISION_BYTES} and _PUTS.fullmatch(b"".join(keys)) is not None
 
 
 def revision_of(key: bytes) -> tuple[int, int, bool]:
-    """(main, sub, is deletion) of a key of bucket `key`. Raises `StorageError` for one that is none."""
+    """Parse a key of the bucket `key` into (main, sub, is tombstone). Raises `StorageError` if it is invalid."""
     is_deletion = len(key) == _REVISION_BYTES + 1
     if key[8:9] != b"_" or not (len(key) == _REVISION_BYTES or (is_deletion and key[17:] == rows.TOMBSTONE_MARK)):
         raise StorageError(f"bucket key: {key.hex()} is not a valid revision")

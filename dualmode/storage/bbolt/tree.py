@@ -1,7 +1,7 @@
-"""Decides: the trees of buckets, built from the leaves up out of items that come in key order.
+"""Build the B+ tree of a bucket bottom-up from sorted items.
 
-Items gather until a leaf of them fills its pages well; it goes out as the next page, and its first key with its page
-number goes to the branch above, which does the same. So memory holds one page for each level.
+Items accumulate until they fill a leaf, which is then written. Its first key and page ID are added to the branch above,
+which is written in the same way. Memory use is one page per level.
 """
 
 from __future__ import annotations
@@ -15,44 +15,47 @@ from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.leaf_builder import Item, Run, max_leaf_pages
 from dualmode.storage.bbolt.pages import ELEMENT_BYTES, HEADER_BYTES
 
-#: bbolt's bound.
+#: bbolt's limit.
 MAX_KEY_BYTES: Final = 32_768
-#: A branch with one child makes bbolt panic when that child runs empty, so a full branch keeps this many back.
+#: bbolt panics when the only child of a branch becomes empty, so a full branch leaves extra children for the next.
 _KEPT_BACK: Final = 1
 _MIN_CHILDREN: Final = 2
-#: Of branches, in a file of less than 2 ** 64 bytes.
+#: The most branch levels that a file below 2**64 bytes can have.
 _MAX_LEVELS: Final = 10
 
 
 def max_tree_pages(items_bytes: int, key_bytes: int, page_size: int) -> int:
-    """Pages that are enough for a tree. `items_bytes` is the sum of its keys, values and elements; `key_bytes` is the
-    longest key, a short one."""
+    """Return an upper bound on the pages of a tree.
+
+    `items_bytes` is the total size of its keys, values and elements. `key_bytes` is the longest key, which must be much
+    shorter than a page.
+    """
     leaves = max_leaf_pages(items_bytes, page_size)
-    # A full branch keeps some children back, and has branches above it.
+    # Allow for the children that a full branch leaves for the next one, and for the higher levels.
     children = (page_size - HEADER_BYTES) // (ELEMENT_BYTES + key_bytes) - _KEPT_BACK - _MIN_CHILDREN - 1
     return leaves + leaves // (children - 1) + _MAX_LEVELS
 
 
 class PageWriter(Protocol):
-    """Where the pages go."""
+    """The destination of a tree's pages."""
 
     page_size: int
 
     def write_page(self, flags: int, count: int, parts: Sequence[bytes], parts_bytes: int) -> int:
-        """Writes the next page, with as many more as it needs, and gives its number."""
+        """Write the next page, with overflow pages as needed, and return its ID."""
 
     def skip_to(self, page: int) -> None:
-        """Leaves the pages before this one free."""
+        """Leave all unwritten pages before `page` free."""
 
 
 class BucketWriter:
-    """One bucket; a context manager that ends it. Keys, those of buckets within it too, come in ascending order."""
+    """A writer for one bucket, and a context manager that ends it. Keys and nested buckets must come in key order."""
 
     def __init__(self, writer: PageWriter, parent: BucketWriter | None, name: bytes) -> None:
         self._writer = writer
         self._parent = parent
         self._name = name
-        #: What is in no leaf yet; never empty again after the first.
+        #: The items that are not in a leaf yet. Never empty once an item has been added.
         self._items: list[Item] = []
         self._branches: list[_Branch] = []
         self._last_key = b""
@@ -60,11 +63,11 @@ class BucketWriter:
         self._is_ended = False
 
     def put(self, key: bytes, value: bytes) -> None:
-        """Adds an item."""
+        """Add an item."""
         self.put_all([(key, value)])
 
     def put_all(self, items: Sequence[Item]) -> None:
-        """Adds items. Much of a snapshot's time is spent here and in `Run`, so the loops are left to C."""
+        """Add sorted items. This is a hot path, so the loops are built-in functions that run in C."""
         if not items:
             return
         keys = [key for key, _ in items]
@@ -81,11 +84,11 @@ class BucketWriter:
         del self._items[:begin]
 
     def bucket(self, name: bytes) -> BucketWriter:
-        """Begins a bucket within this one, which must end before anything else is added here."""
+        """Start a nested bucket, which must be ended before anything else is added to this one."""
         return BucketWriter(self._writer, self, name)
 
     def end(self) -> None:
-        """Ends the bucket."""
+        """Write the rest of the bucket and add it to its parent."""
         assert not self._is_ended, "the bucket was already ended"
         self._is_ended = True
         parent = self._parent
@@ -94,7 +97,7 @@ class BucketWriter:
         parent.put(self._name, self._value())
 
     def root_page(self, location: int | None = None) -> int:
-        """Writes what is left and gives the page that the tree hangs on. `place` is where that has to be."""
+        """Write the remaining pages and return the root's ID, which is `location` if that is given."""
         run = Run(self._items)
         if self._branches:
             self._push(0, self._items[0][0], self._write_leaf(run, 0, len(self._items)))
@@ -117,8 +120,10 @@ class BucketWriter:
             self.end()
 
     def _value(self) -> bytes:
-        """The bucket as a leaf value. A small one goes whole into it, by bbolt's rule: one leaf without buckets that
-        takes at most a quarter of a page."""
+        """Return the bucket's value in its parent.
+
+        As in bbolt, a bucket is stored inline if it is one leaf of at most a quarter page and has no nested buckets.
+        """
         run = Run(self._items)
         is_small = HEADER_BYTES + run.ends[-1] <= self._writer.page_size // 4
         if is_small and not self._branches and not self._buckets:
@@ -131,7 +136,7 @@ class BucketWriter:
         return self._writer.write_page(pages.LEAF, end - begin, run.parts(begin, end, self._buckets), size)
 
     def _push(self, level: int, key: bytes, page: int) -> None:
-        """A page of `level` (0: leaves) has been written: the branch above takes it, and goes out itself when full."""
+        """Add a written page of `level` (0 for leaves) to the branch above, and write that branch if it is full."""
         if level == len(self._branches):
             self._branches.append(_Branch(key))
         branch = self._branches[level]
@@ -144,7 +149,7 @@ class BucketWriter:
 
 
 class _Branch:
-    """The branch page of one level that is being filled."""
+    """The branch page that is being filled at one level."""
 
     def __init__(self, first_key: bytes) -> None:
         self.first_key = first_key
@@ -158,7 +163,7 @@ class _Branch:
         self.bytes += ELEMENT_BYTES + len(key)
 
     def write(self, writer: PageWriter, count: int) -> int:
-        """Writes the first `count` children as a page; the others stay."""
+        """Write the first `count` children as a page, keep the rest, and return the page's ID."""
         written, self.children = self.children[:count], self.children[count:]
         if self.children:
             self.first_key = self.children[0][0]

@@ -1,13 +1,14 @@
-"""Decides: the bytes of a new bbolt file, made in one pass from items that come in key order.
+"""Write a new bbolt file in one pass from sorted items.
 
-Pages leave in the order of their numbers, many of them to the file at a time, joined from the very keys and values.
+Pages are written in order of their IDs, many per write call.
 
     writer = Writer(file)
     with writer.bucket(b"key") as bucket: bucket.put(b"a", b"1")
     writer.finish()
 
-The meta pages, which are the first, say where the tree hangs and how many pages there are. They are written last, or,
-for whoever cannot go back, first: then the number of pages is given, and what is not needed of them stays free.
+The meta pages at the start of the file hold the root page and the page count, so they are normally written last. For a
+stream that cannot seek, the caller gives the page count in advance; the meta pages are then written first, and unused
+pages stay free.
 """
 
 from __future__ import annotations
@@ -20,19 +21,19 @@ from dualmode.storage.bbolt import pages
 from dualmode.storage.bbolt.pages import HEADER_BYTES, Meta
 from dualmode.storage.bbolt.tree import BucketWriter, max_tree_pages
 
-#: Of a file that nobody wants otherwise: that of the systems etcd runs on.
+#: The default, which is the page size of the systems that etcd usually runs on.
 PAGE_BYTES: Final = 4096
 #: Bytes read from the store and written at a time. Smaller chunks cost more thread switches; from 1 MiB on, the
 #: allocator requests every chunk from the kernel and returns it afterwards.
 SNAPSHOT_WRITE_BYTES: Final = 512 * 1024
-#: Kept at the end of a file whose size is given beforehand, for the root of the top level: etcd's buckets are few.
+#: Pages reserved for the top-level root at the end of a file of fixed size. etcd has few buckets.
 _ROOT_PAGES: Final = 8
-#: A snapshot has one transaction behind it; the other meta page carries the one before.
+#: The transaction ID of meta page 0. Meta page 1 gets the preceding one.
 _TRANSACTION: Final = 2
 
 
 class MiscountError(StorageError):
-    """A file of a given number of pages needs `pages` more."""
+    """A file of fixed size turned out to need `pages` more pages."""
 
     def __init__(self, pages: int) -> None:
         super().__init__(f"the snapshot needs {pages} pages more than the store's size predicted: retry it")
@@ -40,13 +41,12 @@ class MiscountError(StorageError):
 
 
 def max_pages(items_bytes: int, key_bytes: int) -> int:
-    """What to add to the pages of a file, as `page_count` of another one, for a bucket that is not in that one. See
-    `most_tree_pages`."""
+    """Return the pages to reserve in a file of fixed size for one large bucket and the root; see `max_tree_pages`."""
     return max_tree_pages(items_bytes, key_bytes, PAGE_BYTES) + _ROOT_PAGES
 
 
 class Sink(Protocol):
-    """A binary file that can be written from a place on."""
+    """A seekable binary file open for writing."""
 
     def write(self, data: bytes, /) -> object: ...
 
@@ -54,9 +54,11 @@ class Sink(Protocol):
 
 
 class Writer:
-    """One new file. `page_size` is in bytes; `with_freelist` writes an (empty) freelist page, as bbolt itself does and
-    etcd does not. `page_count` is how many pages the file will have, for one that is written from front to back.
-    Raises what the file raises."""
+    """A writer for one new bbolt file. Errors of `file` are passed on.
+
+    `page_size` is in bytes. `with_freelist` adds an empty freelist page, which bbolt writes by default and etcd does
+    not. `page_count` fixes the file's size, so that it can be written without seeking.
+    """
 
     def __init__(
         self, file: Sink, page_size: int = PAGE_BYTES, with_freelist: bool = False, page_count: int | None = None
@@ -68,7 +70,7 @@ class Writer:
         self._next_page = 2
         self._freelist = pages.NO_FREELIST
         self._top = BucketWriter(self, None, b"")
-        #: Pages that are not in the file yet.
+        #: Pages that have not been written to the file yet.
         self._parts: list[bytes] = []
         self._parts_bytes = 0
         if page_count is None:
@@ -81,16 +83,15 @@ class Writer:
 
     @property
     def page_count(self) -> int:
-        """Pages written until now, and the meta pages."""
+        """The number of pages so far, including the meta pages."""
         return self._next_page
 
     def bucket(self, name: bytes) -> BucketWriter:
-        """Begins a bucket of the top level; their names come in order, one after the other."""
+        """Start a top-level bucket. Buckets must be written one at a time, in order of their names."""
         return self._top.bucket(name)
 
     def finish(self) -> int:
-        """Writes what is left and gives the size of the file in bytes. Raises `MiscountError` when there was more
-        to write than the given number of pages takes."""
+        """Complete the file and return its size in bytes. Raises `MiscountError` if `page_count` was too small."""
         page_count = self._given_pages
         if page_count is None:
             root = self._top.root_page()
@@ -107,7 +108,7 @@ class Writer:
             self._file.write(Meta(self.page_size, root, self._freelist, page_count, transaction).encode(page))
 
     def skip_to(self, page: int) -> None:
-        """Leaves the pages before this one free."""
+        """Leave all unwritten pages before `page` free. Raises `MiscountError` if `page` is already written."""
         left = page - self._next_page
         if left < 0:
             raise MiscountError(-left)
@@ -120,7 +121,7 @@ class Writer:
             left_bytes -= min(left_bytes, len(empty))
 
     def write_page(self, flags: int, count: int, parts: Sequence[bytes], parts_bytes: int) -> int:
-        """Writes the next page, with as many more as it needs, and gives its number."""
+        """Write the next page, with overflow pages as needed, and return its ID."""
         page = self._next_page
         size = HEADER_BYTES + parts_bytes
         overflow = (size - 1) // self.page_size

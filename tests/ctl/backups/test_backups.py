@@ -1,4 +1,4 @@
-"""Backups of a real member: taken, verified, encrypted, handed to a command, restored."""
+"""Taking, verifying, encrypting, piping and restoring backups of a real member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which backups are kept."""
+"""The retention policy for backups."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does: a whole cluster in one process: members on real files, on a network that is a dictionary and can be cut."""
+"""A three-member cluster in one process, with real files and an in-memory network that can be partitioned."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ URLS = {name: (f"http://{name}:2380",) for name in NAMES}
 
 
 async def until(condition: Callable[[], object], seconds: float = 20.0) -> None:
-    """Lets the members run until something has come true."""
+    """Wait until `condition` holds, or fail after `seconds`."""
     with trio.fail_after(seconds):
-        while not condition():  # noqa: ASYNC110 - what is waited for is the code under test, it sets no event
+        while not condition():  # noqa: ASYNC110  # the code under test sets no event
             await trio.sleep(0.005)
 
 
 class Port(NoPeers):
-    """The way of one member to the others."""
+    """One member's connection to the in-memory network."""
 
     def __init__(self, group: Group, own_id: int) -> None:
         self._group = group
@@ -46,12 +46,12 @@ class Port(NoPeers):
 
 
 class Group:
-    """The members that run, by name, and the network between them."""
+    """The running members by name, and the network between them."""
 
     def __init__(self, directory: Path, nursery: trio.Nursery, **options: Any) -> None:
         self.members: dict[str, MemberServer] = {}
         self.cut_off: set[int] = set()
-        #: Sees every message before it is delivered; False loses it.
+        #: Called with every message before delivery; returning False drops it.
         self.passes: Callable[[Message], bool] = lambda message: True
         self.snapshots_sent = 0
         self._directory = directory
@@ -63,7 +63,7 @@ class Group:
     # --- Members -----------------------------------------------------------------------------------------------
 
     async def start(self, name: str) -> MemberServer:
-        """On what its folder holds, or new."""
+        """Start a member on its existing data directory, or on a new one."""
         member: MemberServer = await self._nursery.start(self._live, name)
         return member
 
@@ -87,7 +87,7 @@ class Group:
             self._stopped[name].set()
 
     async def stop(self, name: str) -> None:
-        """Returns when its files are closed."""
+        """Stop a member and wait until its files are closed."""
         self._scopes[name].cancel()
         await self._stopped[name].wait()
 
@@ -98,7 +98,7 @@ class Group:
         return next(name for name, one in self.members.items() if one is member)
 
     async def leader(self, but: MemberServer | None = None) -> MemberServer:
-        """Who leads, when all that are not cut off agree."""
+        """Wait until all reachable members agree on a leader other than `but`, and return it."""
 
         def agreed() -> MemberServer | None:
             reachable = [one for one in self.members.values() if one.replica.node.id not in self.cut_off]
@@ -155,10 +155,10 @@ class Group:
             if origin is not None:
                 origin.replica.peer_messages.report_snapshot(message.to, ok)
 
-    # --- What is equal everywhere ------------------------------------------------------------------------------
+    # --- Consistency -------------------------------------------------------------------------------------------
 
     async def check_equal(self) -> None:
-        """All members come to the same applied index, and hold the same then."""
+        """Wait until all members have the same applied index, then assert that their data is equal."""
         await until(lambda: len({one.store.applied_index for one in self.members.values()}) == 1)
         stores = [one.store for one in self.members.values()]
         assert len({store.hash_by_revision(0) for store in stores}) == 1
@@ -166,7 +166,7 @@ class Group:
 
 
 async def ask(member: MemberServer, kind: int, request: Any) -> bytes:
-    """Sends a request through the log; gives its answer or raises its RpcError."""
+    """Propose a request and return its response, or raise its RpcError."""
     reply = AwaitableReply()
     member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
     with trio.fail_after(20):
@@ -174,7 +174,7 @@ async def ask(member: MemberServer, kind: int, request: Any) -> bytes:
 
 
 async def outcome(reply: AwaitableReply) -> bytes | RpcError:
-    """Either, as a value."""
+    """Return the response or the error that `reply` receives."""
     try:
         with trio.fail_after(20):
             return await reply.result()
@@ -184,7 +184,7 @@ async def outcome(reply: AwaitableReply) -> bytes | RpcError:
 
 @asynccontextmanager
 async def running(directory: Path, **options: Any) -> AsyncIterator[Group]:
-    """Three members with a leader."""
+    """Run three members and yield the group once it has a leader."""
     async with trio.open_nursery() as nursery:
         group = Group(directory, nursery, **options)
         for name in NAMES:

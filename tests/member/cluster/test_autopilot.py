@@ -1,4 +1,4 @@
-"""What the autopilot asks for, and what it leaves alone."""
+"""The membership changes that the autopilot chooses, and those it avoids."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""What a cluster decides by itself: whether a change of members may be asked for, its version, whose data is wrong."""
+"""The rules for safe membership changes, the cluster version and hash comparisons."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Members found by DNS, with answers of the test's own; and in another etcd, a real one."""
+"""Member discovery through stubbed DNS records and through a real etcd."""
 
 from pathlib import Path
 

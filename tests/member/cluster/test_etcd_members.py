@@ -1,4 +1,4 @@
-"""A member of ours has the log say what members of etcd do not check, and tells operators."""
+"""Recording the checks that etcd members omit, and warning about outdated releases."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which checks the releases of etcd do not make when they apply an entry (from its sources, tag by tag)."""
+"""The checks that each etcd release omits at apply time, according to its tagged sources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a member finds out before it starts, from members that answer over loopback sockets and ones that do not."""
+"""The checks before a member's first start, against reachable and unreachable peers on loopback."""
 
 from __future__ import annotations
 

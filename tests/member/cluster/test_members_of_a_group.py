@@ -1,4 +1,4 @@
-"""What stands beside the replica of a cluster: announcements, comparing data, calls to the leader, going on alone."""
+"""Announcements, legacy entries and forcing a new cluster, with three members in one process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A leader of ours among members of etcd 3.7, which are played by what their source says that they answer."""
+"""A dualmode leader with stubbed etcd 3.7 peers that respond as etcd's source specifies."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which peer URLs clients may give: those that Go can read."""
+"""Validation of peer URLs: only those that Go can parse are accepted."""
 
 from __future__ import annotations
 

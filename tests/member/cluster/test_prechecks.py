@@ -1,4 +1,4 @@
-"""What members of etcd would do and ours would not is refused before anybody hears of it."""
+"""Requests that etcd members would apply but dualmode would refuse never reach the log."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who is missing when nobody leads, how many are needed, and what ends it."""
+"""The log messages about a missing leader and the voters that are not connected."""
 
 from __future__ import annotations
 

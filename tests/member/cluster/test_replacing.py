@@ -1,4 +1,4 @@
-"""When a member whose data is lost may be replaced without anybody's help."""
+"""The conditions under which a lost member is replaced automatically."""
 
 from typing import Any
 

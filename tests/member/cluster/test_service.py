@@ -1,4 +1,4 @@
-"""The Cluster service of a member alone: which fault is told first, as etcd does."""
+"""The Cluster service of a single member reports errors in etcd's order."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Three members in one process: what clients see of proposals, reads, changes and snapshots on any of them."""
+"""Proposals, reads, membership changes and snapshots with three members in one process."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Any member's log says why writes are refused."""
+"""Every member logs the active alarms and their remedies."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The task that follows a plan of compaction, on trio's mock clock."""
+"""The automatic compaction task, on trio's mock clock."""
 
 from collections.abc import Callable
 from typing import Any

@@ -1,4 +1,4 @@
-"""Who asks for a physical compaction is answered when the rows are gone, whenever that was asked for."""
+"""Physical compactions respond after the deletion, and compaction hashes match etcd's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Steps follow the time they take; pauses follow the steps."""
+"""The size of compaction steps and the pauses between them adapt to their duration."""
 
 from dualmode.member.maintenance.compaction import (
     COMPACTION_LONGEST_PAUSE_SECONDS,

@@ -1,4 +1,4 @@
-"""When compaction happens by itself; times and revisions as etcd's own rules give them."""
+"""The times and revisions of automatic compaction follow etcd's rules."""
 
 import pytest
 

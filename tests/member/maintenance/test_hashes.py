@@ -1,4 +1,4 @@
-"""Hashes in steps: the size of steps changes nothing but the time they take."""
+"""Incremental hashes do not depend on the step size."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The Maintenance service on a whole member."""
+"""The Maintenance service of a running member."""
 
 from collections.abc import AsyncIterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The guard of the quota: one alarm at a time, and again when it did not get through."""
+"""The quota guard proposes one alarm at a time and retries after a failure."""
 
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""Does: makes data dirs as a member of etcd leaves them."""
+"""Build data directories in the form that etcd leaves them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,10 @@ def put_entry(index: int) -> Entry:
 
 
 class EtcdDir:
-    """Entries 1 (the member), 2 (empty), 3 (legacy: its attributes), 4 and on (puts); the database has some of them."""
+    """An etcd data directory.
+
+    Entry 1 adds the member, 2 is empty, 3 sets its attributes (v2), and the rest are puts.
+    """
 
     def __init__(self, path: Path) -> None:
         self.path = path

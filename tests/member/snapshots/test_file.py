@@ -1,4 +1,4 @@
-"""The file that a follower gets: nothing of it stays behind, and it does not take what the member needs."""
+"""Snapshot files for followers leave nothing behind and respect the disk space reserve."""
 
 from __future__ import annotations
 

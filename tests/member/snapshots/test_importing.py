@@ -1,4 +1,4 @@
-"""A data dir as etcd leaves it becomes one of ours: store, log and identity; damage of each part is named."""
+"""Importing an etcd data directory: store, log and identity, and errors for damage to each."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A snapshot made into a store: what is no use leaves nothing behind, and two may come at once."""
+"""Loading snapshots from the leader, including invalid, outdated and concurrent ones."""
 
 from __future__ import annotations
 
@@ -104,6 +104,7 @@ async def test_one_that_is_older_than_what_is_there_is_passed_over(tmp_path: Pat
         assert left(tmp_path / "member") == set()
 
 
+@pytest.mark.plain
 async def test_two_that_come_at_once_are_loaded_one_after_the_other(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -133,6 +134,7 @@ async def test_two_that_come_at_once_are_loaded_one_after_the_other(
         }
 
 
+@pytest.mark.plain
 async def test_stores_that_nobody_took_do_not_heap_up(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:

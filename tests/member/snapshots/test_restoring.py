@@ -1,4 +1,4 @@
-"""A data dir made from a snapshot: members start on it with what was in the file, and failure leaves nothing."""
+"""Restoring a snapshot: members start with its contents, and a failure leaves nothing behind."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The Snapshot call on a whole member: its messages, what is in them, and that nothing stays behind."""
+"""The Snapshot RPC: its messages, their contents, and the release of resources."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The JSON of etcd's v2 store: its shape, there and back, and rubbish."""
+"""The JSON form of etcd's v2 store: its structure, round trips and invalid input."""
 
 import json
 

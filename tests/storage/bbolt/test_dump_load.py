@@ -1,4 +1,4 @@
-"""A store that is dumped and loaded again is the same store, and etcd's buckets are as etcd has them."""
+"""A store survives a dump and a load unchanged, and the buckets match etcd's."""
 
 from __future__ import annotations
 

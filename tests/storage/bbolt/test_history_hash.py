@@ -1,4 +1,4 @@
-"""The hash of a file's history is that of the store which it was taken from."""
+"""HashKV of a snapshot file equals that of the store it was taken from."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Damaged and malicious files are refused with the page named, and no byte makes the reader do anything else."""
+"""Damaged and malicious bbolt files are refused with an error that names the page."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""However records are divided among runs and processes, the store is the same."""
+"""The restored store does not depend on how records are split into runs and processes."""
 
 from __future__ import annotations
 

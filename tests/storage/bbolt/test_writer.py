@@ -1,4 +1,4 @@
-"""What the writer writes the reader reads, for trees of any shape; and the shape is one that bbolt can work with."""
+"""The reader reads back trees of any shape from the writer, and bbolt's invariants hold."""
 
 from __future__ import annotations
 

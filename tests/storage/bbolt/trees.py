@@ -1,4 +1,4 @@
-"""Files made by our writer from plain dictionaries, and read back into such."""
+"""Convert between nested dictionaries and bbolt files."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.tree import BucketWriter
 from dualmode.storage.bbolt.writer import Writer
 
-#: A bucket: keys to values, or to buckets.
+#: A bucket, which maps keys to values or to nested buckets.
 Tree = dict[bytes, "bytes | Tree"]
 
 
 def written(tree: Tree, page_size: int = 4096, with_freelist: bool = False, page_count: int | None = None) -> bytes:
-    """The file of these buckets (all items of the top level are buckets)."""
+    """Return a bbolt file with the contents of `tree`, whose top-level items must all be buckets."""
     file = io.BytesIO()
     writer = Writer(file, page_size, with_freelist, page_count)
     for name in sorted(tree):
@@ -39,7 +39,7 @@ def _fill(bucket: BucketWriter, tree: Tree) -> None:
 
 
 def read(data: bytes) -> Tree:
-    """What the file holds."""
+    """Return the contents of a bbolt file."""
     file = BboltFile(data)
     return {name: _read(data, file, (name,)) for name in file.buckets()}
 
@@ -55,6 +55,6 @@ def _read(data: bytes, file: BboltFile, path: tuple[bytes, ...]) -> Tree:
 
 
 def checked(data: bytes) -> Tree:
-    """The same, of a file that has passed the check."""
+    """Verify the structure of a bbolt file and return its contents."""
     check(BboltFile(data))
     return read(data)
