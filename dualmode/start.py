@@ -89,7 +89,7 @@ def choose(loaded: Loaded) -> Choice:
         if found is Mode.MEMBER and wants_proxy:
             notices.append(f"{loaded.values.source('proxy')} is ignored: {directory} is a member's data directory")
     settings = loaded.settings(mode)
-    if mode is Mode.MEMBER and not listing.has_log:
+    if mode is Mode.MEMBER and not (listing.has_log and listing.member_names):
         _check_data_dir_is_not_bypassed(loaded, directory)
     return Choice(mode, settings, loaded.notices_for(mode) + notices)
 

@@ -94,3 +94,9 @@ def test_turning_off_a_proxys_upstream_tls_is_refused() -> None:
 def test_moving_a_tls_listener_is_allowed() -> None:
     choice = start(TLS, ETCD_LISTEN_CLIENT_URLS="https://127.0.0.1:12379")
     assert any(notice.startswith("ETCD_LISTEN_CLIENT_URLS overrides member.yml") for notice in choice.notices)
+
+
+def test_bypassing_existing_data_is_refused_with_a_separate_wal_dir() -> None:
+    add_data("data")
+    with pytest.raises(StartError, match="ETCD_DATA_DIR selects the empty data dir"):
+        start("data-dir: data\nwal-dir: data/member/wal", ETCD_DATA_DIR="other")
