@@ -29,11 +29,11 @@ from dualmode.api import etcdserverpb
 from dualmode.http.interface import WHOLE_OR_STREAMED, Fields
 from dualmode.http.native import ClientConnection, ServerConnection
 from dualmode.http.options import Http2Options
-from dualmode.member.kv.read_caches import ReadMemory
+from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY
-from dualmode.member.state.kv import plain_reads, ranges
-from dualmode.member.state.kv.counts import LongCountError
+from dualmode.member.state.kv import fast_path, ranges
+from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.rpc.grpc.framing import frame
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS
 from dualmode.storage.backend import Backend
@@ -214,7 +214,7 @@ def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
     What was before that is remembered too, or only the history knows it."""
     with _store() as store:
         dice = Random(1)
-        kv = ReadMemory(store)
+        kv = ReadCaches(store)
         store.on_change = kv.on_change
 
         def ask(make: Callable[[Random, int], Any]) -> None:
@@ -226,9 +226,9 @@ def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
                     try:
                         ranges.execute(store, request, b"", kv.counts, kv.records)
                         break
-                    except ranges.LongRangeError:
+                    except ranges.ReadTooLargeError:
                         pass  # what was read is kept: the next time it gets further
-                    except LongCountError as long:
+                    except CountIncompleteError as long:
                         while not kv.counts.advance(long):
                             pass
 
@@ -271,7 +271,7 @@ def transactions_of_puts() -> Iterator[Callable[[], None]]:
     """Fifty keys from anywhere in each, applied one by one, with what a member remembers."""
     dice = Random(1)
     with _store() as store:
-        store.on_change = ReadMemory(store).on_change
+        store.on_change = ReadCaches(store).on_change
         put(store, range(FIELD_KEYS))
 
         def run() -> None:
@@ -318,9 +318,9 @@ def transactions_of_reads() -> Iterator[Callable[[], None]]:
             for _ in range(RANGES):
                 reads = [get(key=span_key(dice.randrange(FIELD_KEYS))) for _ in range(50)]
                 request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=one) for one in reads])
-                keys = plain_reads.read(request.SerializeToString(), 128)
+                keys = fast_path.parse_gets(request.SerializeToString(), 128)
                 assert keys is not None
-                plain_reads.answer(store.get_all(keys), store.revision, b"")
+                fast_path.gets_response(store.get_all(keys), store.revision, b"")
 
         yield run
 

@@ -18,10 +18,10 @@ from typing import Any, Final
 import click
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.kv.long_range import LongRange
-from dualmode.member.kv.read_caches import ReadMemory
+from dualmode.member.kv.incremental import IncrementalRange
+from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state.kv import ranges
-from dualmode.member.state.kv.counts import LongCountError
+from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
@@ -57,7 +57,7 @@ class Reader:
     def __init__(self, store: Store, disabled: tuple[str, ...]) -> None:
         self._store = store
         self._has_cache = "cache" not in disabled
-        self.caches: Any = ReadMemory(store)
+        self.caches: Any = ReadCaches(store)
         if "undo" in disabled:
             self.caches.past.start, self.caches.past.on_change = 1 << 62, lambda commits: None
         if "views" in disabled:
@@ -70,7 +70,7 @@ class Reader:
         while True:
             try:
                 return self._read(request)
-            except LongCountError as count:
+            except CountIncompleteError as count:
                 while not self.caches.counts.advance(count):
                     pass
 
@@ -79,11 +79,13 @@ class Reader:
         try:
             if self._has_cache:
                 return ranges.execute(store, request, b"", counts, self.caches.records)
-        except ranges.LongRangeError:
+        except ranges.ReadTooLargeError:
             pass
         revision = 0 if request.revision == store.revision else request.revision
         total = counts.total(store, request.key, _END, revision)
-        response = LongRange(store.view_at(revision), request, revision, b"", total, lambda keys, size_bytes: None)
+        response = IncrementalRange(
+            store.view_at(revision), request, revision, b"", total, lambda keys, size_bytes: None
+        )
         while not response.measure():
             pass
         message = b"".join(response.pieces())

@@ -88,21 +88,11 @@ USUAL_ANSWER_SECONDS: Final = 0.1
 
 #: Proposals taken into one batch: bounds how long one apply pass holds the loop (about 10 ms).
 PROPOSALS_PER_BATCH: Final = 512
-#: From so many keys on a deletion is prepared in steps.
-LONG_REQUEST_KEYS: Final = 1000
 #: Free space under which writes are refused, so that what is already in the log can still be flushed: three memtables
 #: (24 MiB each), and a WAL segment. A small disk has a smaller reserve.
 FREE_SPACE_BYTES: Final = 160 * MIB
 #: Between two tries to write to a disk that is full.
 DISK_FULL_RETRY_SECONDS: Final = 0.2
-#: Keys that are kept of blocks in which an interval began or ended: 80 bytes each and their own.
-COUNTED_KEYS_KEPT: Final = 32_768
-COUNT_STEPS_AT_ONCE: Final = 4
-COUNT_STEP_SECONDS: Final = 0.002
-#: What it takes besides, and each record that was cut or changed: its key and two places in lists. A segment itself is
-#: half a kilobyte; it counts for more, since making room means to sort them all: 16,000 take some 10 ms.
-SEGMENT_OVERHEAD_BYTES: Final = 2 * KIB
-SEGMENT_KEY_OVERHEAD_BYTES: Final = 100
 #: Rows looked at in one step of a compaction at most; how many they really are goes by the time that steps take.
 COMPACTION_STEP_ROWS: Final = 1000
 #: The default minimum pause between two compaction steps.
@@ -133,7 +123,6 @@ SNAPSHOT_READ_BYTES: Final = 1 * MIB
 LEASE_EXPIRY_INTERVAL_SECONDS: Final = 0.5
 #: etcd's interval and batch of `--experimental-enable-lease-checkpoint`.
 LEASE_CHECKPOINT_INTERVAL_SECONDS: Final = 300.0
-LEASE_CHECKPOINTS_PER_BATCH: Final = 1000
 
 # --- Watches -------------------------------------------------------------------------------------------------
 

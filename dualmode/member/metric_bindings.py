@@ -2,8 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any, Final
+
+from dualmode.api import etcdserverpb
+from dualmode.config.settings import MemberSettings
+from dualmode.errors import RpcError
 from dualmode.member.maintenance.facts import alarm_name
 from dualmode.member.server import MemberServer
+from dualmode.member.state.applier import Applier, Effect
+from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.status.prometheus_text import Labels, Value
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.version import ETCD_VERSION
@@ -74,7 +82,7 @@ def _store(member: MemberServer) -> Bindings:
     return {
         **since_3_5,
         **before,
-        "etcd_debugging_mvcc_keys_total": member.kv.key_number.value,
+        "etcd_debugging_mvcc_keys_total": member.kv.key_count.value,
         "etcd_debugging_mvcc_total_put_size_in_bytes": lambda: applier.counts.put_bytes,
         "etcd_debugging_mvcc_db_compaction_keys_total": lambda: member.compactor.removed,
         "etcd_debugging_mvcc_db_compaction_last": lambda: member.compactor.ended_at,
@@ -103,3 +111,56 @@ def _watch_and_lease(member: MemberServer) -> Bindings:
         "etcd_debugging_lease_revoked_total": lambda: lessor.revoked,
         "etcd_debugging_server_lease_expired_total": lambda: lessor.expired_total,
     }
+
+
+_ALPHA = "ALPHA"
+_BETA = "BETA"
+
+
+def features(settings: MemberSettings) -> dict[Labels, int]:
+    """(name, stage) -> 1 or 0."""
+    core = settings.core
+    alpha = {
+        "CompactHashCheck": core.compact_hash_check_seconds > 0,
+        "InitialCorruptCheck": core.initial_corrupt_check,
+        "LeaseCheckpoint": core.lease_checkpoint,
+        "LeaseCheckpointPersist": core.lease_checkpoint_persist,
+        "PriorityRequest": False,
+        "SetMemberLocalAddr": settings.cluster.calls_from_advertised,
+        "StopGRPCServiceOnDefrag": settings.stop_serving_on_defragmentation,
+    }
+    enabled: dict[Labels, int] = {(name, _ALPHA): int(is_on) for name, is_on in alpha.items()}
+    return enabled | {("FastLeaseKeepAlive", _BETA): 1}
+
+
+#: etcd's.
+BOUNDS_SECONDS: Final = exponential_buckets(0.0001, 2, 20)
+_VERSION: Final = "v3"
+
+
+def time_effects(applier: Applier, now: Callable[[], float]) -> dict[tuple[str, ...], Histogram]:
+    """(version, operation, whether it was done: "true" or "false") -> seconds, for etcd_server_apply_duration_seconds.
+    `now` gives seconds on a clock that only goes forward."""
+    fields = etcdserverpb.InternalRaftRequest.DESCRIPTOR.fields_by_number
+    histograms: dict[tuple[str, ...], Histogram] = {}
+    for kind, effect in list(applier.effects.items()):
+        if kind in fields:
+            operation = "".join(part.capitalize() for part in fields[kind].name.split("_"))
+            done, refused = Histogram(BOUNDS_SECONDS), Histogram(BOUNDS_SECONDS)
+            histograms[_VERSION, operation, "true"], histograms[_VERSION, operation, "false"] = done, refused
+            applier.effects[kind] = _timed(effect, done, refused, now)
+    return histograms
+
+
+def _timed(effect: Effect, done: Histogram, refused: Histogram, now: Callable[[], float]) -> Effect:
+    def apply(request: Any) -> bytes:
+        began = now()
+        try:
+            response = effect(request)
+        except RpcError:
+            refused.observe(now() - began)
+            raise
+        done.observe(now() - began)
+        return response
+
+    return apply

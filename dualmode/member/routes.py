@@ -10,13 +10,11 @@ from dualmode import limits
 from dualmode.config.settings import MemberSettings
 from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux
-from dualmode.member.apply_times import time_effects
 from dualmode.member.auth.limit_keys import LimitKeys
 from dualmode.member.client_calls import ClientCalls
 from dualmode.member.cluster.peer_metrics import peer_bindings
-from dualmode.member.feature_metrics import features
 from dualmode.member.maintenance.facts import MemberFacts
-from dualmode.member.metric_bindings import bindings
+from dualmode.member.metric_bindings import bindings, features, time_effects
 from dualmode.member.peering import Peering
 from dualmode.member.quotas.service import quota_bindings
 from dualmode.member.server import MemberServer
@@ -83,7 +81,7 @@ class MemberRoutes:
         self._table = MethodTable(methods, shared)
         metrics.bind({"etcd_server_feature_enabled": lambda: features(settings)})
         metrics.bind(bindings(member))
-        metrics.look_first(member.kv.key_number.look)
+        metrics.look_first(member.kv.key_count.look)
         metrics.bind(peer_bindings(peering.transport))
         metrics.bind(rpc_bindings(self._table))
         metrics.bind(of_listeners)

@@ -26,10 +26,9 @@ from dualmode.member.concurrency.lock import LockService
 from dualmode.member.kv.range_limit import RangeLimit
 from dualmode.member.kv.range_stream import RangeStream
 from dualmode.member.kv.service import KvService
-from dualmode.member.lease.applied_leases import AppliedLeases
 from dualmode.member.lease.cluster_leader import ClusterLeader
 from dualmode.member.lease.expiry import LeaseExpiry
-from dualmode.member.lease.lessor import Lessor, minimum_ttl_seconds
+from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.maintenance import alarm_log
 from dualmode.member.maintenance.auto_compaction import AutoCompactor
@@ -353,7 +352,7 @@ class MemberServer:
             long_work=self.long_work,
             range_limit=self.range_limit,
         )
-        self.range_stream = RangeStream(replica, self.kv.long_answers)
+        self.range_stream = RangeStream(replica, self.kv.large_responses)
         passwords = Passwords(settings.auth.bcrypt_cost, VerifiedPasswords(secrets.token_bytes(32)))
         self.announcer = Announcer(replica, self.request_ids.next, self.peers.server_version)
         self.auth = AuthService(

@@ -18,7 +18,7 @@ import grpc
 
 from dualmode.api import etcdserverpb
 from dualmode.member.state.kv.nested_ranges import may_fail
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.peer.identity_headers import is_before
 from tests.differential.accounts import PASSWORDS, ROOT
 from tests.differential.afresh import ask, has_auth_status
@@ -269,7 +269,7 @@ def may_go_to_etcd(operation: Operation, is_alone: bool) -> bool:
         return bool(request.HasField("perm"))  # or 3.4 ends
     if operation.method != "Txn":
         return True
-    if not is_alone and may_fail(take_apart(request), operation.user not in ("", ROOT)):
+    if not is_alone and may_fail(parse_transaction(request), operation.user not in ("", ROOT)):
         return False
     kept = type(request)()
     kept.CopyFrom(request)

@@ -10,14 +10,14 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dualmode.main import console
-from dualmode.member.kv import long_answers
+from dualmode.member.kv import large_responses
 from dualmode.rpc import timeouts
 
 
 def late_header() -> None:
     """The header of a RangeStream names the revision at the end of the list, not the one that was read."""
-    answers: Any = long_answers.LongAnswers
-    begun = answers._range_begun
+    answers: Any = large_responses.LargeResponses
+    begun = answers._begin_range
 
     async def begun_late(self: Any, *args: Any) -> Any:
         answer = await begun(self, *args)
@@ -30,7 +30,7 @@ def late_header() -> None:
         answer.records = late
         return answer
 
-    answers._range_begun = begun_late
+    answers._begin_range = begun_late
 
 
 def early_deadline() -> None:

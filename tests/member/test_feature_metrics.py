@@ -3,7 +3,7 @@
 from dualmode.config.load import load
 from dualmode.config.option import Mode
 from dualmode.config.settings import MemberSettings
-from dualmode.member.feature_metrics import features
+from dualmode.member.metric_bindings import features
 
 
 def test_the_gates_that_were_opened() -> None:

@@ -16,9 +16,9 @@ from tests.soak.load import Load
 from tests.soak.measure import Figures
 
 MEASURED_MINUTES: Final = 30
-#: A member remembers the last changes, births of keys and keep-alives. With the usual bounds it goes on filling those
+#: A member remembers the last changes, key count deltas and keep-alives. With the usual bounds it goes on filling those
 #: for hours of this load, which looks like a leak.
-RECENT_PAST_BYTES: Final = 1 << 18
+UNDO_LOG_BYTES: Final = 1 << 18
 REMEMBERED: Final = 256
 #: Longer than any lease of the load lives.
 REST_SECONDS: Final = 1900
@@ -43,10 +43,10 @@ class Result:
 
 
 def _bound_memories(member: MemberServer) -> None:
-    memory = member.kv._memory
-    memory.past._budget_bytes = RECENT_PAST_BYTES
-    memory.counts.bounds = replace(memory.counts.bounds, births=REMEMBERED)
-    member.lease._answers._most = REMEMBERED
+    memory = member.kv._caches
+    memory.past._budget_bytes = UNDO_LOG_BYTES
+    memory.counts.bounds = replace(memory.counts.bounds, deltas=REMEMBERED)
+    member.lease._responses._max_entries = REMEMBERED
 
 
 def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None] = lambda figures: None) -> Result:

@@ -12,7 +12,7 @@ from typing import Any
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.state.auth.accounts import Accounts
-from dualmode.member.state.auth.authorization import AttachedKeys, Gate
+from dualmode.member.state.auth.authorization import AttachedKeys, Authorizer
 from dualmode.member.state.auth.caller import NOBODY, ROOT, Caller
 from dualmode.member.state.auth.management import Tokens
 from dualmode.member.state.auth.permissions import Permissions
@@ -34,7 +34,7 @@ class Access:
         self._tokens = tokens
         self._trusts_certificates = trusts_certificates
         self._permissions = Permissions(accounts)
-        self._gate = Gate(accounts, attached)
+        self._authorizer = Authorizer(accounts, attached)
 
     @property
     def is_on(self) -> bool:
@@ -133,7 +133,7 @@ class Access:
         """The same for a transaction that only reads."""
         if self._accounts.is_enabled:
             caller = self.named_caller_of(call)
-            self._gate.check_txn(transaction, caller)
+            self._authorizer.check_txn(transaction, caller)
             self._permissions.check_unchanged(caller)
 
     # --- lease.interface.Guard ----------------------------------------------------------------------------------
@@ -154,7 +154,7 @@ class Access:
     def check_renewal(self, call: ClientCall, lease_id: int) -> None:
         """Who may write all keys on a lease: keeping it alive keeps them."""
         if self._accounts.is_enabled:
-            self._gate.check_lease(lease_id, self.check_user(call))
+            self._authorizer.check_lease(lease_id, self.check_user(call))
 
     def sees_every_lease(self, call: ClientCall) -> bool:
         """Root does."""

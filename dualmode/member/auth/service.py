@@ -22,7 +22,7 @@ from dualmode.member.state import names, requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT
 from dualmode.member.state.auth.management import Tokens, check_grant, token_field
-from dualmode.member.state.auth.rights import READWRITE
+from dualmode.member.state.auth.user_permissions import READWRITE
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply

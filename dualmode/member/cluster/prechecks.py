@@ -13,10 +13,10 @@ from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.applier import Applier
-from dualmode.member.state.auth.authorization import Gate
+from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.kv import nested_ranges
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.member.state.missing_checks import RANGES, RIGHTS_UNDER_ALARM
 from dualmode.member.state.quota import cost_bytes
 from dualmode.rpc.calls import Reply
@@ -33,7 +33,7 @@ class PrecheckingProposer:
     def __init__(self, pending: PendingRequests, applier: Applier) -> None:
         self._pending = pending
         self._applier = applier
-        self._gate = Gate(applier.accounts, applier.store.leases)
+        self._authorizer = Authorizer(applier.accounts, applier.store.leases)
 
     def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
@@ -61,7 +61,7 @@ class PrecheckingProposer:
         if not is_known and applier.missing_checks.checks & RIGHTS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
         if applier.accounts.is_enabled:
-            self._gate.check(kind, request, caller)
+            self._authorizer.check(kind, request, caller)
         if not applier.alarms.is_quiet:
             refusal = applier.alarms.refusal(kind, grows=cost_bytes(kind, request) > 0)
             if refusal is not None:
@@ -74,7 +74,7 @@ class PrecheckingProposer:
             original = etcdserverpb.TxnRequest.FromString(message)
             made = nested_ranges.nested(original)
             reader = request.range_reader
-            message, request = made.SerializeToString(), take_apart(made)
+            message, request = made.SerializeToString(), parse_transaction(made)
             request.range_reader = reader
             reply = _Unnested(reply, original)
         self._pending.propose(kind, message, request, reply, caller)

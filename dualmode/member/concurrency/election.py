@@ -10,7 +10,7 @@ import trio
 from dualmode.api import concurrency, v3electionpb
 from dualmode.errors import Code, RpcError
 from dualmode.member.concurrency.local_client import LocalClient
-from dualmode.member.concurrency.queue import get_in
+from dualmode.member.concurrency.queue import enqueue
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
@@ -52,7 +52,7 @@ class ElectionService:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
-        place = await get_in(client, request.name, key, concurrency.enter(key, request.value, lease_id))
+        place = await enqueue(client, request.name, key, concurrency.enter(key, request.value, lease_id))
         try:
             if not place.answer.succeeded:
                 await self._take_value_over(client, place.answer, key, lease_id, request.value)
@@ -61,12 +61,14 @@ class ElectionService:
             place.abandon()
             raise
         leader = v3electionpb.LeaderKey(name=request.name, key=key, rev=place.create_revision, lease=lease_id)
-        answer = v3electionpb.CampaignResponse(header=place.answer.header, leader=leader)
-        call.reply(answer.SerializeToString())
+        response = v3electionpb.CampaignResponse(header=place.answer.header, leader=leader)
+        call.reply(response.SerializeToString())
 
-    async def _take_value_over(self, client: LocalClient, answer: Any, key: bytes, lease_id: int, value: bytes) -> None:
+    async def _take_value_over(
+        self, client: LocalClient, response: Any, key: bytes, lease_id: int, value: bytes
+    ) -> None:
         """The key was there before: it gets the value that its owner stands for now."""
-        own = answer.responses[0].response_range.kvs[0]
+        own = response.responses[0].response_range.kvs[0]
         if own.value == value:
             return
         try:
@@ -76,10 +78,10 @@ class ElectionService:
             raise
 
     async def _replace(self, client: LocalClient, key: bytes, create_revision: int, value: bytes, lease_id: int) -> Any:
-        answer = await client.txn(concurrency.replace(key, create_revision, value, lease_id))
-        if not answer.succeeded:
+        response = await client.txn(concurrency.replace(key, create_revision, value, lease_id))
+        if not response.succeeded:
             raise _NOT_LEADER
-        return answer.header
+        return response.header
 
     def proclaim(self, call: UnaryCall, message: bytes) -> None:
         """A new value of the leader, without a new election."""
@@ -102,8 +104,8 @@ class ElectionService:
     async def _resign(self, call: UnaryCall, request: Any) -> None:
         client, leader = self._client_of(call), request.leader
         await client.session(leader.lease)  # as etcd, which grants a lease for everyone who comes without
-        answer = await client.txn(concurrency.leave(leader.key, leader.rev))
-        call.reply(v3electionpb.ResignResponse(header=answer.header).SerializeToString())
+        response = await client.txn(concurrency.leave(leader.key, leader.rev))
+        call.reply(v3electionpb.ResignResponse(header=response.header).SerializeToString())
 
     # --- Electors ----------------------------------------------------------------------------------------------
 
@@ -112,10 +114,10 @@ class ElectionService:
         call.spawn(self._leader, call, decode(v3electionpb.LeaderRequest, message))
 
     async def _leader(self, call: UnaryCall, request: Any) -> None:
-        answer = await self._client_of(call).range(concurrency.oldest(concurrency.prefix_of(request.name)))
-        if not answer.kvs:
+        response = await self._client_of(call).range(concurrency.oldest(concurrency.prefix_of(request.name)))
+        if not response.kvs:
             raise _NO_LEADER
-        call.reply(_leader_response(answer.header, answer.kvs[0]))
+        call.reply(_leader_response(response.header, response.kvs[0]))
 
     async def observe(self, stream: ServerStream) -> None:
         """Who leads now, and every new leader or value from then on. While nobody leads nothing is sent."""

@@ -38,7 +38,7 @@ class LocalClient:
         handler(call, request.SerializeToString())
         return call
 
-    async def _ask(self, handler: UnaryHandler, request: Any, response: Any) -> Any:
+    async def _call(self, handler: UnaryHandler, request: Any, response: Any) -> Any:
         try:
             return response.FromString(await self._start(handler, request).result())
         except LimitReached:
@@ -48,23 +48,23 @@ class LocalClient:
 
     async def range(self, request: Any) -> Any:
         """A RangeResponse."""
-        return await self._ask(self._services.range, request, etcdserverpb.RangeResponse)
+        return await self._call(self._services.range, request, etcdserverpb.RangeResponse)
 
     async def txn(self, request: Any) -> Any:
         """A TxnResponse."""
-        return await self._ask(self._services.txn, request, etcdserverpb.TxnResponse)
+        return await self._call(self._services.txn, request, etcdserverpb.TxnResponse)
 
     async def delete(self, key: bytes) -> Any:
         """A DeleteRangeResponse."""
         request = etcdserverpb.DeleteRangeRequest(key=key)
-        return await self._ask(self._services.delete_range, request, etcdserverpb.DeleteRangeResponse)
+        return await self._call(self._services.delete_range, request, etcdserverpb.DeleteRangeResponse)
 
     async def session(self, lease_id: int) -> int:
         """The caller's lease, or a new one if they have named none; whoever is told of it must keep it alive."""
         if lease_id:
             return lease_id
         request = etcdserverpb.LeaseGrantRequest(TTL=concurrency.SESSION_TTL_SECONDS)
-        return int((await self._ask(self._services.grant, request, etcdserverpb.LeaseGrantResponse)).ID)
+        return int((await self._call(self._services.grant, request, etcdserverpb.LeaseGrantResponse)).ID)
 
     def start_txn(self, request: Any) -> None:
         """Begins a transaction of whose outcome nobody needs to hear."""

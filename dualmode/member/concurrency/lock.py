@@ -10,7 +10,7 @@ import trio
 from dualmode.api import concurrency, etcdserverpb, v3lockpb
 from dualmode.errors import Code, RpcError
 from dualmode.member.concurrency.local_client import LocalClient
-from dualmode.member.concurrency.queue import QueueEntry, get_in
+from dualmode.member.concurrency.queue import QueueEntry, enqueue
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 
@@ -40,7 +40,7 @@ class LockService:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
-        place = await get_in(client, request.name, key, concurrency.enter_and_look(request.name, key, lease_id))
+        place = await enqueue(client, request.name, key, concurrency.enter_and_look(request.name, key, lease_id))
         try:
             header = await self._wait(call, client, place)
         except BaseException:
@@ -65,5 +65,5 @@ class LockService:
         call.spawn(self._unlock, call, decode(v3lockpb.UnlockRequest, message))
 
     async def _unlock(self, call: UnaryCall, request: Any) -> None:
-        answer = await self._client_of(call).delete(request.key)
-        call.reply(v3lockpb.UnlockResponse(header=answer.header).SerializeToString())
+        response = await self._client_of(call).delete(request.key)
+        call.reply(v3lockpb.UnlockResponse(header=response.header).SerializeToString())

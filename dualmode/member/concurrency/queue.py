@@ -18,12 +18,12 @@ _DELETE: Final = 1
 class QueueEntry:
     """One place in a line. `answer` is what getting in was answered with."""
 
-    def __init__(self, client: LocalClient, name: bytes, key: bytes, answer: Any) -> None:
+    def __init__(self, client: LocalClient, name: bytes, key: bytes, response: Any) -> None:
         self._client = client
         self._name = name
         self.key = key
-        self.answer = answer
-        self.create_revision = concurrency.create_revision_of(answer)
+        self.answer = response
+        self.create_revision = concurrency.create_revision_of(response)
 
     async def wait_for_turn(self, call: UnaryCall) -> None:
         """Returns when nobody stands before this place any more.
@@ -59,11 +59,11 @@ class QueueEntry:
         self._client.start_txn(concurrency.leave(self.key, self.create_revision))
 
 
-async def get_in(client: LocalClient, name: bytes, key: bytes, request: Any) -> QueueEntry:
+async def enqueue(client: LocalClient, name: bytes, key: bytes, request: Any) -> QueueEntry:
     """Gets in line by `request` (`concurrency.enter`).
 
     A caller who goes meanwhile is not heard of until that is done: only then is it known what to take away again.
     """
     with trio.CancelScope(shield=True):
-        answer = await client.txn(request)
-    return QueueEntry(client, name, key, answer)
+        response = await client.txn(request)
+    return QueueEntry(client, name, key, response)

@@ -9,7 +9,15 @@ from collections.abc import Iterable
 from typing import Any, Final
 
 from dualmode import errors
-from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction, are_sound
+from dualmode.member.state.kv.transaction import (
+    DELETE_RANGE,
+    PUT,
+    RANGE,
+    TXN,
+    Operation,
+    Transaction,
+    have_distinct_keys,
+)
 
 _SORT_ORDERS: Final = frozenset((0, 1, 2))
 _SORT_TARGETS: Final = frozenset((0, 1, 2, 3, 4))
@@ -45,7 +53,7 @@ def check_delete_range(request: Any) -> None:
 def check_txn(transaction: Transaction) -> None:
     """A TxnRequest: sizes, each operation by itself, then that no branch writes a key twice."""
     puts = transaction.puts
-    if puts is not None and are_sound(puts):  # where not, the long way says what is wrong
+    if puts is not None and have_distinct_keys(puts):  # where not, the long way says what is wrong
         _check_compares(transaction)
         for operation in transaction.failure:
             _check_operation(operation)

@@ -1,7 +1,7 @@
 """Decides: which parts of the key space are kept in the form in which a Range answers them.
 
 Programs list neighbouring keys: the same ones again and again, or others each time out of a part that all of them read.
-So what a Range has read is kept as segments: some hundred neighbours each, framed as an answer has them. A range is a
+So what a Range has read is kept as segments: some hundred cache each, framed as an answer has them. A range is a
 few segments then, the first and the last of them cut. What no segment has is read from the store, and kept.
 
 It is exact: a segment has all keys between its bounds as they are now. The store tells of every change; one that falls
@@ -22,19 +22,18 @@ from collections.abc import Callable, Iterable
 from operator import attrgetter, itemgetter
 from typing import NoReturn, Protocol
 
-from dualmode import limits
-from dualmode.member.kv.page_views import PageViews
+from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_limit import NO_LIMIT, RangeLimit
-from dualmode.member.kv.recent_revisions import RecentPast
-from dualmode.member.kv.segment import DEFAULT_BOUNDS, Segment, SegmentBounds
+from dualmode.member.kv.segment import DEFAULT_BOUNDS, SEGMENT_KEY_OVERHEAD_BYTES, Segment, SegmentBounds
+from dualmode.member.kv.undo_log import UndoLog
 from dualmode.member.state.kv.keys_only import without_values
-from dualmode.member.state.kv.ranges import Found, LongRangeError, elements, field
+from dualmode.member.state.kv.ranges import CachedPage, ReadTooLargeError, elements, field
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 
-class Selecting(Protocol):
+class CachedStore(Protocol):
     """What is needed of the store."""
 
     revision: int
@@ -59,9 +58,9 @@ class RangeCache:
 
     def __init__(
         self,
-        store: Selecting,
-        past: RecentPast,
-        views: PageViews,
+        store: CachedStore,
+        past: UndoLog,
+        views: PinnedViews,
         keys_only: bool,
         budget_bytes: int,
         bounds: SegmentBounds = DEFAULT_BOUNDS,
@@ -88,22 +87,23 @@ class RangeCache:
         store = self._store
         return revision <= 0 or store.compacted <= revision <= store.revision
 
-    def read(self, low: bytes, high: bytes | None, limit: int = 0, revision: int = 0) -> Found:
-        """The first `limit` keys (0: all) in [low, high) at `revision`; None is past all keys. Raises `LongRangeError`
+    def read(self, low: bytes, high: bytes | None, limit: int = 0, revision: int = 0) -> CachedPage:
+        """The first `limit` keys (0: all) in [low, high) at `revision`; None is past all keys. Raises
+        `ReadTooLargeError`
         when that is too much for one turn of the loop."""
         is_past = 0 < revision < self._store.revision
         self._begin()
-        most = limit or sys.maxsize
+        maximum = limit or sys.maxsize
         pieces: list[bytes] = []
-        total = answer_bytes = 0
+        total = response_bytes = 0
         rest = None
         position: bytes | None = low
         first = index = self._first(low)
         while rest is None and position is not None and _is_before(position, high):
-            if answer_bytes > self._bounds.answer_bytes:
-                self._give_up()
+            if response_bytes > self._bounds.response_bytes:
+                self._abandon()
             if index == len(self._segments) or self._segments[index].low > position:
-                self._fill(index, position, high, most - total)
+                self._fill(index, position, high, maximum - total)
             segment = self._segments[index]
             size_bytes = segment.size_bytes
             if limit and is_past and revision < self._past.start and not self._is_same(segment, revision):
@@ -111,25 +111,25 @@ class RangeCache:
                 if page is not None:
                     return self._framed(page, limit)
             if is_past:
-                piece, count, rest = self._former_part_of(segment, position, high, most - total, revision)
+                piece, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
             else:
-                piece, count, rest = self._part_of(segment, position, high, most - total)
+                piece, count, rest = self._part_of(segment, position, high, maximum - total)
             self.size_bytes += segment.size_bytes - size_bytes
             pieces.append(piece)
-            answer_bytes += len(piece)
+            response_bytes += len(piece)
             total += count
             position = segment.high
             # Where a page begins or ends, the next walk over the pages will cut as well.
             index = self._settle(index, may_join=index > first and rest is None)
         if self.size_bytes > self._budget_bytes:
-            self._make_room()
+            self._evict()
         if self._range_limit.is_on:
-            self._range_limit.check(total, answer_bytes)
+            self._range_limit.check(total, response_bytes)
         if rest is not None and not is_past:
             self._views.begin(limit)
-        return Found(pieces, total, rest)
+        return CachedPage(pieces, total, rest)
 
-    def _framed(self, page: list[bytes], limit: int) -> Found:
+    def _framed(self, page: list[bytes], limit: int) -> CachedPage:
         """A page with these records, of which one may be more than the limit."""
         rest = None
         if len(page) > limit:
@@ -139,7 +139,7 @@ class RangeCache:
         pieces = [without_values(parts)] if self._keys_only else parts
         if self._range_limit.is_on:
             self._range_limit.check(len(page), sum(map(len, pieces)))
-        return Found(pieces, len(page), rest)
+        return CachedPage(pieces, len(page), rest)
 
     def ranked(
         self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
@@ -166,7 +166,7 @@ class RangeCache:
                 numbers = list(range(total, total + count))
             else:
                 if not then.has_numbers(tag):
-                    self._look_into(then)
+                    self._charge_scan(then)
                 numbers = then.numbers(tag)[first:end]
             best += [(numbers[place], then, first + place) for place in _first_of(numbers, limit, is_descending)]
             total += count
@@ -175,7 +175,7 @@ class RangeCache:
             position = segment.high
             index += 1
             if self.size_bytes > self._budget_bytes:
-                self._make_room()
+                self._evict()
                 index = self._first(position or b"")
         best.sort(key=itemgetter(0), reverse=is_descending)
         found = [segment.element(place) for _, segment, place in best[:limit]]
@@ -185,19 +185,19 @@ class RangeCache:
 
     def _begin(self) -> None:
         self._reads += 1
-        self._left_bytes = self._bounds.answer_read_bytes
-        self._left_keys = self._bounds.answer_read_keys
+        self._left_bytes = self._bounds.response_read_bytes
+        self._left_keys = self._bounds.response_read_keys
 
-    def _look_into(self, segment: Segment) -> None:
+    def _charge_scan(self, segment: Segment) -> None:
         if self._left_keys <= 0:
-            self._give_up()
+            self._abandon()
         self._left_keys -= segment.count
 
-    def _give_up(self) -> NoReturn:
+    def _abandon(self) -> NoReturn:
         """What was read so far stays: whoever asks again gets further."""
         if self.size_bytes > self._budget_bytes:
-            self._make_room()
-        raise LongRangeError
+            self._evict()
+        raise ReadTooLargeError
 
     def _first(self, low: bytes) -> int:
         """The place of the segment that has `low`, or would have it."""
@@ -223,10 +223,10 @@ class RangeCache:
         if revision >= self._past.start:
             changes = self._past.between(low, high, revision)
         else:
-            told = self._store.changed_since(low, high, revision, self._left_keys, self._left_bytes)
-            if told is None:
-                self._give_up()
-            changes, looked_at = told
+            result = self._store.changed_since(low, high, revision, self._left_keys, self._left_bytes)
+            if result is None:
+                self._abandon()
+            changes, looked_at = result
             self._left_keys -= looked_at
             self._left_bytes -= sum(map(len, changes.values()))
         if changes:
@@ -235,29 +235,31 @@ class RangeCache:
             segment.last_use = self._reads
         return changes
 
-    def _part_of(self, segment: Segment, low: bytes, high: bytes | None, most: int) -> tuple[bytes, int, bytes | None]:
+    def _part_of(
+        self, segment: Segment, low: bytes, high: bytes | None, maximum: int
+    ) -> tuple[bytes, int, bytes | None]:
         """What one segment has of the first `most` keys in [low, high): their elements, their number, and where the
         rest begins if that is in this segment."""
         if segment.changes:
             segment.renew(self._element_of)
         is_hot, segment.last_use = segment.last_use > 0, self._reads
-        if segment.count > most or segment.low < low or (high is not None and _is_before(high, segment.high)):
-            return segment.cut(low, high, most)
+        if segment.count > maximum or segment.low < low or (high is not None and _is_before(high, segment.high)):
+            return segment.cut(low, high, maximum)
         segment.is_hot = is_hot
         return segment.elements, segment.count, None
 
-    def _former_part_of(
-        self, segment: Segment, low: bytes, high: bytes | None, most: int, revision: int
+    def _old_part_of(
+        self, segment: Segment, low: bytes, high: bytes | None, maximum: int, revision: int
     ) -> tuple[bytes, int, bytes | None]:
         """The same at an older revision."""
         if revision >= segment.same_since:
-            return self._part_of(segment, low, high, most)
+            return self._part_of(segment, low, high, maximum)
         end = high if segment.high is None or (high is not None and high < segment.high) else segment.high
         changes = self._undoing(segment, low, end, revision)
         if not changes:
-            return self._part_of(segment, low, high, most)
-        if segment.count + len(changes) > most:
-            return segment.changed(changes, self._element_of).cut(low, high, most)
+            return self._part_of(segment, low, high, maximum)
+        if segment.count + len(changes) > maximum:
+            return segment.changed(changes, self._element_of).cut(low, high, maximum)
         return *segment.cut_changed(low, high, changes, self._element_of), None
 
     def on_change(self, commits: Iterable[Commit] | None) -> None:
@@ -275,13 +277,13 @@ class RangeCache:
                 if index >= 0 and _is_before(key, self._segments[index].high):
                     self._note(index, change, commit.revision)
         if self.size_bytes > self._budget_bytes:
-            self._make_room()
+            self._evict()
 
     def _note(self, index: int, change: Change, revision: int) -> None:
         segment = self._segments[index]
         segment.same_since, segment.differs_until = revision, revision - 1
         kv = b"" if change.is_delete else change.kv
-        size_bytes = len(kv) + limits.SEGMENT_KEY_OVERHEAD_BYTES
+        size_bytes = len(kv) + SEGMENT_KEY_OVERHEAD_BYTES
         segment.changes[change.key] = kv
         segment.size_bytes += size_bytes
         self.size_bytes += size_bytes
@@ -290,22 +292,23 @@ class RangeCache:
 
     # --- What is kept ------------------------------------------------------------------------------------------
 
-    def _fill(self, index: int, low: bytes, high: bytes | None, most: int) -> None:
+    def _fill(self, index: int, low: bytes, high: bytes | None, maximum: int) -> None:
         """Reads from the store what begins at `low` and no segment has: `most` keys and the one that follows them, or a
-        segment of the usual length; at least one is at `index` then. Raises `LongRangeError` when enough was read."""
+        segment of the usual length; at least one is at `index` then. Raises `ReadTooLargeError` when enough
+        was read."""
         if self._left_bytes <= 0 or self._left_keys <= 0:
-            self._give_up()
+            self._abandon()
         if index < len(self._lows) and _is_before(self._lows[index], high):
             high = self._lows[index]
         # Who wants few keys gets them out of a segment of the usual length: tiny ones cost more than they hold.
-        limit = min(max(most + 1, self._bounds.keys), self._bounds.read_keys)
+        limit = min(max(maximum + 1, self._bounds.keys), self._bounds.read_keys)
         kvs, has_more = self._store.select_some(low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes)
         self._left_bytes -= sum(map(len, kvs))
         self._left_keys -= len(kvs)
         made = []
         if has_more:
             high = keyvalue.key_of(kvs[-1]) + b"\0"
-            if 1 < len(kvs) == most + 1:
+            if 1 < len(kvs) == maximum + 1:
                 # The next page begins between these two.
                 end = keyvalue.key_of(kvs[-2]) + b"\0"
                 made = self._made_of(kvs[:-1], low, end)
@@ -334,26 +337,26 @@ class RangeCache:
         if segment.count > 2 * self._bounds.keys:
             self._drop(index)  # who reads it again makes several of it
             return index
-        former = self._segments[index - 1]
+        previous = self._segments[index - 1]
         if (
             not may_join
-            or former.count + segment.count > self._bounds.keys
-            or len(former.elements) + len(segment.elements) > self._bounds.size_bytes
-            or former.high != segment.low
-            or former.changes
+            or previous.count + segment.count > self._bounds.keys
+            or len(previous.elements) + len(segment.elements) > self._bounds.size_bytes
+            or previous.high != segment.low
+            or previous.changes
         ):
             return index + 1
         self._drop(index)
-        self.size_bytes -= former.size_bytes
-        former.absorb(segment)
-        self.size_bytes += former.size_bytes
+        self.size_bytes -= previous.size_bytes
+        previous.absorb(segment)
+        self.size_bytes += previous.size_bytes
         return index
 
     def _drop(self, index: int) -> None:
         self.size_bytes -= self._segments[index].size_bytes
         del self._segments[index], self._lows[index]
 
-    def _make_room(self) -> None:
+    def _evict(self) -> None:
         """Down to three quarters: first goes what was read once, then what was not read for longest."""
         excess = self.size_bytes - self._budget_bytes * 3 // 4
         gone: set[bytes] = set()

@@ -12,7 +12,7 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
 from dualmode.member.kv import checks
-from dualmode.member.kv.long_answers import LongAnswers, stream_response
+from dualmode.member.kv.large_responses import LargeResponses, stream_response
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state.kv import ranges
 from dualmode.rpc.calls import Kind, Method, ServerStream
@@ -39,9 +39,9 @@ def check(request: Any) -> None:
 class RangeStream:
     """The handler of `etcdserverpb.KV/RangeStream`."""
 
-    def __init__(self, replica: Replica, long_answers: LongAnswers) -> None:
+    def __init__(self, replica: Replica, large_responses: LargeResponses) -> None:
         self._replica = replica
-        self._long_answers = long_answers
+        self._long_answers = large_responses
 
     def methods(self) -> list[Method]:
         """What the method table takes."""

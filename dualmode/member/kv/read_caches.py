@@ -4,29 +4,29 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.member.kv.page_views import PageViews
+from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_cache import RangeCache
 from dualmode.member.kv.range_limit import NO_LIMIT, RangeLimit
-from dualmode.member.kv.recent_revisions import RecentPast
+from dualmode.member.kv.undo_log import UndoLog
 from dualmode.member.state.kv.counts import Counts
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
 
 #: What keys were before their last changes, for ranges at the revision of a first page: 20,000 changes of 400 bytes.
-RECENT_PAST_BYTES: Final = 12 * 1024 * 1024
+UNDO_LOG_BYTES: Final = 12 * 1024 * 1024
 #: Records that are kept framed, as ranges answer them: a hundred thousand keys of 256 bytes; and those without values.
 SEGMENTS_BYTES: Final = 32 * 1024 * 1024
 KEYS_ONLY_SEGMENTS_BYTES: Final = 8 * 1024 * 1024
 
 
-class ReadMemory:
+class ReadCaches:
     """Of one store, which is to tell `on_change` of every pass (`Store.on_change`)."""
 
     def __init__(self, store: Store, range_limit: RangeLimit = NO_LIMIT) -> None:
         self._store = store
         self.counts = Counts(store)
-        self.past = RecentPast(store.revision, RECENT_PAST_BYTES)
-        self.views = PageViews(store)
+        self.past = UndoLog(store.revision, UNDO_LOG_BYTES)
+        self.views = PinnedViews(store)
         self.records = RangeCache(store, self.past, self.views, False, SEGMENTS_BYTES, range_limit=range_limit)
         self.keys = RangeCache(store, self.past, self.views, True, KEYS_ONLY_SEGMENTS_BYTES, range_limit=range_limit)
 

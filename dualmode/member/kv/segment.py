@@ -8,10 +8,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
-from dualmode import limits
 from dualmode.runtime.varints import read_varint
 from dualmode.storage.mvcc import keyvalue
 
+#: Memory for each parsed or changed record: its key and two list entries.
+SEGMENT_KEY_OVERHEAD_BYTES: Final = 100
+#: What a segment counts toward the budget besides its records. It takes 500 bytes, but a higher figure limits the
+#: number of segments, which eviction has to sort: 16,000 take about 10 ms.
+SEGMENT_OVERHEAD_BYTES: Final = 2048
 #: A segment of them is cut anew for every range that ends in it, and copied for every change: 35 KB take 3 us.
 SEGMENT_KEYS: Final = 128
 SEGMENT_BYTES: Final = 64 * 1024
@@ -21,9 +25,9 @@ SEGMENT_CHANGES: Final = 16
 SEGMENTS_READ_KEYS: Final = 1024
 SEGMENTS_READ_BYTES: Final = 1024 * 1024
 #: What a range may gather in one turn of the loop, and read from the store for it, or sort: some milliseconds.
-ANSWER_BYTES: Final = 1024 * 1024
-ANSWER_READ_BYTES: Final = 2 * 1024 * 1024
-ANSWER_READ_KEYS: Final = 8192
+RESPONSE_BYTES: Final = 1024 * 1024
+RESPONSE_READ_BYTES: Final = 2 * 1024 * 1024
+RESPONSE_READ_KEYS: Final = 8192
 
 _ONE_BYTE_LENGTHS: Final = 0x80
 #: A number of Python, and its place in a list.
@@ -42,9 +46,9 @@ class SegmentBounds:
     read_keys: int = SEGMENTS_READ_KEYS
     read_bytes: int = SEGMENTS_READ_BYTES
     #: How long an answer may be, and how much may be read from the store for it.
-    answer_bytes: int = ANSWER_BYTES
-    answer_read_bytes: int = ANSWER_READ_BYTES
-    answer_read_keys: int = ANSWER_READ_KEYS
+    response_bytes: int = RESPONSE_BYTES
+    response_read_bytes: int = RESPONSE_READ_BYTES
+    response_read_keys: int = RESPONSE_READ_KEYS
 
 
 DEFAULT_BOUNDS: Final = SegmentBounds()
@@ -89,19 +93,19 @@ class Segment:
         #: By its tag, a number of each record: made when somebody sorts by it.
         self._numbers: dict[int, list[int]] = {}
         #: What it takes in memory, changes included.
-        self.size_bytes = limits.SEGMENT_OVERHEAD_BYTES + len(elements)
+        self.size_bytes = SEGMENT_OVERHEAD_BYTES + len(elements)
         self.last_use = 0
         #: It was wanted again as a whole.
         self.is_hot = False
 
-    def cut(self, low: bytes, high: bytes | None, most: int = sys.maxsize) -> tuple[bytes, int, bytes | None]:
+    def cut(self, low: bytes, high: bytes | None, maximum: int = sys.maxsize) -> tuple[bytes, int, bytes | None]:
         """(the elements of the first `most` keys that it has in [low, high), how many they are, where the next one
         begins if there are more)."""
         first, end = self.places(low, high)
         rest = None
-        if end - first > most:
-            end = first + most
-            rest = self._keys[end - 1] + b"\0" if most else low
+        if end - first > maximum:
+            end = first + maximum
+            rest = self._keys[end - 1] + b"\0" if maximum else low
         lengths = self._lengths
         start = sum(lengths[:first])
         return self.elements[start : start + sum(lengths[first:end])], end - first, rest
@@ -131,7 +135,7 @@ class Segment:
 
     def places(self, low: bytes, high: bytes | None) -> tuple[int, int]:
         """The keys that it has in [low, high), as the first place and the one behind the last."""
-        self._take_apart()
+        self._parse()
         keys = self._keys
         return bisect_left(keys, low), len(keys) if high is None else bisect_left(keys, high)
 
@@ -143,13 +147,13 @@ class Segment:
         """One of the numbers of each record, by its tag in a KeyValue."""
         found = self._numbers.get(tag)
         if found is None:
-            self._take_apart()
+            self._parse()
             found, end = [], 0
             for length in self._lengths:
                 start, end = end, end + length
                 found.append(keyvalue.number_of(_record(self.elements[start:end]), tag))
             self._numbers[tag] = found
-            self._weigh()
+            self._update_size()
         return found
 
     def element(self, place: int) -> bytes:
@@ -159,22 +163,24 @@ class Segment:
 
     def renew(self, element_of: Callable[[bytes], bytes]) -> None:
         """Works the changes in. `element_of` gives the element of a KeyValue."""
-        self._take_over(self, self.changes, element_of)
+        self._rebuild_from(self, self.changes, element_of)
         self.changes = {}
 
     def changed(self, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]) -> Segment:
         """Another one, which differs from this by `changes`. Nothing waits to be worked into this one."""
         other = Segment(self.low, self.high, b"", 0)
-        other._take_over(self, changes, element_of)
+        other._rebuild_from(self, changes, element_of)
         return other
 
-    def _take_over(self, former: Segment, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]) -> None:
+    def _rebuild_from(
+        self, previous: Segment, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
+    ) -> None:
         """Becomes what the former one is with these changes."""
-        former._take_apart()
-        old_keys, old_lengths, old_elements = former._keys, former._lengths, former.elements
+        previous._parse()
+        old_keys, old_lengths, old_elements = previous._keys, previous._lengths, previous.elements
         keys: list[bytes] = []
         lengths: list[int] = []
-        numbers: dict[int, list[int]] = {tag: [] for tag in former._numbers}
+        numbers: dict[int, list[int]] = {tag: [] for tag in previous._numbers}
         pieces: list[bytes] = []
         at = start = 0  # what is before is done
         for key in sorted(changes):
@@ -184,7 +190,7 @@ class Segment:
             lengths += old_lengths[at:place]
             pieces.append(old_elements[start:end])
             for tag, found in numbers.items():
-                found += former._numbers[tag][at:place]
+                found += previous._numbers[tag][at:place]
             at, start = place, end
             if place < len(old_keys) and old_keys[place] == key:
                 at, start = place + 1, end + old_lengths[place]
@@ -197,12 +203,12 @@ class Segment:
                 for tag, found in numbers.items():
                     found.append(keyvalue.number_of(kv, tag))
         for tag, found in numbers.items():
-            found += former._numbers[tag][at:]
+            found += previous._numbers[tag][at:]
         pieces.append(old_elements[start:])
         self._keys, self._lengths, self._numbers = keys + old_keys[at:], lengths + old_lengths[at:], numbers
         self.elements = b"".join(pieces)
         self.count = len(self._keys)
-        self._weigh()
+        self._update_size()
 
     def absorb(self, following: Segment) -> None:
         """Takes over the keys of the segment that begins where this one ends. Neither has changes."""
@@ -212,14 +218,14 @@ class Segment:
         self.elements += following.elements
         self.count += following.count
         self._keys, self._lengths, self._numbers = [], [], {}
-        self._weigh()
+        self._update_size()
 
-    def _weigh(self) -> None:
-        overhead = limits.SEGMENT_OVERHEAD_BYTES + len(self._keys) * limits.SEGMENT_KEY_OVERHEAD_BYTES
+    def _update_size(self) -> None:
+        overhead = SEGMENT_OVERHEAD_BYTES + len(self._keys) * SEGMENT_KEY_OVERHEAD_BYTES
         overhead += len(self._numbers) * len(self._keys) * _NUMBER_BYTES
         self.size_bytes = len(self.elements) + overhead
 
-    def _take_apart(self) -> None:
+    def _parse(self) -> None:
         if len(self._keys) == self.count:
             return
         elements, position, end = self.elements, 0, len(self.elements)
@@ -234,7 +240,7 @@ class Segment:
             lengths.append(record + length - position)
             position = record + length
         self._keys, self._lengths = keys, lengths
-        self._weigh()
+        self._update_size()
 
 
 def _record(element: bytes) -> bytes:

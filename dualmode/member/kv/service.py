@@ -12,22 +12,22 @@ from typing import Any, Final
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.member.auth.call_access import Access
-from dualmode.member.kv import checks, long_counts, unsafe_branches
-from dualmode.member.kv.key_count import KeyNumber
-from dualmode.member.kv.long_answers import LongAnswers
+from dualmode.member.kv import checks, unsafe_branches
+from dualmode.member.kv.key_count import KeyCount, finish_count
+from dualmode.member.kv.large_responses import LargeResponses
 from dualmode.member.kv.range_limit import RangeLimit
-from dualmode.member.kv.read_caches import ReadMemory
+from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.kv.slow_reads import SlowReads
 from dualmode.member.kv.txn_reads import BoundedReads, WriteTxnReply
 from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
+from dualmode.member.state.applier import Operations
 from dualmode.member.state.auth.caller import NOBODY
-from dualmode.member.state.kv import plain_reads, put_fast_path, ranges, transaction_fast_path
-from dualmode.member.state.kv.counts import LongCountError
-from dualmode.member.state.kv.operations import Operations
-from dualmode.member.state.kv.ranges import LongRangeError
-from dualmode.member.state.kv.transaction import Transaction, take_apart
+from dualmode.member.state.kv import fast_path, ranges
+from dualmode.member.state.kv.counts import CountIncompleteError
+from dualmode.member.state.kv.ranges import ReadTooLargeError
+from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.long_work import LongWork
@@ -68,13 +68,13 @@ class KvService:
         self._access = access
         self._store = replica.store
         self._headers = replica.applier.headers
-        self._memory = ReadMemory(replica.store, range_limit)
+        self._caches = ReadCaches(replica.store, range_limit)
         self._range_limit = range_limit
-        self.counts = self._memory.counts
-        self.key_number = KeyNumber(replica.store, self.counts)
-        self._store.on_change = self._memory.on_change
+        self.counts = self._caches.counts
+        self.key_count = KeyCount(replica.store, self.counts)
+        self._store.on_change = self._caches.on_change
         self._long_work = long_work
-        self.long_answers = LongAnswers(
+        self.large_responses = LargeResponses(
             replica.store, self.counts, replica.applier.headers.field, access, long_work, range_limit
         )
         self._slow_reads = SlowReads(slow_read_seconds, replica.counters)
@@ -98,7 +98,7 @@ class KvService:
 
     async def run(self) -> None:
         """Lets go of what is held for pages that nobody asks for; nothing is held once it is cancelled."""
-        await self._memory.views.run()
+        await self._caches.views.run()
 
     def range(self, call: UnaryCall, message: bytes) -> None:
         """Linearizable unless the request says serializable."""
@@ -106,63 +106,63 @@ class KvService:
         # Most reads are of one key and say nothing else: then the message is field 1 and ends with it.
         if len(message) > 2 and message[0] == _KEY_TAG and message[1] == len(message) - 2 < _ONE_BYTE_LENGTHS:
             if self._replica.pending.can_read_now:
-                self._answer_get(call, message[2:])
+                self._send_get(call, message[2:])
             elif self._replica.is_learner:
                 raise errors.NOT_SUPPORTED_FOR_LEARNER
             else:
-                self._replica.pending.when_readable(lambda: self._answer_get(call, message[2:]), call)
+                self._replica.pending.when_readable(lambda: self._send_get(call, message[2:]), call)
             return
         request = _range_request(message)
         if self._replica.pending.can_read_now or request.serializable:
-            self._answer_range(call, request)
+            self._send_range(call, request)
         elif self._replica.is_learner:
             raise errors.NOT_SUPPORTED_FOR_LEARNER
         else:
-            self._replica.pending.when_readable(lambda: self._answer_range(call, request), call)
+            self._replica.pending.when_readable(lambda: self._send_range(call, request), call)
 
-    def _answer_get(self, call: UnaryCall, key: bytes) -> None:
+    def _send_get(self, call: UnaryCall, key: bytes) -> None:
         if self._accounts.is_enabled:
             self._access.check_read(call, key, b"")
         store = self._store
         call.reply(ranges.one_key(store.get(key), self._headers.field(store.revision)))
 
-    def _answer_range(self, call: UnaryCall, request: Any) -> None:
+    def _send_range(self, call: UnaryCall, request: Any) -> None:
         try:
-            long = self._try_range(call, request)
-        except LongRangeError:
-            call.spawn(self.long_answers.range, call, request)
+            pending = self._try_range(call, request)
+        except ReadTooLargeError:
+            call.spawn(self.large_responses.range, call, request)
             return
-        if long is not None:
-            call.spawn(self._count_first, call, request, long)
+        if pending is not None:
+            call.spawn(self._count_first, call, request, pending)
 
-    def _try_range(self, call: UnaryCall, request: Any) -> LongCountError | None:
+    def _try_range(self, call: UnaryCall, request: Any) -> CountIncompleteError | None:
         """Answers, or tells which keys have to be counted before."""
         if self._accounts.is_enabled:
             self._access.check_read(call, request.key, request.range_end)
         store, began = self._store, time.perf_counter()
-        neighbours = self._memory.keys if request.keys_only else self._memory.records
+        cache = self._caches.keys if request.keys_only else self._caches.records
         try:
-            answer = ranges.execute(store, request, self._headers.field(store.revision), self.counts, neighbours)
-        except LongCountError as long:
+            response = ranges.execute(store, request, self._headers.field(store.revision), self.counts, cache)
+        except CountIncompleteError as long:
             return long
-        self._slow_reads.after_range(began, request, answer)
-        call.reply(answer)
+        self._slow_reads.after_range(began, request, response)
+        call.reply(response)
         return None
 
-    async def _count_first(self, call: UnaryCall, request: Any, first: LongCountError) -> None:
+    async def _count_first(self, call: UnaryCall, request: Any, first: CountIncompleteError) -> None:
         """What others have written meanwhile may have to be counted, too."""
-        long: LongCountError | None = first
+        pending: CountIncompleteError | None = first
         party = self._access.party_of(call)
         turn = lambda: self._long_work.step(party)  # noqa: E731
         try:
-            while long is not None:
-                await long_counts.finish(self.counts, long, turn)
-                long = self._try_range(call, request)
-        except LongRangeError:
-            await self.long_answers.range(call, request)
+            while pending is not None:
+                await finish_count(self.counts, pending, turn)
+                pending = self._try_range(call, request)
+        except ReadTooLargeError:
+            await self.large_responses.range(call, request)
 
     def put(self, call: UnaryCall, message: bytes) -> None:
-        request: Any = put_fast_path.read(message)
+        request: Any = fast_path.parse_put(message)
         if request is None:
             request = decode(etcdserverpb.PutRequest, message)
             checks.check_put(request)
@@ -177,36 +177,36 @@ class KvService:
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
         """Through the log if it may write; else read like a Range."""
-        keys = plain_reads.read(message, self._max_txn_operations)
+        keys = fast_path.parse_gets(message, self._max_txn_operations)
         if keys is not None:
-            self._replica.pending.when_readable(lambda: self._answer_reads(call, message, keys), call)
+            self._replica.pending.when_readable(lambda: self._send_gets(call, message, keys), call)
             return
-        usual = transaction_fast_path.read(message, self._max_txn_operations)
-        if usual is not None and not unsafe_branches.is_unsafe(usual.failure):
-            checks.check_txn(usual)
-            self._propose_txn(message, usual, call)
+        simple = fast_path.parse_txn(message, self._max_txn_operations)
+        if simple is not None and not unsafe_branches.is_unsafe(simple.failure):
+            checks.check_txn(simple)
+            self._propose_txn(message, simple, call)
             return
         request = decode(etcdserverpb.TxnRequest, message)
-        transaction = take_apart(request, self._max_txn_operations)
+        transaction = parse_transaction(request, self._max_txn_operations)
         checks.check_txn(transaction)
         if unsafe_branches.is_unsafe(transaction.success) or unsafe_branches.is_unsafe(transaction.failure):
-            reader = WriteTxnReply(call, self._store, self._range_limit, self.long_answers.write_txn)
+            reader = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.write_txn)
             reply = unsafe_branches.disable(request, transaction, reader)
-            transaction = take_apart(request)
+            transaction = parse_transaction(request)
             transaction.range_reader = reader
             self._propose(requests.TXN, request.SerializeToString(), transaction, call, reply)
         elif not checks.is_read_only(transaction):
             self._propose_txn(request.SerializeToString(), transaction, call)  # see `delete_range`
         elif checks.is_serializable(transaction):
-            self._answer_txn(call, message, transaction)
+            self._send_txn(call, message, transaction)
         else:
-            self._replica.pending.when_readable(lambda: self._answer_txn(call, message, transaction), call)
+            self._replica.pending.when_readable(lambda: self._send_txn(call, message, transaction), call)
 
     def _propose_txn(self, message: bytes, transaction: Transaction, call: UnaryCall) -> None:
         if transaction.puts is not None and not transaction.failure:
             self._propose(requests.TXN, message, transaction, call, call)
             return
-        reply = WriteTxnReply(call, self._store, self._range_limit, self.long_answers.write_txn)
+        reply = WriteTxnReply(call, self._store, self._range_limit, self.large_responses.write_txn)
         transaction.range_reader = reply
         self._propose(requests.TXN, message, transaction, call, reply)
 
@@ -217,32 +217,32 @@ class KvService:
         else:
             self._replica.pending.propose(kind, message, request, reply, caller)
 
-    def _answer_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
+    def _send_txn(self, call: UnaryCall, message: bytes, transaction: Transaction) -> None:
         if self._accounts.is_enabled:
             self._access.check_txn(call, transaction)
         began = time.perf_counter()
         try:
-            answer = self._replica.applier.read_only_txn(transaction, BoundedReads(self._store, self._range_limit))
-        except LongRangeError:
-            call.spawn(self.long_answers.txn, call, transaction)
+            response = self._replica.applier.read_only_txn(transaction, BoundedReads(self._store, self._range_limit))
+        except ReadTooLargeError:
+            call.spawn(self.large_responses.txn, call, transaction)
             return
-        self._slow_reads.after_txn(began, message, answer)
-        call.reply(answer)
+        self._slow_reads.after_txn(began, message, response)
+        call.reply(response)
 
-    def _answer_reads(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
+    def _send_gets(self, call: UnaryCall, message: bytes, keys: list[bytes]) -> None:
         if self._accounts.is_enabled or self._range_limit.is_on:
-            self._answer_txn(call, message, take_apart(decode(etcdserverpb.TxnRequest, message)))
+            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
             return
         store, began = self._store, time.perf_counter()
         try:
             found = store.get_all(keys, most_large=_LARGE_READS)
         except ManyLargeError:
-            self._answer_txn(call, message, take_apart(decode(etcdserverpb.TxnRequest, message)))
+            self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
             return
-        answer = plain_reads.answer(found, store.revision, self._headers.field(store.revision))
+        response = fast_path.gets_response(found, store.revision, self._headers.field(store.revision))
         self._replica.applier.counts.add(Operations(ranges=len(keys)))
-        self._slow_reads.after_txn(began, message, answer)
-        call.reply(answer)
+        self._slow_reads.after_txn(began, message, response)
+        call.reply(response)
 
     def compact(self, call: UnaryCall, message: bytes) -> None:
         """Answered when the compaction is scheduled; `physical` waits until this member has done it.

@@ -35,15 +35,15 @@ class SlowReads:
         """A range has been answered. `began` is `time.perf_counter()` before it."""
         took = time.perf_counter() - began
         if took > self._threshold_seconds:
-            self._tell(_RANGE, took, request, response)
+            self._log_slow(_RANGE, took, request, response)
 
     def after_txn(self, began: float, message: bytes, response: bytes) -> None:
         """The same for a transaction that only reads; `message` is the serialised request."""
         took = time.perf_counter() - began
         if took > self._threshold_seconds:
-            self._tell(_TXN, took, etcdserverpb.TxnRequest.FromString(message), response)
+            self._log_slow(_TXN, took, etcdserverpb.TxnRequest.FromString(message), response)
 
-    def _tell(self, prefix: str, took: float, request: Any, response: bytes) -> None:
+    def _log_slow(self, prefix: str, took: float, request: Any, response: bytes) -> None:
         self._counters.slow_applies += 1
         text = " ".join(str(request).split())
         LOOP_MONITOR.note(took, request=prefix + text[:LOGGED_REQUEST_CHARACTERS], size_bytes=len(response))

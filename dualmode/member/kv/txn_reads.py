@@ -12,11 +12,10 @@ from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.member.kv.long_txn import DeferredRange, DeferredRanges
+from dualmode.member.kv.incremental import STEP_BYTES, STEP_KEYS, DeferredRange, DeferredRanges
 from dualmode.member.kv.range_limit import RangeLimit
-from dualmode.member.kv.record_steps import STEP_BYTES, STEP_KEYS
 from dualmode.member.state.kv import ranges
-from dualmode.member.state.kv.ranges import LongRangeError
+from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.rpc.calls import UnaryCall
 from dualmode.storage.mvcc.store import Store
 
@@ -28,7 +27,7 @@ _FRAMING_BYTES: Final = 6
 
 
 class BoundedReads:
-    """A `ranges.ReadView` for one transaction that raises `LongRangeError` when its budget is used up.
+    """A `ranges.ReadView` for one transaction that raises `ReadTooLargeError` when its budget is used up.
 
     It also raises as soon as the response might exceed `range_limit`. The incremental read then decides exactly.
     """
@@ -71,7 +70,7 @@ class BoundedReads:
             left_bytes = self._max_bytes - self._read_bytes
             found, has_more = store.select_some(key, range_end, min(wanted or left_keys, left_keys), left_bytes)
             if (has_more and len(found) != wanted) or pending > left_keys:
-                raise LongRangeError
+                raise ReadTooLargeError
             if pending:
                 found = store.select(key, range_end, 0, limit)
         self._charge(len(found), sum(map(len, found)))
@@ -85,24 +84,24 @@ class BoundedReads:
         self._check_revision(revision)
         number, rest = store.count_some(key, range_end, self._max_keys - self._scanned)
         if rest is not None:
-            raise LongRangeError
+            raise ReadTooLargeError
         self._scanned += number
         return store.count(key, range_end) if store.pending_changes(key, range_end) else number
 
     def _check_revision(self, revision: int) -> None:
         if 0 < revision != self._store.current_revision:
-            raise LongRangeError  # the amount of history to scan is unknown
+            raise ReadTooLargeError  # the amount of history to scan is unknown
 
     def _check_budget(self) -> None:
         if self._scanned >= self._max_keys or self._read_bytes >= self._max_bytes:
-            raise LongRangeError
+            raise ReadTooLargeError
 
     def _charge(self, records: int, size_bytes: int) -> None:
         self._scanned += records
         self._records += records
         self._read_bytes += size_bytes + records * _FRAMING_BYTES
         if self._limit.is_on and not self._limit.allows(self._records, self._read_bytes):
-            raise LongRangeError
+            raise ReadTooLargeError
 
 
 class WriteTxnReply:
@@ -137,7 +136,7 @@ class WriteTxnReply:
             self._reads = BoundedReads(store, self._range_limit, STEP_KEYS, STEP_BYTES)
         try:
             return ranges.execute(self._reads, request, header_field)
-        except LongRangeError:
+        except ReadTooLargeError:
             pass
         if self._deferred is None:
             self._deferred = DeferredRanges(store.backend.view(has_twin=True))

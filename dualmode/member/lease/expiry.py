@@ -21,6 +21,8 @@ from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
+#: Maximum number of checkpoints in one log entry, as in etcd.
+LEASE_CHECKPOINTS_PER_BATCH: Final = 1000
 #: Revocations proposed and not yet applied: one pass of the store takes that many within some 5 ms, and the next
 #: round begins when half of them are done.
 LEASE_REVOKES_IN_FLIGHT: Final = 256
@@ -99,7 +101,7 @@ class LeaseExpiry:
             await trio.lowlevel.checkpoint()
 
     def _propose_checkpoints(self) -> None:
-        due = self._lessor.due_checkpoints(self._now(), limits.LEASE_CHECKPOINTS_PER_BATCH)
+        due = self._lessor.due_checkpoints(self._now(), LEASE_CHECKPOINTS_PER_BATCH)
         if due:
             checkpoints = [etcdserverpb.LeaseCheckpoint(ID=one, remaining_TTL=remaining) for one, remaining in due]
             self._start(requests.LEASE_CHECKPOINT, etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))

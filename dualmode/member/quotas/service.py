@@ -26,7 +26,7 @@ class LimitsService:
 
     def prefix_usage(self, call: UnaryCall, message: bytes) -> None:
         usages = [] if self._quotas is None else self._quotas.usages
-        answer = dualmodepb.PrefixUsageResponse(
+        response = dualmodepb.PrefixUsageResponse(
             prefixes=[
                 dualmodepb.PrefixUsage(
                     prefix=one.limit.prefix,
@@ -39,7 +39,7 @@ class LimitsService:
                 for one in usages
             ]
         )
-        call.reply(self._headers.field(self._store.revision) + answer.SerializeToString())
+        call.reply(self._headers.field(self._store.revision) + response.SerializeToString())
 
 
 def quota_bindings(quotas: PrefixQuotas) -> Bindings:

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.log_snapshot import LogSnapshot
-from dualmode.member.state.cluster.force_new_cluster import lone_member_entries
+from dualmode.member.state.cluster.force_new_cluster import single_member_entries
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import Entry, EntryType, HardState
 from dualmode.runtime import log
@@ -50,7 +50,7 @@ def forget_others(
     entries = [Entry(EntryType(one.type), one.term, one.index, one.data) for one in recovered.entries]
     last_index = entries[-1].index if entries else applied.index
     unapplied = [one for one in entries if one.index > applied.index]
-    added = lone_member_entries(own_id, peer_urls, applied.conf_state, unapplied, term, last_index)
+    added = single_member_entries(own_id, peer_urls, applied.conf_state, unapplied, term, last_index)
     _log.warning(
         "forcing a new cluster: all other members are removed; add them again with empty data directories",
         changes=len(added),

@@ -19,8 +19,7 @@ from typing import Final
 from dualmode.config.settings import AuthSettings
 from dualmode.errors import StartError, StorageError
 from dualmode.member.auth.assembly import make_management
-from dualmode.member.lease.applied_leases import AppliedLeases
-from dualmode.member.lease.lessor import Lessor, minimum_ttl_seconds
+from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
 from dualmode.member.replica.open_member import OpenMember
 from dualmode.member.snapshots.conf_state import encode_conf_state
 from dualmode.member.snapshots.copying import open_copy

@@ -7,33 +7,62 @@ against what its proposer may do now: users and roles may have changed since it 
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any, cast
+from collections.abc import Callable, Iterable
+from typing import Any, Final, NamedTuple, cast
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
+from dualmode.member.state import leases as lease_apply
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
-from dualmode.member.state.auth.authorization import Gate
+from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.auth.management import Management, check_grant
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.downgrade import Downgrade, parse_version
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv import ranges, transaction_run, writes
-from dualmode.member.state.kv.operations import Operations, operations_of
-from dualmode.member.state.kv.put_fast_path import UsualPut
+from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.ranges import ReadView
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Operation, Transaction
 from dualmode.member.state.kv.writes import WriteView
-from dualmode.member.state.lease import leases as lease_apply
-from dualmode.member.state.lease.leases import LeaseBook
+from dualmode.member.state.leases import LeaseRegistry
 from dualmode.member.state.missing_checks import NESTED_SPACE, PERMITTED_KEYS, RIGHTS_UNDER_ALARM, MissingChecks
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.long_deletion import LongDeletion
 from dualmode.storage.mvcc.store import Store
+
+#: A deletion of at least this many keys is prepared incrementally.
+LONG_REQUEST_KEYS: Final = 1000
+
+
+class Operations(NamedTuple):
+    """How many there were of each kind; `put_bytes` are keys and values."""
+
+    puts: int = 0
+    deletes: int = 0
+    ranges: int = 0
+    put_bytes: int = 0
+
+
+def operations_of(done: Iterable[Operation]) -> Operations:
+    """Of a transaction, without nested ones. Who wants to know what was there before, or keeps a part of it, reads."""
+    puts = deletes = ranges = put_bytes = 0
+    for operation in done:
+        request = operation.request
+        if operation.kind == PUT:
+            puts += 1
+            put_bytes += len(request.key) + len(request.value)
+            ranges += bool(request.prev_kv or request.ignore_value or request.ignore_lease)
+        elif operation.kind == DELETE_RANGE:
+            deletes += 1
+            ranges += bool(request.prev_kv)
+        else:
+            ranges += 1
+    return Operations(puts, deletes, ranges, put_bytes)
+
 
 Effect = Callable[[Any], bytes]
 
@@ -64,7 +93,7 @@ class Applier:
     def __init__(
         self,
         store: Store,
-        leases: LeaseBook,
+        leases: LeaseRegistry,
         alarms: Alarms,
         membership: Membership,
         headers: ResponseHeaders,
@@ -84,7 +113,7 @@ class Applier:
         self.on_no_room = on_no_room
         self.accounts = management.accounts
         self.missing_checks = MissingChecks(store)
-        self._gate = Gate(management.accounts, store.leases, self.missing_checks)
+        self._authorizer = Authorizer(management.accounts, store.leases, self.missing_checks)
         self._management = management
         #: Of the entry that is being applied.
         self._index = 0
@@ -115,7 +144,7 @@ class Applier:
     def _put(self, request: Any) -> bytes:
         store = self.store
         previous, counts = None, self.counts
-        if type(request) is UsualPut:  # nothing to check, nothing to keep
+        if type(request) is SimplePut:  # nothing to check, nothing to keep
             store.put(request.key, request.value)
             counts.puts += 1
             counts.put_bytes += len(request.key) + len(request.value)
@@ -129,14 +158,14 @@ class Applier:
 
     def is_long(self, kind: int, request: Any) -> bool:
         """Whether a request deletes so many keys that it is to be prepared, as far as the backend knows."""
-        most = limits.LONG_REQUEST_KEYS
+        maximum = LONG_REQUEST_KEYS
         if kind == requests.DELETE_RANGE:
             interval = head_rows(request.key, request.range_end)
-            return bool(request.range_end) and self.store.backend.count_some(*interval, most)[0] >= most
+            return bool(request.range_end) and self.store.backend.count_some(*interval, maximum)[0] >= maximum
         if kind == requests.TXN:
             branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
             return any(one is not None and self.is_long(requests.DELETE_RANGE, one) for one in branches)
-        return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, most)
+        return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, maximum)
 
     def prepare(self, kind: int, request: Any, caller: Caller) -> bool:
         """Begins what a long request deletes: `prepared` is to be stepped until it is done, then the request applied.
@@ -161,7 +190,7 @@ class Applier:
         if self.prepared is not None:
             deletion, self.prepared = self.prepared, None
             self.store.delete_prepared(deletion)
-            return writes.deletion_answer(self._header_field(), deletion.count, deletion.previous)
+            return writes.delete_range_response(self._header_field(), deletion.count, deletion.previous)
         return writes.delete_range(self.store, request, self._header_field)
 
     def _txn(self, transaction: Transaction) -> bytes:
@@ -170,12 +199,12 @@ class Applier:
         if self.prepared is not None:
             deletion, self.prepared = self.prepared, None
             store.delete_prepared(deletion)
-            body = transaction_run.answer_to_deletion(store, taken, deletion.count, deletion.previous)
+            body = transaction_run.deletion_response(store, taken, deletion.count, deletion.previous)
             done = Operations(deletes=1)
         elif taken and puts is not None:
             # Most transactions that write: nothing to check, and no operation sees what another one wrote.
             store.put_all(puts)
-            body = transaction_run.answer_to_puts(store.revision, len(puts))
+            body = transaction_run.puts_response(store.revision, len(puts))
             done = Operations(puts=len(puts), put_bytes=sum([len(key) + len(value) for key, value in puts]))
         else:
             path = transaction_run.evaluate(store, transaction, taken)
@@ -239,8 +268,8 @@ class Applier:
         return version is not None and parse_version(version) >= (3, 6)
 
     def _alarm(self, request: Any) -> bytes:
-        answer = etcdserverpb.AlarmResponse(alarms=self.alarms.apply(request))
-        return self._header_field() + bytes(answer.SerializeToString())
+        response = etcdserverpb.AlarmResponse(alarms=self.alarms.apply(request))
+        return self._header_field() + bytes(response.SerializeToString())
 
     def _cluster_version_set(self, request: Any) -> bytes:
         self.membership.set_cluster_version(request.ver)
@@ -260,8 +289,8 @@ class Applier:
         return self._header_field()
 
     def _authenticate(self, request: Any) -> bytes:
-        answer = self._management.authenticate(request, self._index)
-        return self._header_field() + answer
+        response = self._management.authenticate(request, self._index)
+        return self._header_field() + response
 
     def _role_grant_permission(self, request: Any) -> bytes:
         check_grant(request, may_be_of_no_key=bool(self.missing_checks.checks & PERMITTED_KEYS))
@@ -287,16 +316,16 @@ class Applier:
 
     def _check(self, kind: int, request: Any, caller: Caller) -> None:
         """Raises why a request will not be done."""
-        uncounted, alarms = self.missing_checks.checks, self.alarms
-        is_before_3_6 = uncounted & RIGHTS_UNDER_ALARM
+        disabled_checks, alarms = self.missing_checks.checks, self.alarms
+        is_before_3_6 = disabled_checks & RIGHTS_UNDER_ALARM
         types = alarms.in_force if is_before_3_6 else alarms.types
         if types:
-            grows = cost_bytes(kind, request, not uncounted & NESTED_SPACE) > 0
+            grows = cost_bytes(kind, request, not disabled_checks & NESTED_SPACE) > 0
             refusal = alarms.refusal(kind, grows, types)
             if refusal is not None:
                 raise refusal
         if self.accounts.is_enabled and not (types and is_before_3_6):
-            self._gate.check(kind, request, caller)
+            self._authorizer.check(kind, request, caller)
 
     def apply(self, kind: int, request: Any, caller: Caller = NOBODY, index: int = 0) -> bytes | RpcError:
         """Does one request, of the entry at `index`, for who proposed it; gives its answer or the error its proposer
@@ -310,10 +339,10 @@ class Applier:
         try:
             if self.accounts.is_enabled or not self.alarms.is_quiet:
                 self._check(kind, request, caller)
-            answer = effect(request)
+            response = effect(request)
         except RpcError as error:
             return error.forget_raising()
         if had_room:
-            return answer
+            return response
         self.on_no_room()
         return errors.NO_SPACE

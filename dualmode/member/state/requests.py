@@ -13,10 +13,10 @@ from typing import Any, Final
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
-from dualmode.member.state import legacy_requests, missing_checks, names, unusual_entries
+from dualmode.member.state import legacy_requests, lenient_decoding, missing_checks, names
 from dualmode.member.state.auth.caller import NOBODY, Caller
-from dualmode.member.state.kv import put_fast_path, transaction_fast_path
-from dualmode.member.state.kv.transaction import are_sound, take_apart
+from dualmode.member.state.kv import fast_path
+from dualmode.member.state.kv.transaction import have_distinct_keys, parse_transaction
 from dualmode.runtime.varints import LOW_BITS, read_varint, varint
 
 PUT: Final = 4
@@ -184,9 +184,9 @@ def decode(data: bytes) -> Decoded:
     Raises `google.protobuf.message.DecodeError` when it is neither an InternalRaftRequest nor a request of etcd's v2
     store.
     """
-    usual = _usual(data)
-    if usual is not None:
-        return usual
+    simple = _usual(data)
+    if simple is not None:
+        return simple
     said = missing_checks.read(data)
     if said is not None:
         return Decoded(MISSING_CHECKS_SET, *said)
@@ -196,7 +196,7 @@ def decode(data: bytes) -> Decoded:
     try:
         message = etcdserverpb.InternalRaftRequest.FromString(data)
     except DecodeError:
-        message, transaction = unusual_entries.read(data)
+        message, transaction = lenient_decoding.read(data)
     header = message.header
     request_id = header.ID or message.ID
     caller = Caller(header.username, header.auth_revision) if header.username or header.auth_revision else NOBODY
@@ -204,7 +204,7 @@ def decode(data: bytes) -> Decoded:
         return Decoded(TXN, transaction, request_id, caller)
     for descriptor, value in message.ListFields():
         if descriptor.number in _TAGS:
-            request = take_apart(value) if descriptor.number == TXN else value
+            request = parse_transaction(value) if descriptor.number == TXN else value
             return Decoded(descriptor.number, request, request_id, caller)
     return Decoded(0, None, request_id, caller)
 
@@ -220,19 +220,21 @@ def _usual(data: bytes) -> Decoded | None:
         end = start + length
         if data[end : end + 2] != _HEADER_TAG or len(data) != end + 3 + data[end + 2] or data[end + 3] != 0x08:
             return None
-        request_id, behind = _read_id(data, end + 4)
+        request_id, next_low = _read_id(data, end + 4)
     except IndexError:
         return None
-    if behind != len(data):
+    if next_low != len(data):
         return None
     if tag == _PUT_TAG:
         content = data[start:end]
         try:
-            return Decoded(PUT, put_fast_path.read(content) or etcdserverpb.PutRequest.FromString(content), request_id)
+            return Decoded(PUT, fast_path.parse_put(content) or etcdserverpb.PutRequest.FromString(content), request_id)
         except DecodeError:
             return None
-    transaction = transaction_fast_path.read(data[start:end])
-    if transaction is None or not are_sound(transaction.puts or []):  # checked by its proposer, but who was that?
+    transaction = fast_path.parse_txn(data[start:end])
+    if transaction is None or not have_distinct_keys(
+        transaction.puts or []
+    ):  # checked by its proposer, but who was that?
         return None
     return Decoded(TXN, transaction, request_id)
 

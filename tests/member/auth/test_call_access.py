@@ -13,7 +13,7 @@ from dualmode.http.routing import PeerIdentity
 from dualmode.member.auth.call_access import Access
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY, Caller
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.auth.town import READ, WRITE, Town, permission
@@ -98,7 +98,7 @@ def test_nobody_is_asked_while_it_is_off(town: Town) -> None:
         (off.check_user,),
         (off.check_root,),
         (off.check_read, b"x", b"\0"),
-        (off.check_txn, take_apart(pb.TxnRequest())),
+        (off.check_txn, parse_transaction(pb.TxnRequest())),
         (off.check_readable, [b"x"]),
         (off.check_renewal, 5),
         (off.check_user_get, "x"),
@@ -145,19 +145,19 @@ def test_a_token_of_another_revision(town: Town, token: str, expected: Any) -> N
     on = Access(town.accounts, claims, town.bench.store.leases, trusts_certificates=False)
     expected = errors.AUTH_OLD_REVISION if expected is True else expected
     assert error_of(on.check_read, call(token=token), b"r", b"") == expected
-    reading = take_apart(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
+    reading = parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"r"))]))
     assert error_of(on.check_txn, call(token=token), reading) == expected
 
 
 def test_transactions_that_read(town: Town) -> None:
     def reading(key: bytes) -> Any:
         inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))])
-        return take_apart(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
+        return parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
 
     on = access(town)
     assert error_of(on.check_txn, call("alice"), reading(b"r")) is None
     assert error_of(on.check_txn, call("alice"), reading(b"w")) == DENIED
-    assert error_of(on.check_txn, call(), take_apart(pb.TxnRequest())) == errors.USER_EMPTY
+    assert error_of(on.check_txn, call(), parse_transaction(pb.TxnRequest())) == errors.USER_EMPTY
 
 
 def test_leases(town: Town) -> None:

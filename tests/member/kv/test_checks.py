@@ -7,7 +7,7 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.kv import checks
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 
 
 def put(key: bytes = b"k", **fields: Any) -> Any:
@@ -84,7 +84,7 @@ BAD_BRANCHES = [
 def test_bad_transactions(branch: str, operations: list[Any], error: errors.RpcError) -> None:
     limit = 2 if error == errors.TOO_MANY_OPERATIONS else 128
     with pytest.raises(errors.RpcError) as caught:
-        checks.check_txn(take_apart(pb.TxnRequest(**{branch: operations}), limit))
+        checks.check_txn(parse_transaction(pb.TxnRequest(**{branch: operations}), limit))
     assert caught.value == error
 
 
@@ -105,12 +105,12 @@ def test_bad_transactions(branch: str, operations: list[Any], error: errors.RpcE
     ],
 )
 def test_good_transactions(operations: list[Any]) -> None:
-    checks.check_txn(take_apart(pb.TxnRequest(success=operations), 3))
+    checks.check_txn(parse_transaction(pb.TxnRequest(success=operations), 3))
 
 
 def test_a_compare_needs_a_key() -> None:
     with pytest.raises(errors.RpcError) as caught:
-        checks.check_txn(take_apart(pb.TxnRequest(compare=[pb.Compare()]), 128))
+        checks.check_txn(parse_transaction(pb.TxnRequest(compare=[pb.Compare()]), 128))
     assert caught.value == errors.EMPTY_KEY
 
 
@@ -127,6 +127,6 @@ def test_a_compare_needs_a_key() -> None:
     ],
 )
 def test_what_a_transaction_needs(operations: list[Any], read_only: bool, serializable: bool) -> None:
-    transaction = take_apart(pb.TxnRequest(failure=operations))
+    transaction = parse_transaction(pb.TxnRequest(failure=operations))
     assert checks.is_read_only(transaction) is read_only
     assert checks.is_serializable(transaction) is serializable

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from dualmode import limits
-from dualmode.member.kv.key_count import KeyNumber
-from dualmode.member.state.kv.counts import COUNT_STEP_KEYS
+from dualmode.member.kv.key_count import KeyCount
+from dualmode.member.state.kv.counts import COUNT_STEP_KEYS, COUNT_STEPS_AT_ONCE
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from tests.member.state.kv.test_counts import CountingStore
@@ -26,10 +25,10 @@ def write(store: CountingStore, *keys: bytes, delete: bytes = b"") -> None:
 async def test_it_is_counted_once_and_kept(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = CountingStore(Store(backend))
-    many = COUNT_STEP_KEYS * (limits.COUNT_STEPS_AT_ONCE + 1)
+    many = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)
     write(store, *(b"%06d" % number for number in range(many)))
     counts = store.counts()
-    number = KeyNumber(store, counts)  # type: ignore[arg-type]
+    number = KeyCount(store, counts)  # type: ignore[arg-type]
     assert number.value() == {}, "nobody has asked for it"
     await number.look()
     await number.look()

@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from dualmode.member.kv.page_views import PageViews
+from dualmode.member.kv.pinned_views import PinnedViews
 from dualmode.member.kv.range_cache import RangeCache
-from dualmode.member.kv.recent_revisions import RecentPast
 from dualmode.member.kv.segment import SEGMENT_CHANGES, SEGMENT_KEYS, SegmentBounds
+from dualmode.member.kv.undo_log import UndoLog
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.counts import Counts
 from dualmode.storage.backend import Backend
@@ -24,10 +24,10 @@ from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.changes import Change, Commit
 from dualmode.storage.mvcc.interval import contains, interval
 from dualmode.storage.mvcc.store import Store
-from tests.member.kv.test_long_range import HEADER, long_range, read_whole
+from tests.member.kv.test_incremental import HEADER, long_range, read_whole
 
 LARGE = 1 << 30
-BOUNDS = {"answer_bytes": LARGE, "answer_read_bytes": LARGE, "answer_read_keys": LARGE}
+BOUNDS = {"response_bytes": LARGE, "response_read_bytes": LARGE, "response_read_keys": LARGE}
 
 
 class Twin:
@@ -38,7 +38,7 @@ class Twin:
         self.listeners: list[RangeCache] = []
         self.revision = 1
         self.compacted = -1
-        self.past = RecentPast(1, 4000)
+        self.past = UndoLog(1, 4000)
         #: What there was at each revision.
         self.then: dict[int, dict[bytes, bytes]] = {}
         #: When each key was written or deleted last.
@@ -48,7 +48,7 @@ class Twin:
 
     def segments(self, keys_only: bool = False, budget_bytes: int = LARGE, **bounds: int) -> RangeCache:
         self.listeners.append(
-            RangeCache(self, self.past, PageViews(self), keys_only, budget_bytes, SegmentBounds(**BOUNDS | bounds))
+            RangeCache(self, self.past, PinnedViews(self), keys_only, budget_bytes, SegmentBounds(**BOUNDS | bounds))
         )
         return self.listeners[-1]
 
@@ -185,11 +185,11 @@ def test_the_past_is_the_present_with_changes_undone(twin: Twin) -> None:
 
 
 def test_a_past_that_differs_too_much_is_given_up(twin: Twin) -> None:
-    segments = twin.segments(answer_read_keys=1200)
+    segments = twin.segments(response_read_keys=1200)
     for number in range(1000):
         twin.write((key(number), b"changed"))
     assert twin.past.start > 3
-    with pytest.raises(ranges.LongRangeError):
+    with pytest.raises(ranges.ReadTooLargeError):
         segments.read(b"\0", None, revision=3)
     check(twin, segments, key(100), key(200), revision=3)
 
@@ -228,7 +228,7 @@ def test_changes_count_as_memory(twin: Twin) -> None:
 
 def test_what_is_too_much_at_once_is_given_up_and_goes_on_the_next_time(twin: Twin) -> None:
     """Counted in records: a thousand in two hundred at a time."""
-    segments = twin.segments(answer_read_keys=200, keys=20, read_keys=50)
+    segments = twin.segments(response_read_keys=200, keys=20, read_keys=50)
     for asked in (
         lambda: segments.read(b"", None),
         lambda: segments.ranked(b"", None, 1, 0, keyvalue.MOD_REVISION_TAG, False),
@@ -239,12 +239,12 @@ def test_what_is_too_much_at_once_is_given_up_and_goes_on_the_next_time(twin: Tw
             try:
                 asked()
                 break
-            except ranges.LongRangeError:
+            except ranges.ReadTooLargeError:
                 attempts += 1
             assert twin.read - before <= 250
         assert attempts in (5, 6)
-    short = twin.segments(answer_bytes=10_000, keys=20)
-    with pytest.raises(ranges.LongRangeError):
+    short = twin.segments(response_bytes=10_000, keys=20)
+    with pytest.raises(ranges.ReadTooLargeError):
         short.read(b"", None)
     assert short.read(key(0), key(50)).total == 50
 
@@ -332,8 +332,8 @@ def test_answers_are_those_of_the_store(steps: list[Any]) -> None:
     with tempfile.TemporaryDirectory() as folder:
         backend = Backend.open(Path(folder) / "store")
         store = Store(backend)
-        counts, past = Counts(store), RecentPast(store.revision, 1500)
-        views = PageViews(store, least_keys=1)
+        counts, past = Counts(store), UndoLog(store.revision, 1500)
+        views = PinnedViews(store, least_keys=1)
         with_values, keys_only = (RangeCache(store, past, views, is_without, LARGE) for is_without in (False, True))
 
         def on_change(commits: list[Commit] | None) -> None:
@@ -356,7 +356,7 @@ def outcome(store: Store, request: Any, *memory: Any) -> Any:
     try:
         try:
             return ranges.execute(store, request, HEADER, *memory)
-        except ranges.LongRangeError:
+        except ranges.ReadTooLargeError:
             return read_whole(long_range(store, request))
     except RpcError as error:
         return error.code, error.message

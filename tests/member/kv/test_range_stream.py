@@ -12,8 +12,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.member.kv.range_stream import check
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
-from dualmode.member.state.kv.counts import CountBounds
-from dualmode.member.state.kv.key_blocks import KeyBlocks
+from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.rpc.local_calls import LocalCall
 from tests.member.conftest import ask, running_member
 from tests.rpc.calling import call_unary

@@ -14,8 +14,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
-from dualmode.member.state.kv.counts import CountBounds
-from dualmode.member.state.kv.key_blocks import KeyBlocks
+from dualmode.member.state.kv.counts import CountBounds, KeyBlocks
 from dualmode.raft import ConfState
 from tests.member.conftest import StartMember, ask
 from tests.rpc.calling import call_unary

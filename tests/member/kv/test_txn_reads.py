@@ -15,14 +15,14 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.kv import checks
 from dualmode.member.state import requests
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.calls import Turn
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from tests.member.cluster.group import running
 from tests.member.conftest import StartMember
-from tests.member.kv.test_long_range import KINDS
+from tests.member.kv.test_incremental import KINDS
 from tests.member.state.conftest import Bench
 from tests.rpc.calling import call_unary
 
@@ -66,10 +66,10 @@ async def test_ranges_see_exactly_the_writes_before_them(
             while len(batch) < 8:
                 request = random_txn(dice, reference.store.revision, value_bytes)
                 try:
-                    checks.check_txn(take_apart(request))
+                    checks.check_txn(parse_transaction(request))
                 except RpcError:
                     continue
-                if not checks.is_read_only(take_apart(request)):
+                if not checks.is_read_only(parse_transaction(request)):
                     batch.append((LocalCall(), reference.apply(requests.TXN, request, pb.TxnResponse)))
                     member.kv.txn(batch[-1][0], request.SerializeToString())
             compaction = pb.CompactionRequest(revision=max(1, reference.store.revision - 6))

@@ -12,14 +12,13 @@ import trio
 from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
-from dualmode.member.lease.applied_leases import AppliedLeases
-from dualmode.member.lease.lessor import Lessor
+from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state import requests
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.headers import ResponseHeaders
-from dualmode.member.state.lease.leases import apply_checkpoint, apply_grant, apply_revoke
+from dualmode.member.state.leases import apply_checkpoint, apply_grant, apply_revoke
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.grpc.framing import unframed
 

@@ -8,17 +8,17 @@ import pytest
 import trio
 import trio.lowlevel
 
-from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.concurrency.local_watch import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.applier import LONG_REQUEST_KEYS
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import running, until
 from tests.member.conftest import StartMember, ask
 
-COUNT = limits.LONG_REQUEST_KEYS + 500
+COUNT = LONG_REQUEST_KEYS + 500
 LEASE = 7
 
 
@@ -29,7 +29,7 @@ async def fill(member: MemberServer, lease: int = 0, keys: int = COUNT) -> None:
         puts = [pb.PutRequest(key=b"k%05d" % number, value=b"v", lease=lease) for number in range(start, start + 100)]
         txn = pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts])
         call = AwaitableReply()
-        member.replica.pending.propose(requests.TXN, txn.SerializeToString(), take_apart(txn), call)
+        member.replica.pending.propose(requests.TXN, txn.SerializeToString(), parse_transaction(txn), call)
         with trio.fail_after(20):
             await call.result()
 
@@ -78,7 +78,7 @@ async def test_a_transaction_that_only_deletes(tmp_path: Path, start_member: Sta
         async with start_member(directory) as member:
             await fill(member, keys=keys)
             reply = AwaitableReply()
-            member.replica.pending.propose(requests.TXN, request.SerializeToString(), take_apart(request), reply)
+            member.replica.pending.propose(requests.TXN, request.SerializeToString(), parse_transaction(request), reply)
             with trio.fail_after(20):
                 answer = pb.TxnResponse.FromString(await reply.result())
             assert count(member) == 0

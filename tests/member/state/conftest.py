@@ -9,15 +9,14 @@ import pytest
 from dualmode.config.settings import AuthSettings
 from dualmode.errors import RpcError
 from dualmode.member.auth.assembly import make_management
-from dualmode.member.lease.applied_leases import AppliedLeases
-from dualmode.member.lease.lessor import Lessor
+from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
@@ -43,7 +42,7 @@ class Bench:
         """The decoded answer, or the RpcError; each call is a pass of its own."""
         self.index += 1
         self.store.begin_pass()
-        taken = take_apart(request) if kind == requests.TXN else request
+        taken = parse_transaction(request) if kind == requests.TXN else request
         outcome = self.applier.apply(kind, taken, caller, self.index)
         self.store.end_pass(self.index, 1)
         return outcome if isinstance(outcome, RpcError) else response.FromString(outcome)

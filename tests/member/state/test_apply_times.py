@@ -2,7 +2,7 @@
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.apply_times import time_effects
+from dualmode.member.metric_bindings import time_effects
 from dualmode.member.state import requests
 from tests.member.state.conftest import Bench
 

@@ -6,7 +6,7 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 
 PUT = pb.PutRequest(key=b"k" * 10, value=b"v" * 100)
@@ -38,7 +38,7 @@ COSTS = [
 
 @pytest.mark.parametrize(("kind", "request_", "cost"), COSTS)
 def test_costs(kind: int, request_: Any, cost: int) -> None:
-    assert cost_bytes(kind, take_apart(request_) if kind == requests.TXN else request_) == cost
+    assert cost_bytes(kind, parse_transaction(request_) if kind == requests.TXN else request_) == cost
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb
-from dualmode.member.state import requests, unusual_entries
+from dualmode.member.state import lenient_decoding, requests
 from dualmode.member.state.auth.caller import Caller
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.storage.mvcc import keyvalue
 from tests.member.state.conftest import Bench
 from tests.member.state.kv.test_transaction_fast_path import TRANSACTIONS, facts
@@ -39,7 +39,7 @@ def test_a_put_comes_back_as_it_went(key: bytes, value: int, request_id: int) ->
 def test_a_txn_comes_back_as_it_went(request_: Any, request_id: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, request_.SerializeToString(), request_id))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, request_id)
-    assert facts(decoded.request) == facts(take_apart(request_))
+    assert facts(decoded.request) == facts(parse_transaction(request_))
 
 
 @given(
@@ -87,7 +87,7 @@ def test_other_bytes_are_read_as_protobuf_reads_them(cut: int, tail: bytes) -> N
         expected = etcdserverpb.InternalRaftRequest.FromString(data)
     except DecodeError:
         try:
-            expected, _ = unusual_entries.read(data)
+            expected, _ = lenient_decoding.read(data)
         except DecodeError:
             with pytest.raises(DecodeError):
                 requests.decode(data)

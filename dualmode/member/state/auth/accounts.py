@@ -15,7 +15,7 @@ from typing import Any, Final
 
 from dualmode.api import authpb
 from dualmode.member.state import names
-from dualmode.member.state.auth.rights import Rights, rights_of
+from dualmode.member.state.auth.user_permissions import UserPermissions, permissions_of
 from dualmode.member.state.buckets import BucketRows
 
 _AUTH: Final = b"auth"
@@ -34,7 +34,7 @@ class Accounts:
         self._rows = rows
         self.is_enabled = False
         self.revision = _FIRST_REVISION
-        self._rights: dict[str, Rights] = {}
+        self._rights: dict[str, UserPermissions] = {}
         self.load()
 
     def load(self) -> None:
@@ -64,7 +64,7 @@ class Accounts:
         """All roles, by name."""
         return [_read(authpb.Role, value) for _, value in self._rows.bucket_rows(_ROLES)]
 
-    def rights(self, name: str) -> Rights | None:
+    def rights(self, name: str) -> UserPermissions | None:
         """What a user may do, None when there is no such user. Unknown names are not kept: callers choose them."""
         rights = self._rights.get(name)
         if rights is None:
@@ -72,7 +72,7 @@ class Accounts:
             if user is None:
                 return None
             found = [role for role in map(self.role, user.roles) if role is not None]
-            rights = self._rights[name] = rights_of(user, found)
+            rights = self._rights[name] = permissions_of(user, found)
         return rights
 
     # --- Changing, inside a pass -----------------------------------------------------------------------------

@@ -42,7 +42,7 @@ class AttachedKeys(Protocol):
     def keys_of(self, lease_id: int) -> Iterable[bytes]: ...
 
 
-class Uncounted(Protocol):
+class DisabledChecks(Protocol):
     """Which checks do not count now (`state.missing_checks.MissingChecks`)."""
 
     @property
@@ -53,13 +53,15 @@ class _None:
     checks: Final = 0
 
 
-class Gate:
+class Authorizer:
     """Asked by the applier before each entry while authentication is on, and by services before they propose one."""
 
-    def __init__(self, accounts: Accounts, attached: AttachedKeys, uncounted: Uncounted | None = None) -> None:
+    def __init__(
+        self, accounts: Accounts, attached: AttachedKeys, disabled_checks: DisabledChecks | None = None
+    ) -> None:
         self._permissions = Permissions(accounts)
         self._attached = attached
-        self._uncounted = uncounted or _None()
+        self._uncounted = disabled_checks or _None()
         self._checks: dict[int, Callable[[Any, Caller], None]] = {
             requests.PUT: self.check_put,
             requests.DELETE_RANGE: self.check_delete_range,

@@ -17,7 +17,7 @@ from dualmode.api import authpb
 from dualmode.member.state import names, requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT, Caller
-from dualmode.member.state.auth.rights import is_permission_range
+from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.runtime.varints import varint
 
 #: The hash of a password, as bcrypt writes it.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from dualmode import errors
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
-from dualmode.member.state.auth.rights import Rights
+from dualmode.member.state.auth.user_permissions import UserPermissions
 from dualmode.storage.mvcc.interval import interval
 
 
@@ -18,7 +18,7 @@ class Permissions:
     def __init__(self, accounts: Accounts) -> None:
         self._accounts = accounts
 
-    def _rights(self, caller: Caller) -> Rights:
+    def _rights(self, caller: Caller) -> UserPermissions:
         """Raises for a caller without a name, one recognised before the last change, and one who is gone."""
         if caller.auth_revision == 0:
             raise errors.USER_EMPTY

@@ -71,10 +71,10 @@ def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> Ap
     change = decode_change(entry)
     if not isinstance(change, ConfChange):
         return AppliedChange(0, node.apply_conf_change(change, entry.index), None)
-    fault = _change_members(membership, change)
-    if fault is not None:
+    error = _change_members(membership, change)
+    if error is not None:
         change = replace(change, node_id=0)
-    return AppliedChange(change.id, node.apply_conf_change(change, entry.index), fault)
+    return AppliedChange(change.id, node.apply_conf_change(change, entry.index), error)
 
 
 def changes_members(entries: list[Entry]) -> bool:

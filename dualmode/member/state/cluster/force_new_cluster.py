@@ -18,7 +18,7 @@ from dualmode.peer.member import Member
 from dualmode.raft import AnyConfChange, ConfChange, ConfChangeType, ConfState, Entry, EntryType, decode_change
 
 
-def lone_member_entries(
+def single_member_entries(
     own_id: int, peer_urls: tuple[str, ...], conf_state: ConfState, entries: Sequence[Entry], term: int, last_index: int
 ) -> list[Entry]:
     """What is appended behind `last_index`. `conf_state` is that of the entry which `entries` come behind. This

@@ -34,7 +34,7 @@ _SORT_TAGS: Final = (
 )
 
 
-class LongRangeError(Exception):
+class ReadTooLargeError(Exception):
     """The answer is long, or nobody knows: it is to be read in steps (`member.kv.long_range`)."""
 
 
@@ -63,7 +63,7 @@ class CountEachTime:
 _COUNT_EACH_TIME: Final = CountEachTime()
 
 
-class Found(NamedTuple):
+class CachedPage(NamedTuple):
     """Records that are framed already."""
 
     elements: list[bytes]  #: of all keys, one behind the other, in pieces
@@ -71,12 +71,12 @@ class Found(NamedTuple):
     rest: bytes | None  #: the interval has more keys: all of them from here on
 
 
-class Neighbours(Protocol):
+class CachedRanges(Protocol):
     """Who has records framed, as they are now or were lately (`member.kv.range_cache`)."""
 
     def has(self, revision: int) -> bool: ...
 
-    def read(self, low: bytes, high: bytes | None, limit: int, revision: int) -> Found: ...
+    def read(self, low: bytes, high: bytes | None, limit: int, revision: int) -> CachedPage: ...
 
     def ranked(
         self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
@@ -88,13 +88,13 @@ def execute(
     request: Any,
     header_field: bytes,
     counting: Counting = _COUNT_EACH_TIME,
-    neighbours: Neighbours | None = None,
+    cache: CachedRanges | None = None,
     piece_keys: int = KEYS_ONLY_PIECE,
 ) -> bytes:
     """The serialised RangeResponse; raises COMPACTED or FUTURE_REVISION.
 
-    `neighbours` are asked for what is there now or was lately, in the order of keys; they have values or not, as the
-    request wants it. What is not for them, or too much for one turn of the loop, raises `LongRangeError`. Inside a
+    `cache` are asked for what is there now or was lately, in the order of keys; they have values or not, as the
+    request wants it. What is not for them, or too much for one turn of the loop, raises `ReadTooLargeError`. Inside a
     transaction there are none. Of records whose values are not wanted, `piece_keys` are read at a time."""
     key, range_end, revision = request.key, request.range_end, request.revision
     if request.count_only:
@@ -102,12 +102,12 @@ def execute(
     if not range_end and not request.keys_only and not is_filtered(request):
         found = [view.get(key)] if not revision else view.select(key, b"", revision, 1)
         return one_key(found[0] if found else None, header_field)
-    if neighbours is not None and _is_ranked(request) and neighbours.has(revision):
-        return header_field + _ranked(neighbours, request)
-    if neighbours is not None and range_end:
-        if is_filtered(request) or _is_sorted(request) or not neighbours.has(revision):
-            raise LongRangeError
-        return header_field + _page(neighbours, view, request, counting)
+    if cache is not None and _is_ranked(request) and cache.has(revision):
+        return header_field + _ranked(cache, request)
+    if cache is not None and range_end:
+        if is_filtered(request) or _is_sorted(request) or not cache.has(revision):
+            raise ReadTooLargeError
+        return header_field + _page(cache, view, request, counting)
     if request.keys_only and request.limit <= 0 and not is_filtered(request) and not _is_sorted(request):
         return header_field + _all_keys(view, request, piece_keys)
     kvs, count = _fetch(view, request, counting, piece_keys)
@@ -126,10 +126,10 @@ def execute(
     return b"".join(parts)
 
 
-def _page(neighbours: Neighbours, view: ReadView, request: Any, counting: Counting) -> bytes:
+def _page(cache: CachedRanges, view: ReadView, request: Any, counting: Counting) -> bytes:
     key, range_end, limit = request.key, request.range_end, max(request.limit, 0)
     revision = request.revision if request.revision > 0 else view.revision
-    found, count, rest = neighbours.read(*interval(key, range_end), limit, revision)
+    found, count, rest = cache.read(*interval(key, range_end), limit, revision)
     if rest is not None:
         count = counting.total(view, key, range_end, revision)
         counting.note_page(rest, range_end, revision, count - limit)
@@ -147,10 +147,10 @@ def _is_ranked(request: Any) -> bool:
     return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
 
 
-def _ranked(neighbours: Neighbours, request: Any) -> bytes:
+def _ranked(cache: CachedRanges, request: Any) -> bytes:
     low, high = interval(request.key, request.range_end)
     tag, is_descending = _SORT_TAGS[request.sort_target], request.sort_order == _DESCEND
-    found, count = neighbours.ranked(low, high, request.limit, request.revision, tag, is_descending)
+    found, count = cache.ranked(low, high, request.limit, request.revision, tag, is_descending)
     if request.limit < count:
         found.append(b"\x18\x01")
     found.append(count_field(count))

@@ -28,7 +28,7 @@ UNLIMITED: Final = sys.maxsize
 PlainPut = tuple[bytes, bytes]
 
 
-def are_sound(puts: list[PlainPut]) -> bool:
+def have_distinct_keys(puts: list[PlainPut]) -> bool:
     """Whether each put has a key, and another one than the others."""
     if len(puts) == 1:
         return bool(puts[0][0])
@@ -111,7 +111,7 @@ class Transaction:
         return self._success
 
 
-def take_apart(request: Any, max_operations: int = UNLIMITED) -> Transaction:
+def parse_transaction(request: Any, max_operations: int = UNLIMITED) -> Transaction:
     """A TxnRequest as a `Transaction`."""
     compares, success, failure = request.compare, request.success, request.failure
     longest = max(len(compares), len(success), len(failure))
@@ -139,5 +139,5 @@ def operation_of(message: Any, max_operations: int) -> Operation:
     if name == "request_put":
         return Operation(PUT, message.request_put)
     if name == "request_txn":
-        return Operation(TXN, take_apart(message.request_txn, max_operations))
+        return Operation(TXN, parse_transaction(message.request_txn, max_operations))
     return Operation(_KINDS[name], None if name is None else getattr(message, name))

@@ -47,8 +47,8 @@ _VALUE: Final = 3
 #: The field `succeeded`, an empty header, and by tag what an operation of a kind is answered with.
 SUCCEEDED: Final = b"\x10\x01"
 NO_HEADER: Final = b"\x0a\x00"
-RANGE_ANSWER: Final = b"\x0a"
-TXN_ANSWER: Final = b"\x22"
+RANGE_RESPONSE: Final = b"\x0a"
+TXN_RESPONSE: Final = b"\x22"
 
 #: One boolean per transaction of the tree, parents before children, in the order they are met on the taken path.
 Path = list[bool]
@@ -80,10 +80,10 @@ def _holds(view: ranges.ReadView, compare: Compare) -> bool:
         kv = view.get(compare.key)
         if kv is not None:
             return record_holds(kv, compare)
-    return holds_for_nothing(compare)
+    return holds_for_missing_key(compare)
 
 
-def holds_for_nothing(compare: Compare) -> bool:
+def holds_for_missing_key(compare: Compare) -> bool:
     """A key that is not there compares as all zero, but has no value that could compare to anything."""
     return compare.target != _VALUE and _compares(0, compare)
 
@@ -115,10 +115,11 @@ def check(
     transaction: Transaction,
     path: Path,
     compacted: int,
-    tells_first: Callable[[], bool],
+    reports_first: Callable[[], bool],
 ) -> None:
     """Pass 2; raises what etcd raises, having changed nothing. Where several operations cannot be done, what is wrong
-    with a put is told before what is wrong with a range, wherever they stand; or, if `tells_first`, what stands first.
+    with a put is told before what is wrong with a range, wherever they stand; or, if `reports_first`, what
+    stands first.
     """
     operations = on_path(transaction, path)
     try:
@@ -129,7 +130,7 @@ def check(
             if operation.kind == RANGE:
                 _check_revision(store, operation.request.revision, compacted)
     except errors.RpcError:
-        if tells_first():
+        if reports_first():
             _raise_first(store, leases, operations, compacted)
         raise
 
@@ -200,15 +201,15 @@ def _execute(
             answer = _inner_header(store) if previous is None else _inner_header(store) + ranges.field(previous)
             tag = b"\x12"
         elif kind == RANGE and reader is not None:
-            answer, tag = reader.read(operation.request, _inner_header(store)), RANGE_ANSWER
+            answer, tag = reader.read(operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == RANGE:
-            answer, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_ANSWER
+            answer, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == DELETE_RANGE:
             answer, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), b"\x1a"
         else:
             inner = [NO_HEADER]
             position = _execute(store, reader, operation.request, path, position, inner)
-            answer, tag = b"".join(inner), TXN_ANSWER
+            answer, tag = b"".join(inner), TXN_RESPONSE
         parts += response(tag, answer)
     return position
 
@@ -219,10 +220,10 @@ def response_start(tag: bytes, size_bytes: int) -> bytes:
     return b"\x1a" + varint(1 + len(size) + size_bytes) + tag + size
 
 
-def response(tag: bytes, answer: bytes) -> tuple[bytes, ...]:
+def response(tag: bytes, response: bytes) -> tuple[bytes, ...]:
     """An operation's answer as a field of the whole, in pieces to be joined."""
-    size = varint(len(answer))
-    return b"\x1a", varint(1 + len(size) + len(answer)), tag, size, answer
+    size = varint(len(response))
+    return b"\x1a", varint(1 + len(size) + len(response)), tag, size, response
 
 
 def inner_header(revision: int) -> bytes:
@@ -241,14 +242,14 @@ def only_deletion(branch: list[Operation]) -> Any | None:
     return branch[0].request if len(branch) == 1 and branch[0].kind == DELETE_RANGE else None
 
 
-def answer_to_deletion(store: writes.WriteView, taken: bool, count: int, previous: list[bytes]) -> bytes:
+def deletion_response(store: writes.WriteView, taken: bool, count: int, previous: list[bytes]) -> bytes:
     """What `execute` gives for a branch of that kind, once it is done."""
-    answer = writes.deletion_answer(_inner_header(store), count, previous)
+    answer = writes.delete_range_response(_inner_header(store), count, previous)
     body = b"".join(response(b"\x1a", answer))
     return b"\x10\x01" + body if taken else body
 
 
-def answer_to_puts(revision: int, count: int) -> bytes:
+def puts_response(revision: int, count: int) -> bytes:
     """What `execute` gives for so many plain puts at one revision: they are all answered alike, and all that is in an
     answer is an inner header. That is short, so each length is one byte."""
     number = varint(revision)

@@ -63,10 +63,10 @@ def put(store: WriteView, request: Any) -> bytes | None:
 def delete_range(store: WriteView, request: Any, header_field: Callable[[], bytes]) -> bytes:
     """The serialised DeleteRangeResponse; `header_field` is asked after the deletion."""
     previous = store.delete_range(request.key, request.range_end)
-    return deletion_answer(header_field(), len(previous), previous if request.prev_kv else [])
+    return delete_range_response(header_field(), len(previous), previous if request.prev_kv else [])
 
 
-def deletion_answer(header: bytes, count: int, previous: list[bytes]) -> bytes:
+def delete_range_response(header: bytes, count: int, previous: list[bytes]) -> bytes:
     """The answer to a deletion of so many keys; `previous` are their KeyValues, where they were asked for."""
     parts = [header]
     if count:

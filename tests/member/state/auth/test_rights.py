@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from dualmode.api import authpb
-from dualmode.member.state.auth.rights import is_permission_range, rights_of
+from dualmode.member.state.auth.user_permissions import is_permission_range, permissions_of
 from tests.member.auth.town import READ, READWRITE, WRITE, permission
 
 
@@ -16,7 +16,7 @@ def role(*permissions: Any) -> Any:
 
 
 def test_read_and_write_are_apart_and_all_roles_count() -> None:
-    rights = rights_of(
+    rights = permissions_of(
         authpb.User(name=b"u", roles=["r", "s"]),
         [role(permission(READ, b"a", b"c"), permission(WRITE, b"x")), role(permission(READWRITE, b"c", b"d"))],
     )
@@ -26,23 +26,23 @@ def test_read_and_write_are_apart_and_all_roles_count() -> None:
 
 
 def test_from_key_on() -> None:
-    rights = rights_of(authpb.User(roles=["r"]), [role(permission(READ, b"m", b"\0"))])
+    rights = permissions_of(authpb.User(roles=["r"]), [role(permission(READ, b"m", b"\0"))])
     assert rights.readable.intervals == [(b"m", None)]
 
 
 def test_root_needs_no_record_of_its_role() -> None:
-    assert rights_of(authpb.User(roles=["a", "root"]), []).is_root
+    assert permissions_of(authpb.User(roles=["a", "root"]), []).is_root
 
 
 def test_nothing_without_roles() -> None:
-    rights = rights_of(authpb.User(), [])
+    rights = permissions_of(authpb.User(), [])
     assert (rights.is_root, rights.readable.intervals, rights.writable.intervals) == (False, [], [])
 
 
 def test_what_an_older_etcd_let_through_means_nothing() -> None:
     """An empty key, and a range that ends before it begins; a type of a later version gives nothing either."""
     odd = [permission(READ, b"", b"\0"), permission(READ, b"x", b"a"), permission(7, b"k")]
-    assert rights_of(authpb.User(roles=["r"]), [role(*odd)]).readable.intervals == []
+    assert permissions_of(authpb.User(roles=["r"]), [role(*odd)]).readable.intervals == []
 
 
 @pytest.mark.parametrize(

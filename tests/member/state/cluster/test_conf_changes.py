@@ -15,7 +15,7 @@ from dualmode.member.state.cluster.conf_changes import (
     remove_change,
     update_change,
 )
-from dualmode.member.state.cluster.force_new_cluster import lone_member_entries
+from dualmode.member.state.cluster.force_new_cluster import single_member_entries
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.peer.member import Member
 from dualmode.raft import (
@@ -174,7 +174,7 @@ def entry(index: int, change: ConfChange) -> Entry:
 def after(own_id: int, state: ConfState, *changes: ConfChange) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """(voters, learners) of Raft once the entries of a forced new cluster are applied."""
     entries = [entry(index, change) for index, change in enumerate(changes, 11)]
-    added = lone_member_entries(own_id, ("http://me:2380",), state, entries, 4, 10 + len(entries))
+    added = single_member_entries(own_id, ("http://me:2380",), state, entries, 4, 10 + len(entries))
     assert [one.index for one in added] == list(range(11 + len(entries), 11 + len(entries) + len(added)))
     storage = MemoryStorage()
     storage.apply_snapshot(Snapshot(b"", SnapshotMetadata(state, 10, 1)))

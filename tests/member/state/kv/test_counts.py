@@ -11,7 +11,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state.kv import ranges
-from dualmode.member.state.kv.counts import CountBounds, Counts, LongCountError
+from dualmode.member.state.kv.counts import CountBounds, CountIncompleteError, Counts
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.view import View
@@ -106,7 +106,7 @@ def test_what_changed_is_counted_in(store: CountingStore, keys: tuple[bytes, ...
 
 
 def test_behind_more_births_than_are_remembered_history_is_walked(store: CountingStore) -> None:
-    counts = store.counts(births=10)
+    counts = store.counts(deltas=10)
     for number in range(50):
         write(store, b"new%d" % number)
     assert [counts.total(store, *ALL, revision) for revision in (101, 140, 149, 151)] == [100, 139, 148, 150]
@@ -114,8 +114,8 @@ def test_behind_more_births_than_are_remembered_history_is_walked(store: Countin
 
 
 def test_a_long_past_is_counted_in_steps_and_then_known(store: CountingStore) -> None:
-    counts = store.counts(births=0, past_rows=30)
-    with pytest.raises(LongCountError) as caught:
+    counts = store.counts(deltas=0, past_rows=30)
+    with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 90)
     steps = 1
     while not counts.advance(caught.value):
@@ -128,7 +128,7 @@ def test_a_long_past_is_counted_in_steps_and_then_known(store: CountingStore) ->
 
 @pytest.mark.parametrize(("revision", "error"), [(4, errors.COMPACTED), (200, errors.FUTURE_REVISION)])
 def test_a_past_that_nobody_can_read_is_not_counted(store: CountingStore, revision: int, error: RpcError) -> None:
-    counts = store.counts(births=0)
+    counts = store.counts(deltas=0)
     store.begin_pass()
     store.compact(5)
     store.end_pass(store.applied_index + 1, 1)
@@ -148,7 +148,7 @@ def test_what_ends_the_memory_of_births(store: CountingStore, end: Any) -> None:
 
 def test_a_long_count_goes_on_while_keys_come_and_go(store: CountingStore) -> None:
     counts = store.counts(step_keys=10)
-    with pytest.raises(LongCountError) as caught:
+    with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 0)
     for step in range(4):
         write(store, b"0000%d" % step, b"050%d" % step, delete=b"%03d" % step)
@@ -199,7 +199,7 @@ def count(counts: Counts, store: CountingStore, key: bytes, range_end: bytes) ->
     while True:
         try:
             return counts.total(store, key, range_end, 0)
-        except LongCountError as long:
+        except CountIncompleteError as long:
             while not counts.advance(long):
                 pass
 
@@ -207,7 +207,7 @@ def count(counts: Counts, store: CountingStore, key: bytes, range_end: bytes) ->
 @pytest.mark.parametrize("seed", range(4))
 def test_random_work(store: CountingStore, seed: int) -> None:
     dice = random.Random(seed)
-    counts = store.counts(step_keys=dice.choice((4, 7, 16)), births=dice.choice((5, 100)))
+    counts = store.counts(step_keys=dice.choice((4, 7, 16)), deltas=dice.choice((5, 100)))
     counts._blocks._most_kept = dice.choice((20, 10_000))
     for _ in range(100):
         key = b"%03d" % dice.randrange(150)

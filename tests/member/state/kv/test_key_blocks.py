@@ -7,14 +7,14 @@ from random import Random
 
 import pytest
 
-from dualmode.member.state.kv.key_blocks import KeyBlocks
+from dualmode.member.state.kv.counts import KeyBlocks
 from dualmode.storage.mvcc.interval import FROM_KEY
 
 BLOCK_KEYS = 8
 
 
 class Keys:
-    """`Walkable`: a store that has nothing but keys, and says how often it was walked over."""
+    """`KeyScanner`: a store that has nothing but keys, and says how often it was walked over."""
 
     def __init__(self) -> None:
         self.all: list[bytes] = []

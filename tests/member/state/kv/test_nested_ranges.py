@@ -9,7 +9,7 @@ from dualmode.errors import RpcError
 from dualmode.member.kv import checks
 from dualmode.member.state import requests
 from dualmode.member.state.kv import nested_ranges
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv.transaction import parse_transaction
 from tests.differential.operations import Draw, World
 from tests.member.state.conftest import Bench
 
@@ -20,7 +20,7 @@ def test_random_transactions(bench: Bench, other_bench: Bench) -> None:
     while done < 150:
         request = draw.txn()
         try:
-            checks.check_txn(take_apart(request))
+            checks.check_txn(parse_transaction(request))
         except RpcError:
             continue
         made = nested_ranges.nested(request)

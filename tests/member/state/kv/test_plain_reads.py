@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
-from dualmode.member.state.kv import plain_reads
-from dualmode.member.state.kv.transaction import take_apart
+from dualmode.member.state.kv import fast_path
+from dualmode.member.state.kv.transaction import parse_transaction
 from tests.member.state.conftest import Bench
 
 
@@ -41,20 +41,20 @@ OTHERS = [
 
 @pytest.mark.parametrize("message", OTHERS)
 def test_what_else_is_asked_for_is_left_to_others(message: bytes) -> None:
-    assert plain_reads.read(message, 3) is None
+    assert fast_path.parse_gets(message, 3) is None
 
 
 @given(st.lists(st.binary(min_size=1, max_size=123), min_size=1, max_size=5), st.data())
 def test_whatever_the_bytes_are(keys: list[bytes], data: st.DataObject) -> None:
     """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
     message = bytearray(encoded(*map(get, keys)))
-    assert plain_reads.read(bytes(message), 5) == keys
+    assert fast_path.parse_gets(bytes(message), 5) == keys
     place = data.draw(st.integers(0, len(message) - 1))
     if data.draw(st.booleans()):
         message[place] = data.draw(st.integers(0, 255))
     else:
         del message[place:]
-    found = plain_reads.read(bytes(message), 5)
+    found = fast_path.parse_gets(bytes(message), 5)
     if found is not None:
         assert encoded(*map(get, found)) == bytes(message)
         assert pb.TxnRequest.FromString(bytes(message)) == pb.TxnRequest(success=map(get, found))
@@ -66,7 +66,7 @@ def test_the_answer_is_that_of_the_long_way(bench: Bench) -> None:
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]
     store, headers = bench.store, bench.applier.headers
     for _ in range(2):  # out of the store, then as remembered
-        answer = plain_reads.answer(store.get_all(keys), store.revision, headers.field(store.revision))
-        assert answer == bench.applier.read_only_txn(take_apart(pb.TxnRequest(success=map(get, keys))))
+        answer = fast_path.gets_response(store.get_all(keys), store.revision, headers.field(store.revision))
+        assert answer == bench.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=map(get, keys))))
     read = pb.TxnResponse.FromString(answer).responses
     assert [len(one.response_range.kvs) for one in read] == [1, 0, 1, 1, 1, 0]

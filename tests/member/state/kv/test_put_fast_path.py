@@ -10,7 +10,7 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.state.kv import put_fast_path
+from dualmode.member.state.kv import fast_path
 
 FIELDS = ("key", "value", "lease", "prev_kv", "ignore_value", "ignore_lease")
 KEYS = st.one_of(st.binary(max_size=3), st.sampled_from([b"k" * 127, b"k" * 128, b"k" * 300]))
@@ -24,14 +24,14 @@ def facts(request: Any) -> list[Any]:
 @given(KEYS, VALUES)
 def test_a_put_of_key_and_value_is_read(key: bytes, value: bytes) -> None:
     request = pb.PutRequest(key=key, value=value)
-    read = put_fast_path.read(request.SerializeToString())
+    read = fast_path.parse_put(request.SerializeToString())
     assert (read is None) == (not key or not value)
     assert read is None or facts(read) == facts(request)
 
 
 @pytest.mark.parametrize("more", [{"lease": 7}, {"prev_kv": True}, {"ignore_value": True}, {"ignore_lease": True}])
 def test_any_other_put_is_left_to_protobuf(more: dict[str, Any]) -> None:
-    assert put_fast_path.read(pb.PutRequest(key=b"a", value=b"b", **more).SerializeToString()) is None
+    assert fast_path.parse_put(pb.PutRequest(key=b"a", value=b"b", **more).SerializeToString()) is None
 
 
 @given(st.binary(max_size=12))
@@ -39,7 +39,7 @@ def test_any_other_put_is_left_to_protobuf(more: dict[str, Any]) -> None:
 @example(b"\x0a\x81\x00a\x12\x01b")  # a length that no serialiser writes
 @example(b"\x0a\x01a\x12" + b"\xff" * 11)
 def test_bytes_that_are_taken_are_what_protobuf_makes_of_them(data: bytes) -> None:
-    read = put_fast_path.read(data)
+    read = fast_path.parse_put(data)
     if read is not None:
         assert facts(read) == facts(pb.PutRequest.FromString(data))
 
@@ -47,7 +47,7 @@ def test_bytes_that_are_taken_are_what_protobuf_makes_of_them(data: bytes) -> No
 def test_bytes_that_are_no_request_are_left_to_protobuf() -> None:
     whole = pb.PutRequest(key=b"key", value=b"value").SerializeToString()
     for end in range(len(whole)):
-        if put_fast_path.read(whole[:end]) is not None:
+        if fast_path.parse_put(whole[:end]) is not None:
             pytest.fail(f"{end} bytes were taken")
     with pytest.raises(DecodeError):
         pb.PutRequest.FromString(whole[:-1])

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.state.kv.transaction import DELETE_RANGE, NOTHING, PUT, RANGE, TXN, Transaction, take_apart
+from dualmode.member.state.kv.transaction import DELETE_RANGE, NOTHING, PUT, RANGE, TXN, Transaction, parse_transaction
 
 KEYS = st.sampled_from([b"", b"a", b"b"])
 OPERATIONS: Any = st.deferred(
@@ -61,7 +61,7 @@ def put_together(transaction: Transaction) -> Any:
 
 @given(TRANSACTIONS)
 def test_nothing_is_lost(request_: Any) -> None:
-    transaction = take_apart(request_)
+    transaction = parse_transaction(request_)
     assert put_together(transaction) == request_
     for compare in transaction.compares:
         assert compare.wanted == (b"v" if compare.target == 3 else 0)
@@ -75,8 +75,8 @@ def operations_of(transaction: Transaction) -> int:
 
 def test_what_is_too_long_is_not_taken_apart() -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
-    assert operations_of(take_apart(pb.TxnRequest(success=[put] * 3), 3)) == 3
-    too_long = take_apart(pb.TxnRequest(success=[put] * 4), 3)
+    assert operations_of(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
+    too_long = parse_transaction(pb.TxnRequest(success=[put] * 4), 3)
     assert too_long.is_too_long
     assert operations_of(too_long) == 0
 
@@ -85,6 +85,6 @@ def test_what_is_too_long_is_not_taken_apart() -> None:
 def test_one_inside_gets_what_its_parent_leaves(inside: int, is_too_long: bool) -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     child = pb.RequestOp(request_txn=pb.TxnRequest(failure=[put] * inside))
-    transaction = take_apart(pb.TxnRequest(success=[child]), 3)
+    transaction = parse_transaction(pb.TxnRequest(success=[child]), 3)
     assert not transaction.is_too_long
     assert transaction.success[0].request.is_too_long is is_too_long

@@ -10,8 +10,8 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.kv import checks
 from dualmode.member.state import requests
-from dualmode.member.state.kv import transaction_fast_path
-from dualmode.member.state.kv.transaction import UNLIMITED, Transaction, take_apart
+from dualmode.member.state.kv import fast_path
+from dualmode.member.state.kv.transaction import UNLIMITED, Transaction, parse_transaction
 from tests.member.state.conftest import Bench
 from tests.member.state.kv.test_transaction import put_together
 
@@ -63,9 +63,9 @@ def facts(transaction: Transaction) -> Any:
 
 @given(TRANSACTIONS, st.sampled_from([2, 3, 128, UNLIMITED]))
 def test_it_is_what_protobuf_says(request_: Any, most: int) -> None:
-    usual = transaction_fast_path.read(request_.SerializeToString(), most)
+    usual = fast_path.parse_txn(request_.SerializeToString(), most)
     if usual is not None:
-        assert facts(usual) == facts(take_apart(request_, most))
+        assert facts(usual) == facts(parse_transaction(request_, most))
 
 
 @given(TRANSACTIONS, st.data())
@@ -79,9 +79,9 @@ def test_whatever_the_bytes_are(request_: Any, data: st.DataObject) -> None:
         encoded[place] = data.draw(st.integers(0, 255))
     else:
         del encoded[place:]
-    usual = transaction_fast_path.read(bytes(encoded))
+    usual = fast_path.parse_txn(bytes(encoded))
     if usual is not None:
-        assert facts(usual) == facts(take_apart(pb.TxnRequest.FromString(bytes(encoded))))
+        assert facts(usual) == facts(parse_transaction(pb.TxnRequest.FromString(bytes(encoded))))
 
 
 def put(key: bytes, value: bytes = b"v" * 256) -> Any:
@@ -102,9 +102,9 @@ def put(key: bytes, value: bytes = b"v" * 256) -> Any:
     ],
 )
 def test_what_is_usual(request_: Any) -> None:
-    usual = transaction_fast_path.read(request_.SerializeToString(), 128)
+    usual = fast_path.parse_txn(request_.SerializeToString(), 128)
     assert usual is not None
-    assert facts(usual) == facts(take_apart(request_, 128))
+    assert facts(usual) == facts(parse_transaction(request_, 128))
 
 
 def outcome(transaction: Transaction) -> RpcError | None:
@@ -118,9 +118,9 @@ def outcome(transaction: Transaction) -> RpcError | None:
 @given(TRANSACTIONS)
 @example(pb.TxnRequest(success=[put(b"a"), put(b"a")], failure=[put(b"")]))
 def test_both_are_refused_alike(request_: Any) -> None:
-    usual = transaction_fast_path.read(request_.SerializeToString(), 128)
+    usual = fast_path.parse_txn(request_.SerializeToString(), 128)
     if usual is not None:
-        assert outcome(usual) == outcome(take_apart(request_, 128))
+        assert outcome(usual) == outcome(parse_transaction(request_, 128))
 
 
 def test_both_do_the_same(bench: Bench, other_bench: Bench) -> None:
@@ -133,10 +133,10 @@ def test_both_do_the_same(bench: Bench, other_bench: Bench) -> None:
         request = pb.TxnRequest(
             compare=[wanted] if step > 5 else [], success=[put(name, b"%d" % step) for name in names], failure=failure
         )
-        usual = transaction_fast_path.read(request.SerializeToString())
+        usual = fast_path.parse_txn(request.SerializeToString())
         assert usual is not None
         found = []
-        for one, transaction in ((bench, usual), (other_bench, take_apart(request))):
+        for one, transaction in ((bench, usual), (other_bench, parse_transaction(request))):
             one.index += 1
             one.store.begin_pass()
             if step % 9 == 8:  # the lease of a key goes when it is put without one
@@ -149,5 +149,5 @@ def test_both_do_the_same(bench: Bench, other_bench: Bench) -> None:
 
 def test_a_field_of_a_wrong_type_is_left_to_who_refuses_it() -> None:
     put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"
-    assert transaction_fast_path.read(bytes.fromhex(put + get)) is not None
-    assert transaction_fast_path.read(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None
+    assert fast_path.parse_txn(bytes.fromhex(put + get)) is not None
+    assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None

@@ -10,7 +10,7 @@ import trio
 import trio.testing
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.kv.page_views import MOST_PAGE_VIEWS, PAGE_KEYS, PAGE_VIEW_SECONDS, PageViews
+from dualmode.member.kv.pinned_views import MAX_PINNED_VIEWS, PAGE_KEYS, PINNED_VIEW_SECONDS, PinnedViews
 from dualmode.member.state import requests
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
@@ -37,7 +37,7 @@ def write(store: Store, *puts: tuple[bytes, bytes]) -> None:
 
 
 def test_later_pages_are_of_the_first_ones_revision(store: Store) -> None:
-    views = PageViews(store)
+    views = PinnedViews(store)
     revision, then = store.revision, store.select(b"0", b"9")
     views.begin(PAGE_KEYS)
     write(store, *[(b"%03d" % number, b"second") for number in range(0, 400, 3)])
@@ -48,13 +48,13 @@ def test_later_pages_are_of_the_first_ones_revision(store: Store) -> None:
 
 
 def test_who_looks_up_few_keys_makes_none(store: Store) -> None:
-    views = PageViews(store)
+    views = PinnedViews(store)
     views.begin(PAGE_KEYS - 1)
     assert views.read(b"2", None, 101, store.revision) is None
 
 
 def test_what_is_too_much_at_once_is_not_for_them(store: Store) -> None:
-    views = PageViews(store, most_bytes=40_000)
+    views = PinnedViews(store, most_bytes=40_000)
     views.begin(PAGE_KEYS)
     assert views.read(b"149", None, 5, store.revision) is None
     assert len(views.read(b"151", None, 5, store.revision) or []) == 5
@@ -62,13 +62,13 @@ def test_what_is_too_much_at_once_is_not_for_them(store: Store) -> None:
 
 
 async def test_they_are_few_and_end_when_nobody_reads_on(store: Store, autojump_clock: trio.testing.MockClock) -> None:
-    views = PageViews(store, trio.current_time)
+    views = PinnedViews(store, trio.current_time)
 
     def kept(revisions: range) -> list[int]:
         return [one for one in revisions if one in views._views]
 
     first = store.revision
-    for number in range(MOST_PAGE_VIEWS + 2):
+    for number in range(MAX_PINNED_VIEWS + 2):
         views.begin(PAGE_KEYS)
         assert views.read(b"0", None, 1, first) is not None
         write(store, (b"another", b"%d" % number))
@@ -76,10 +76,10 @@ async def test_they_are_few_and_end_when_nobody_reads_on(store: Store, autojump_
     assert kept(revisions) == [first, *revisions[3:]]
     async with trio.open_nursery() as nursery:
         nursery.start_soon(views.run)
-        await trio.sleep(PAGE_VIEW_SECONDS - 1)
-        assert len(kept(revisions)) == MOST_PAGE_VIEWS
+        await trio.sleep(PINNED_VIEW_SECONDS - 1)
+        assert len(kept(revisions)) == MAX_PINNED_VIEWS
         assert views.read(b"0", None, 1, revisions[4]) is not None
-        await trio.sleep(PAGE_VIEW_SECONDS - 1)
+        await trio.sleep(PINNED_VIEW_SECONDS - 1)
         assert kept(revisions) == [revisions[4]]
         nursery.cancel_scope.cancel()
     assert not kept(revisions)
@@ -90,6 +90,6 @@ async def test_a_member_that_was_read_page_by_page_lets_go_of_its_store(tmp_path
     for number in range(2):
         async with running_member(tmp_path) as member:
             await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number))
-            views = member.kv._memory.views
+            views = member.kv._caches.views
             views.begin(PAGE_KEYS)
             assert len(views.read(b"0", None, 5, member.store.revision) or []) == number + 1

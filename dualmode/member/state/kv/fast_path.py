@@ -13,11 +13,12 @@ member did with them. Whatever has another shape, or any byte that is not what a
 
 from __future__ import annotations
 
-from typing import Final
+from typing import ClassVar, Final
 
 from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb
+from dualmode.member.state.kv import ranges, transaction_run
 from dualmode.member.state.kv.transaction import (
     UNLIMITED,
     Compare,
@@ -45,7 +46,7 @@ _WANTED_VALUE: Final = 0x3A
 _ONE_BYTE: Final = 0x7F
 
 
-def read(data: bytes, max_operations: int = UNLIMITED) -> Transaction | None:
+def parse_txn(data: bytes, max_operations: int = UNLIMITED) -> Transaction | None:
     """The transaction; None: ask protobuf, which also says what is wrong with bytes that are no TxnRequest."""
     try:
         return _read(data, max_operations)
@@ -121,7 +122,7 @@ def _read_compare(data: bytes, at: int, end: int) -> Compare | None:
     return Compare(key, b"", result, target, number) if at == end else None
 
 
-def _read_puts(data: bytes, at: int, most: int, puts: list[PlainPut]) -> int:
+def _read_puts(data: bytes, at: int, maximum: int, puts: list[PlainPut]) -> int:
     """Adds the puts that stand here; gives the position behind them.
 
     The bytes in front of a key and of a value are tags and lengths. Where they are those of the put before, which keys
@@ -130,7 +131,7 @@ def _read_puts(data: bytes, at: int, most: int, puts: list[PlainPut]) -> int:
     end = len(data)
     head = middle = b""
     key_size = value_size = 0
-    while at < end and data[at] == _SUCCESS and len(puts) < most:
+    while at < end and data[at] == _SUCCESS and len(puts) < maximum:
         is_alike = False
         if head:
             key_start = at + len(head)
@@ -161,3 +162,75 @@ def _read_puts(data: bytes, at: int, most: int, puts: list[PlainPut]) -> int:
         puts.append((data[key_start:key_end], data[value_start:value_end]))
         at = value_end
     return at
+
+
+class SimplePut:
+    """Stands for a PutRequest: all of its fields are here, those that it does not have with their defaults."""
+
+    __slots__ = ("key", "value")
+
+    lease: ClassVar[int] = 0
+    prev_kv: ClassVar[bool] = False
+    ignore_value: ClassVar[bool] = False
+    ignore_lease: ClassVar[bool] = False
+
+    def __init__(self, key: bytes, value: bytes) -> None:
+        self.key = key
+        self.value = value
+
+
+def parse_put(data: bytes) -> SimplePut | None:
+    """The put, which has a key; None: ask protobuf, which also says what is wrong with bytes that are no PutRequest."""
+    try:
+        if data[0] != _KEY:
+            return None
+        size, start = data[1], 2
+        if size > _ONE_BYTE:
+            size, start = read_varint(data, 1)
+        end = start + size
+        if not size or data[end] != _VALUE:
+            return None
+        value_size, value_start = read_varint(data, end + 1)
+    except IndexError:
+        return None
+    if value_start + value_size != len(data):
+        return None
+    return SimplePut(data[start:end], data[value_start:])
+
+
+_REQUEST_RANGE: Final = 0x0A
+#: Tags and lengths in front of a key that is this short: one byte each.
+_LEAD_BYTES: Final = 6
+_LONGEST_KEY_BYTES: Final = 0x7F - 4
+
+
+def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
+    """The keys, one or more and `most` at most; None: something else is asked for, or it is no TxnRequest."""
+    at, end = 0, len(data)
+    keys: list[bytes] = []
+    while at < end:
+        if end - at <= _LEAD_BYTES or len(keys) == maximum:
+            return None
+        size = data[at + 5]
+        if (
+            data[at] != _SUCCESS
+            or data[at + 1] != size + 4
+            or data[at + 2] != _REQUEST_RANGE
+            or data[at + 3] != size + 2
+            or data[at + 4] != _KEY
+            or not 0 < size <= _LONGEST_KEY_BYTES
+        ):
+            return None
+        start = at + _LEAD_BYTES
+        at = start + size
+        keys.append(data[start:at])
+    return keys if keys and at == end else None
+
+
+def gets_response(found: list[bytes | None], revision: int, header_field: bytes) -> bytes:
+    """The serialised TxnResponse: what each key holds at this revision, None where there is none."""
+    header = transaction_run.inner_header(revision)
+    parts = [header_field, b"\x10\x01"]
+    for kv in found:
+        parts += transaction_run.response(b"\x0a", ranges.one_key(kv, header))
+    return b"".join(parts)

@@ -24,7 +24,7 @@ _SORTED_TOGETHER: Final = 64
 _revision_of: Final = itemgetter(0)
 
 
-class RecentPast:
+class UndoLog:
     """The last changes of one store, `budget_bytes` of them. All behind the revision `start` are here."""
 
     def __init__(self, revision: int, budget_bytes: int) -> None:
@@ -38,7 +38,7 @@ class RecentPast:
         #: (revision, the KeyValue before) of each key, and all its keys in order.
         self._by_key: dict[bytes, list[tuple[int, bytes]]] = {}
         self._keys: list[bytes] = []
-        #: The revision of the last change of each. Who asks for the past looks at those of all neighbours, so they
+        #: The revision of the last change of each. Who asks for the past looks at those of all cache, so they
         #: stand in one piece of memory.
         self._newest = array("q")
 
@@ -64,7 +64,7 @@ class RecentPast:
                 size_bytes += len(change.key) + len(before) + _CHANGE_OVERHEAD_BYTES
         self._size_bytes = size_bytes
         if size_bytes > self._budget_bytes:
-            self._make_room()
+            self._evict()
 
     def between(self, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
         """The keys in [low, high) that were changed behind `revision`, with their KeyValues at it: empty where there
@@ -107,7 +107,7 @@ class RecentPast:
                 keys.insert(place, key)
                 newest.insert(place, by_key[key][-1][0])
 
-    def _make_room(self) -> None:
+    def _evict(self) -> None:
         """Forgets the oldest changes: some of those that nobody has asked for, or as much as is too much."""
         if not self._sorted:
             gone = self._fresh[: len(self._fresh) // 4 + 1]

@@ -9,12 +9,20 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from dualmode.member.auth.call_access import Access
-from dualmode.member.kv import long_counts
-from dualmode.member.kv.long_range import LongRange, is_cut
-from dualmode.member.kv.long_txn import DeferredRanges, LongReadTxn, LongTxn, LongWriteTxn
+from dualmode.member.kv.incremental import (
+    DEFAULT_BOUNDS,
+    JSON_BOUNDS,
+    DeferredRanges,
+    IncrementalRange,
+    IncrementalReadTxn,
+    IncrementalTxn,
+    IncrementalWriteTxn,
+    StepBounds,
+    is_limited,
+)
+from dualmode.member.kv.key_count import finish_count
 from dualmode.member.kv.range_limit import RangeLimit
-from dualmode.member.kv.record_steps import DEFAULT_BOUNDS, JSON_BOUNDS, StepBounds
-from dualmode.member.state.kv.counts import Counts, LongCountError
+from dualmode.member.state.kv.counts import CountIncompleteError, Counts
 from dualmode.member.state.kv.ranges import count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
@@ -25,7 +33,7 @@ from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store
 
 
-class LongAnswers:
+class LargeResponses:
     """Those of one member."""
 
     def __init__(
@@ -46,26 +54,26 @@ class LongAnswers:
 
     async def range(self, call: UnaryCall, request: Any) -> None:
         """Answers a RangeRequest that has been checked."""
-        await self._answer(call, lambda party: self._range_begun(call, request, party))
+        await self._send(call, lambda party: self._begin_range(call, request, party))
 
     async def stream(self, stream: ServerStream, request: Any) -> None:
         """Gives the records as they are read; with the last of them comes what a RangeResponse has besides, as in etcd:
         a short answer is one message."""
         party = self._access.party_of(stream)
         async with self._long_work.place(party):
-            answer = await self._range_begun(stream, request, party)
+            response = await self._begin_range(stream, request, party)
             unsent = b""
             try:
-                for records in answer.records():
+                for records in response.records():
                     if records:
                         if unsent:
                             with patience():
                                 await stream.send(stream_response(unsent))
                         unsent = records
                     await self._long_work.step(party)
-                await stream.send(stream_response(answer.header_field + unsent + answer.ending()))
+                await stream.send(stream_response(response.header_field + unsent + response.ending()))
             finally:
-                answer.close()
+                response.close()
 
     async def count(self, call: ClientCall, request: Any) -> bytes:
         """The RangeResponse of who wants nothing but the number."""
@@ -75,40 +83,42 @@ class LongAnswers:
             try:
                 total = self._counts.total(self._store, request.key, request.range_end, request.revision)
                 return self._header_field(self._store.revision) + count_field(total)
-            except LongCountError as long:
-                await long_counts.finish(self._counts, long, lambda: self._long_work.step(party))
+            except CountIncompleteError as long:
+                await finish_count(self._counts, long, lambda: self._long_work.step(party))
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
         """The same for a transaction that writes nothing."""
-        await self._answer(call, lambda party: self._txn_begun(call, transaction))
+        await self._send(call, lambda party: self._begin_txn(call, transaction))
 
     async def write_txn(self, call: UnaryCall, message: bytes, deferred: DeferredRanges) -> None:
         """Read the deferred ranges of an applied transaction and send the completed response."""
 
-        async def begin(party: Party) -> LongTxn:
-            return LongWriteTxn(message, deferred, self._range_limit, _bounds_for(call))
+        async def begin(party: Party) -> IncrementalTxn:
+            return IncrementalWriteTxn(message, deferred, self._range_limit, _bounds_for(call))
 
         try:
-            await self._answer(call, begin)
+            await self._send(call, begin)
         finally:
             deferred.view.close()
 
-    async def _answer(self, call: UnaryCall, begin: Callable[[Party], Awaitable[LongRange | LongTxn]]) -> None:
+    async def _send(
+        self, call: UnaryCall, begin: Callable[[Party], Awaitable[IncrementalRange | IncrementalTxn]]
+    ) -> None:
         party = self._access.party_of(call)
         async with self._long_work.place(party):
-            answer = await begin(party)
+            response = await begin(party)
             try:
-                while not answer.measure():
+                while not response.measure():
                     await self._long_work.step(party)
-                await call.reply_long(answer.size_bytes, answer.pieces(), lambda: self._long_work.step(party))
+                await call.reply_long(response.size_bytes, response.pieces(), lambda: self._long_work.step(party))
             finally:
-                answer.close()
+                response.close()
 
-    async def _txn_begun(self, call: UnaryCall, transaction: Transaction) -> LongTxn:
+    async def _begin_txn(self, call: UnaryCall, transaction: Transaction) -> IncrementalTxn:
         store = self._store
         self._access.check_txn(call, transaction)
         header_field = self._header_field(store.revision)
-        return LongReadTxn(
+        return IncrementalReadTxn(
             store.view_at(0),
             transaction,
             store.revision,
@@ -118,7 +128,7 @@ class LongAnswers:
             _bounds_for(call),
         )
 
-    async def _range_begun(self, call: ClientCall, request: Any, party: Party) -> LongRange:
+    async def _begin_range(self, call: ClientCall, request: Any, party: Party) -> IncrementalRange:
         """In the turn of the loop in which it returns everything is of one revision, rights included."""
         store = self._store
         while True:
@@ -126,12 +136,12 @@ class LongAnswers:
             revision = request.revision if 0 < request.revision != store.revision else 0
             total = 0
             try:
-                if is_cut(request):
+                if is_limited(request):
                     total = self._counts.total(store, request.key, request.range_end, revision)
-            except LongCountError as long:
-                await long_counts.finish(self._counts, long, lambda: self._long_work.step(party))
+            except CountIncompleteError as long:
+                await finish_count(self._counts, long, lambda: self._long_work.step(party))
                 continue
-            return LongRange(
+            return IncrementalRange(
                 store.view_at(revision),
                 request,
                 revision,

@@ -14,7 +14,7 @@ READ, WRITE, READWRITE = 0, 1, 2
 
 
 @dataclass(frozen=True, slots=True)
-class Rights:
+class UserPermissions:
     """Of one user, all roles taken together."""
 
     is_root: bool
@@ -23,10 +23,10 @@ class Rights:
 
 
 _NO_KEYS: Final = KeySet(())
-_ROOT_RIGHTS: Final = Rights(True, _NO_KEYS, _NO_KEYS)
+_ROOT_RIGHTS: Final = UserPermissions(True, _NO_KEYS, _NO_KEYS)
 
 
-def rights_of(user: Any, roles: Iterable[Any]) -> Rights:
+def permissions_of(user: Any, roles: Iterable[Any]) -> UserPermissions:
     """The rights of an `authpb.User` with these `authpb.Role`s (those of its roles that exist)."""
     if ROOT in user.roles:
         return _ROOT_RIGHTS
@@ -41,7 +41,7 @@ def rights_of(user: Any, roles: Iterable[Any]) -> Rights:
                 readable.append(keys)
             if permission.permType in (WRITE, READWRITE):
                 writable.append(keys)
-    return Rights(False, KeySet(readable), KeySet(writable))
+    return UserPermissions(False, KeySet(readable), KeySet(writable))
 
 
 def is_permission_range(key: bytes, range_end: bytes) -> bool:

@@ -18,7 +18,7 @@ MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
 HeaderField = Callable[[], bytes]
 
 
-class LeaseBook(Protocol):
+class LeaseRegistry(Protocol):
     """Which leases there are. Entries change it; who counts the time of leases keeps it (`member/lease/lessor.py`)."""
 
     #: Whether what remained of a lease at its last checkpoint outlives a restart, in clusters older than 3.6.
@@ -59,7 +59,7 @@ class KeyDeletion(Protocol):
     def delete_range(self, key: bytes, range_end: bytes) -> list[bytes]: ...
 
 
-def apply_grant(book: LeaseBook, rows: LeaseRows, request: Any, header_field: HeaderField) -> bytes:
+def apply_grant(book: LeaseRegistry, rows: LeaseRows, request: Any, header_field: HeaderField) -> bytes:
     """Grants what a LeaseGrantRequest asks for; gives the serialised LeaseGrantResponse.
 
     Raises LEASE_NOT_FOUND (id 0), LEASE_TTL_TOO_LARGE, LEASE_EXISTS.
@@ -78,7 +78,7 @@ def apply_grant(book: LeaseBook, rows: LeaseRows, request: Any, header_field: He
 
 def apply_revoke(
     store: KeyDeletion,
-    book: LeaseBook,
+    book: LeaseRegistry,
     rows: LeaseRows,
     request: Any,
     header_field: HeaderField,
@@ -104,7 +104,7 @@ def apply_revoke(
     return header_field()
 
 
-def apply_checkpoint(book: LeaseBook, rows: LeaseRows | None, request: Any, header_field: HeaderField) -> bytes:
+def apply_checkpoint(book: LeaseRegistry, rows: LeaseRows | None, request: Any, header_field: HeaderField) -> bytes:
     """Notes the remaining times of a LeaseCheckpointRequest; leases that are gone are passed over. Without `rows` the
     notes do not outlive a restart."""
     for one in request.checkpoints:

@@ -11,9 +11,8 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import LimitReached
-from dualmode.member.kv.long_range import LongRange, is_cut
+from dualmode.member.kv.incremental import IncrementalRange, StepBounds, is_limited
 from dualmode.member.kv.range_limit import RangeLimit
-from dualmode.member.kv.record_steps import StepBounds
 from dualmode.member.state.kv import ranges
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
@@ -45,14 +44,16 @@ def store(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Store]:
     backend.close()
 
 
-def long_range(store: Store, request: Any, **options: Any) -> LongRange:
+def long_range(store: Store, request: Any, **options: Any) -> IncrementalRange:
     revision = request.revision if 0 < request.revision != store.revision else 0
-    total = store.count(request.key, request.range_end, revision) if is_cut(request) else 0
+    total = store.count(request.key, request.range_end, revision) if is_limited(request) else 0
     check = options.pop("check", lambda keys, size_bytes: None)
-    return LongRange(store.view_at(revision), request, revision, HEADER, total, check, **{"bounds": SMALL} | options)
+    return IncrementalRange(
+        store.view_at(revision), request, revision, HEADER, total, check, **{"bounds": SMALL} | options
+    )
 
 
-def read_whole(answer: LongRange) -> bytes:
+def read_whole(answer: IncrementalRange) -> bytes:
     """And it is as long as was said before, in pieces that are short."""
     while not answer.measure():
         pass

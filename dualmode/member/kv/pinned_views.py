@@ -13,21 +13,21 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode.member.kv.segment import ANSWER_READ_BYTES
+from dualmode.member.kv.segment import RESPONSE_READ_BYTES
 from dualmode.storage.mvcc import large_records
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY
 from dualmode.storage.view import View
 
 #: Each may hold a memtable (24 MiB).
-MOST_PAGE_VIEWS: Final = 4
+MAX_PINNED_VIEWS: Final = 4
 #: Whoever reads pages asks for the next one within this time.
-PAGE_VIEW_SECONDS: Final = 10.0
+PINNED_VIEW_SECONDS: Final = 10.0
 #: Who wants fewer keys looks something up, and does not go on.
 PAGE_KEYS: Final = 100
 
 
-class Viewed(Protocol):
+class ViewSource(Protocol):
     """What is needed of the store."""
 
     revision: int
@@ -35,15 +35,15 @@ class Viewed(Protocol):
     def view_at(self, revision: int) -> View: ...
 
 
-class PageViews:
+class PinnedViews:
     """Those of one store. Used between passes only."""
 
     def __init__(
         self,
-        store: Viewed,
+        store: ViewSource,
         clock: Callable[[], float] = time.monotonic,
         least_keys: int = PAGE_KEYS,
-        most_bytes: int = ANSWER_READ_BYTES,
+        most_bytes: int = RESPONSE_READ_BYTES,
     ) -> None:
         self._store = store
         self._clock = clock
@@ -58,8 +58,8 @@ class PageViews:
         revision = self._store.revision
         if limit < self._least_keys or revision in self._views:
             return
-        if len(self._views) == MOST_PAGE_VIEWS:
-            self._let_go(next(iter(self._views)))
+        if len(self._views) == MAX_PINNED_VIEWS:
+            self._release(next(iter(self._views)))
         self._views[revision], self._used_at[revision] = self._store.view_at(0), self._clock()
 
     def read(self, low: bytes, high: bytes | None, limit: int, revision: int) -> list[bytes] | None:
@@ -77,18 +77,18 @@ class PageViews:
         """Closes those that nobody has asked for lately, and all when it is cancelled."""
         try:
             while True:
-                await trio.sleep(PAGE_VIEW_SECONDS / 2)
-                too_old = self._clock() - PAGE_VIEW_SECONDS
+                await trio.sleep(PINNED_VIEW_SECONDS / 2)
+                too_old = self._clock() - PINNED_VIEW_SECONDS
                 for revision in [revision for revision, used_at in self._used_at.items() if used_at < too_old]:
-                    self._let_go(revision)
+                    self._release(revision)
         finally:
             self.close()
 
     def close(self) -> None:
         """Lets go of all."""
         for revision in list(self._views):
-            self._let_go(revision)
+            self._release(revision)
 
-    def _let_go(self, revision: int) -> None:
+    def _release(self, revision: int) -> None:
         self._views.pop(revision).close()
         del self._used_at[revision]

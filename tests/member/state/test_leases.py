@@ -11,10 +11,9 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
-from dualmode.member.lease.applied_leases import AppliedLeases
-from dualmode.member.lease.lessor import Lessor
+from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.state.headers import ResponseHeaders
-from dualmode.member.state.lease.leases import apply_checkpoint, apply_grant, apply_revoke
+from dualmode.member.state.leases import apply_checkpoint, apply_grant, apply_revoke
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store

@@ -39,7 +39,7 @@ def read(data: bytes) -> tuple[Any, Transaction | None]:
     others = []
     for field in wire_fields.read(data):
         if field[0] == _TRANSACTION:
-            transaction = _take_apart(field[2])
+            transaction = _parse(field[2])
         else:
             others.append(wire_fields.write(field))
     return _message(etcdserverpb.InternalRaftRequest, b"".join(others)), transaction
@@ -49,7 +49,7 @@ def _message(message_class: Any, data: bytes) -> Any:
     return message_class.FromString(names.readable(data, message_class.DESCRIPTOR))
 
 
-def _take_apart(data: bytes) -> Transaction:
+def _parse(data: bytes) -> Transaction:
     compares: list[Compare] = []
     success: list[Operation] = []
     failure: list[Operation] = []
@@ -64,5 +64,5 @@ def _take_apart(data: bytes) -> Transaction:
 def _operation(data: bytes) -> Operation:
     for number, _, content in wire_fields.read(data):
         if number == _NESTED:
-            return Operation(TXN, _take_apart(content))
+            return Operation(TXN, _parse(content))
     return operation_of(_message(etcdserverpb.RequestOp, data), UNLIMITED)

@@ -1,0 +1,517 @@
+"""Decides: the answer to a Range that is too long for one turn of the loop, in pieces of a bounded size.
+
+A gRPC message says in front how long it is, so the view is read twice: to see how long the answer is, then to send it
+as the client takes it. What is not too long is kept from the first time. So memory holds some pieces, never the whole.
+"""
+
+from __future__ import annotations
+
+import sys
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass
+from heapq import merge
+from itertools import islice
+from operator import itemgetter
+from typing import Any, Final, NamedTuple
+
+from dualmode import errors
+from dualmode.api import etcdserverpb
+from dualmode.errors import LimitReached
+from dualmode.member.kv.range_limit import RangeLimit
+from dualmode.member.state.kv import ranges, transaction_run
+from dualmode.member.state.kv.keys_only import without_values
+from dualmode.member.state.kv.ranges import SortOrder
+from dualmode.member.state.kv.transaction import RANGE, Compare, Operation, Transaction
+from dualmode.storage.mvcc import history, keyvalue, large_records, rows
+from dualmode.storage.mvcc.head_cache import head_rows
+from dualmode.storage.mvcc.interval import interval
+from dualmode.storage.view import View
+
+#: A step takes half a millisecond: small records cost 1.5 us each, large ones are copied. A Put in a cluster waits for
+#: as many steps as it has ways to go, so half as much would be better still, but for the price of a turn of the loop.
+STEP_KEYS: Final = 256
+STEP_BYTES: Final = 128 * 1024
+#: To write the same as JSON takes several times as long.
+JSON_STEP_KEYS: Final = 96
+JSON_STEP_BYTES: Final = 48 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class StepBounds:
+    """How much is read in one step; the defaults are the program's own."""
+
+    keys: int = STEP_KEYS
+    size_bytes: int = STEP_BYTES
+
+
+DEFAULT_BOUNDS: Final = StepBounds()
+JSON_BOUNDS: Final = StepBounds(JSON_STEP_KEYS, JSON_STEP_BYTES)
+
+
+#: Changes to apply on top of a view, in key order: (key, KeyValue), with None for a deletion.
+Overlay = list[tuple[bytes, bytes | None]]
+_key_of_change: Final = itemgetter(0)
+
+
+def overlaid(steps: Iterator[list[bytes]], overlay: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
+    """Yield the records of `steps` with `overlay` applied."""
+    start = 0
+    for kvs in steps:
+        end = bisect_right(overlay, keyvalue.key_of(kvs[-1]), start, key=_key_of_change) if kvs else start
+        if end > start:
+            merged: dict[bytes, bytes | None] = {keyvalue.key_of(kv): kv for kv in kvs}
+            merged.update(overlay[start:end])
+            yield from _in_steps(sorted(merged.items()), bounds)
+            start = end
+        else:
+            yield kvs
+    yield from _in_steps(overlay[start:], bounds)
+
+
+def _in_steps(changes: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
+    found: list[bytes] = []
+    size_bytes = 0
+    for _, kv in changes:
+        if kv is not None:
+            found.append(kv)
+            size_bytes += len(kv)
+            if len(found) >= bounds.keys or size_bytes >= bounds.size_bytes:
+                yield found
+                found, size_bytes = [], 0
+    yield found
+
+
+def scan(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
+    """The KeyValues in the order of keys, at `revision` (0: as the view has them newest)."""
+    return _at_revision(view, key, range_end, revision, bounds) if revision else _newest(view, key, range_end, bounds)
+
+
+def lookup(view: View, key: bytes, revision: int, overlay: Overlay) -> bytes:
+    """The KeyValue of one key that `records` has given."""
+    position = bisect_left(overlay, key, key=_key_of_change)
+    if position < len(overlay) and overlay[position][0] == key:
+        return overlay[position][1] or b""
+    if not revision:
+        head = view.get(rows.HEAD + key)
+        assert head is not None, "a view does not change"
+        return large_records.record_of(view, head)
+    version = history.version_at(view, key, revision)
+    assert version is not None, "a view does not change"
+    return _at(view, version[0], version[1])
+
+
+def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Iterator[list[bytes]]:
+    position, end = head_rows(key, range_end)
+    while True:
+        heads = view.rows(position, end, bounds.keys, bounds.size_bytes)
+        if not heads:
+            return
+        found: list[bytes] = []
+        size_bytes = 0
+        for _, head in heads:
+            kv = large_records.record_of(view, head)
+            found.append(kv)
+            size_bytes += len(kv)
+            if size_bytes >= bounds.size_bytes:  # heads may be short, and stand for long records
+                yield found
+                found, size_bytes = [], 0
+        if found:
+            yield found
+        position = heads[-1][0] + b"\0"
+
+
+class _Heads:
+    """The newest records of an interval, for who asks for some of its keys in order: they are read on the way."""
+
+    def __init__(self, view: View, end: bytes, bounds: StepBounds) -> None:
+        self._view = view
+        self._end = end
+        self._bounds = bounds
+        self._rows: deque[tuple[bytes, bytes]] = deque()
+
+    def record(self, key: bytes) -> bytes:
+        row = rows.HEAD + key
+        while self._rows and self._rows[0][0] < row:
+            self._rows.popleft()
+        if not self._rows:
+            self._rows.extend(self._view.rows(row, self._end, self._bounds.keys, self._bounds.size_bytes))
+        found, head = self._rows.popleft()
+        assert found == row, "the history of a view names a key that is not there"
+        return large_records.record_of(self._view, head)
+
+
+def _at_revision(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
+    """What has not changed since is read as it is now, which is in the order of keys."""
+    low, high = interval(key, range_end)
+    heads = None if view.twin is None else _Heads(view.twin, head_rows(key, range_end)[1], bounds)
+    found: list[bytes] = []
+    size_bytes = 0
+    for version in history.versions_at(view, low, high, revision, bounds.keys):
+        if version != history.PAUSE:
+            main, sub, prefix, is_newest = version
+            if is_newest and heads is not None:
+                kv = heads.record(rows.key_of_history(prefix))
+            else:
+                kv = _at(view, main, sub)
+            found.append(kv)
+            size_bytes += len(kv)
+            if size_bytes < bounds.size_bytes:
+                continue
+        yield found
+        found, size_bytes = [], 0
+    yield found
+
+
+def _at(view: View, main: int, sub: int) -> bytes:
+    kv = view.get(rows.revision_row(main, sub))
+    assert kv is not None, "the history of a view names a record that is not there"
+    return kv
+
+
+#: An answer up to this length is read once.
+KEPT_BYTES: Final = 8 * 1024 * 1024
+#: Records that are sorted at once, in a millisecond or two; then the runs are merged.
+RUN_KEYS: Final = 2048
+
+#: To look up a sorted record costs as much as reading so many cache.
+LOOK_UP_KEYS: Final = 8
+
+_MORE: Final = b"\x18\x01"
+_UNSORTED: Final = 0
+
+#: For `total`: nobody knows it, so all keys are walked over.
+UNKNOWN_TOTAL: Final = -1
+
+#: What a record is sorted by, and its key.
+_Place = tuple[Any, bytes]
+_sorted_by: Final = itemgetter(0)
+
+
+def is_limited(request: Any) -> bool:
+    """Whether no more than the limit is read, so that how many keys there are has to be found out otherwise."""
+    return bool(request.limit > 0 and request.sort_order == _UNSORTED and not ranges.is_filtered(request))
+
+
+class IncrementalRange:
+    """A RangeResponse from a view of the store. `measure` until it is done; then `pieces` are the message."""
+
+    def __init__(
+        self,
+        view: View,
+        request: Any,
+        revision: int,
+        header_field: bytes,
+        total: int,
+        check: Callable[[int, int], None],
+        bounds: StepBounds = DEFAULT_BOUNDS,
+        kept_bytes: int = KEPT_BYTES,
+        overlay: Overlay | None = None,
+    ) -> None:
+        """`revision` is 0 for what the view has newest. `total`: how many keys the interval has, if the request
+        `is_limited`. `check` hears how many keys the answer has so far and how long they are, and may raise."""
+        self._view = view
+        self._overlay = overlay or []
+        self._request = request
+        self._revision = revision
+        self.header_field = header_field
+        self._total = total
+        self._check = check
+        self._bounds = bounds
+        self._limit: int = max(request.limit, 0)
+        self._most = self._limit + 1 if is_limited(request) else sys.maxsize
+        self._is_filtered = ranges.is_filtered(request)
+        self._order = ranges.sort_order(request)
+        self._runs: list[list[_Place]] | None = None
+        #: Records read, and those of them that are not filtered out.
+        self._count = 0
+        self._found = 0
+        #: Of the message, as far as it is measured.
+        self.size_bytes = 0
+        #: The number and size of the records in the response.
+        self.sent_keys = self.sent_bytes = 0
+        self._kept_bytes = kept_bytes
+        self._kept: list[bytes] | None = []
+        self._measuring = self._read()
+
+    def measure(self) -> bool:
+        """Does a step; True when `size_bytes` is the answer's."""
+        piece = next(self._measuring, None)
+        if piece is None:
+            return True
+        self.size_bytes += len(piece)
+        if self._kept is not None:
+            self._kept.append(piece)
+            if self.size_bytes > self._kept_bytes:
+                self._kept = None
+        return False
+
+    def pieces(self) -> Iterator[bytes]:
+        """The message, a step in each piece, which may be empty."""
+        return self._read() if self._kept is None else iter(self._kept)
+
+    def close(self) -> None:
+        """Lets go of the view."""
+        self._view.close()
+
+    def records(self) -> Iterator[bytes]:
+        """The message without `ending`, in the same way."""
+        if self._request.count_only:
+            yield from self._counted()
+            return
+        sent, sent_bytes, order = 0, 0, self._order
+        for kvs in self._fetched() if order is None else self._sorted(order):
+            if self._limit:
+                kvs = kvs[: self._limit - sent]
+            sent += len(kvs)
+            parts = ranges.elements(kvs)
+            piece = without_values(parts) if self._request.keys_only else b"".join(parts)
+            sent_bytes += len(piece)
+            self._check(sent, sent_bytes)
+            self.sent_keys, self.sent_bytes = sent, sent_bytes
+            yield piece
+
+    def ending(self) -> bytes:
+        """Whether there is more, and how many keys there are: known once all records have been given."""
+        more = _MORE if 0 < self._limit < self._found else b""
+        return more + ranges.count_field(max(self._total, self._count))
+
+    def _read(self) -> Iterator[bytes]:
+        yield self.header_field
+        yield from self.records()
+        yield self.ending()
+
+    def _scan(self) -> Iterator[list[bytes]]:
+        request = self._request
+        steps = scan(self._view, request.key, request.range_end, self._revision, self._bounds)
+        return overlaid(steps, self._overlay, self._bounds) if self._overlay else steps
+
+    def _counted(self) -> Iterator[bytes]:
+        """For a count that has to be of the view."""
+        self._count = 0
+        for kvs in self._scan():
+            self._count += len(kvs)
+            yield b""
+
+    def _fetched(self) -> Iterator[list[bytes]]:
+        """What the interval has, without what is filtered out."""
+        request = self._request
+        self._count = self._found = taken = 0
+        for kvs in self._scan():
+            self._count += len(kvs)
+            kvs = kvs[: self._most - taken]
+            taken += len(kvs)
+            if self._is_filtered:
+                kvs = ranges.filtered(kvs, request)
+            self._found += len(kvs)
+            self._check(min(self._found, self._limit or self._found), 0)  # before all is read only to be sorted
+            yield kvs
+            if taken == self._most and self._total != UNKNOWN_TOTAL:
+                return
+
+    def _sorted(self, order: SortOrder) -> Iterator[list[bytes]]:
+        """The same in another order. What it is sorted by is kept of each record, and its key."""
+        if self._runs is None:
+            runs: list[list[_Place]] = [[]]
+            for kvs in self._fetched():
+                runs[-1] += [(order.of(kv), keyvalue.key_of(kv)) for kv in kvs]
+                if len(runs[-1]) >= RUN_KEYS:
+                    runs[-1].sort(key=_sorted_by, reverse=order.is_descending)
+                    runs.append([])
+                yield []
+            runs[-1].sort(key=_sorted_by, reverse=order.is_descending)
+            self._runs = runs
+        found: list[bytes] = []
+        size_bytes = 0
+        places = merge(*self._runs, key=_sorted_by, reverse=order.is_descending)
+        for _, key in islice(places, self._limit or None):
+            kv = lookup(self._view, key, self._revision, self._overlay)
+            found.append(kv)
+            size_bytes += len(kv)
+            if len(found) * LOOK_UP_KEYS >= self._bounds.keys or size_bytes >= self._bounds.size_bytes:
+                yield found
+                found, size_bytes = [], 0
+        yield found
+
+
+#: The parts of a response in order: serialized fields, and ranges that have been measured.
+_Parts = list[bytes | IncrementalRange]
+
+
+class DeferredRange(NamedTuple):
+    """A range of a writing transaction that is read after the transaction has been applied."""
+
+    request: etcdserverpb.RangeRequest
+    header_field: bytes
+    revision: int  #: the revision to read from the view, or 0 for its newest
+    overlay: Overlay  #: changes that the range must see but that the view lacks
+
+
+class DeferredRanges:
+    """The deferred ranges of one writing transaction, and the view that they read."""
+
+    def __init__(self, view: View) -> None:
+        self.view = view
+        #: Positions count all executed ranges of the transaction, including nested ones, from 0.
+        self.by_position: dict[int, DeferredRange] = {}
+
+
+class IncrementalTxn:
+    """A TxnResponse whose ranges are read from one view. Call `measure` until it returns True, then send `pieces`."""
+
+    def __init__(self, view: View, range_limit: RangeLimit, bounds: StepBounds) -> None:
+        self._view = view
+        self._range_limit = range_limit
+        self._bounds = bounds
+        self._parts: _Parts = []
+        self._measuring: Iterator[None] = iter(())
+        #: Totals of the ranges measured so far.
+        self._sent_keys = self._sent_bytes = 0
+        self.size_bytes = 0
+
+    def measure(self) -> bool:
+        """Do one step and return whether `size_bytes` is final. Raises COMPACTED, FUTURE_REVISION or `LimitReached`."""
+        for _ in self._measuring:
+            return False
+        self.size_bytes = _size_of(self._parts)
+        return True
+
+    def pieces(self) -> Iterator[bytes]:
+        """Yield the serialized response, one step per chunk. Chunks may be empty."""
+        for part in self._parts:
+            if isinstance(part, IncrementalRange):
+                yield from part.pieces()
+            else:
+                yield part
+
+    def close(self) -> None:
+        """Release the view."""
+        self._view.close()
+
+    def _add_range(self, deferred: DeferredRange, parts: _Parts) -> Generator[None, None, None]:
+        other_keys, other_bytes = self._sent_keys, self._sent_bytes
+        response = IncrementalRange(
+            self._view,
+            deferred.request,
+            deferred.revision,
+            deferred.header_field,
+            UNKNOWN_TOTAL,
+            lambda keys, size_bytes: self._range_limit.check(keys, size_bytes, other_keys, other_bytes),
+            self._bounds,
+            KEPT_BYTES - other_bytes,
+            deferred.overlay,
+        )
+        while not response.measure():
+            yield
+        self._sent_keys += response.sent_keys
+        self._sent_bytes += response.sent_bytes
+        parts.append(response)
+
+
+class IncrementalReadTxn(IncrementalTxn):
+    """The response to a read-only transaction. `revision` is the view's newest revision and `compacted` its oldest."""
+
+    def __init__(
+        self,
+        view: View,
+        transaction: Transaction,
+        revision: int,
+        compacted: int,
+        header_field: bytes,
+        range_limit: RangeLimit,
+        bounds: StepBounds,
+    ) -> None:
+        super().__init__(view, range_limit, bounds)
+        self._revision = revision
+        self._compacted = compacted
+        self._parts.append(header_field)
+        self._measuring = self._add_transaction(transaction, self._parts)
+
+    def _add_transaction(self, transaction: Transaction, parts: _Parts) -> Generator[None, None, None]:
+        """Add the fields that follow the header."""
+        has_succeeded = True
+        for compare in transaction.compares:
+            has_succeeded = has_succeeded and (yield from self._holds(compare))
+        if has_succeeded:
+            parts.append(transaction_run.SUCCEEDED)
+        for operation in transaction.success if has_succeeded else transaction.failure:
+            inner: _Parts = []
+            yield from self._add_operation(operation, inner)
+            _add_response(operation.kind == RANGE, inner, parts)
+
+    def _add_operation(self, operation: Operation, parts: _Parts) -> Generator[None, None, None]:
+        if operation.kind != RANGE:
+            parts.append(transaction_run.NO_HEADER)
+            yield from self._add_transaction(operation.request, parts)
+            return
+        request = operation.request
+        if request.revision > self._revision:
+            raise errors.FUTURE_REVISION
+        if request.revision and request.revision < self._compacted:
+            raise errors.COMPACTED
+        revision = request.revision if 0 < request.revision != self._revision else 0
+        header_field = transaction_run.inner_header(self._revision)
+        yield from self._add_range(DeferredRange(request, header_field, revision, []), parts)
+
+    def _holds(self, compare: Compare) -> Generator[None, None, bool]:
+        has_keys = False
+        for kvs in scan(self._view, compare.key, compare.range_end, 0, self._bounds):
+            has_keys = has_keys or bool(kvs)
+            for kv in kvs:
+                if not transaction_run.record_holds(kv, compare):
+                    return False
+            yield
+        return has_keys or transaction_run.holds_for_missing_key(compare)
+
+
+class IncrementalWriteTxn(IncrementalTxn):
+    """The response to a writing transaction that has been applied. In `message`, the deferred ranges are empty."""
+
+    def __init__(self, message: bytes, deferred: DeferredRanges, range_limit: RangeLimit, bounds: StepBounds) -> None:
+        super().__init__(deferred.view, range_limit, bounds)
+        self._deferred = deferred
+        self._position = -1
+        self._response = etcdserverpb.TxnResponse.FromString(message)
+        self._measuring = self._add_transaction(self._response, self._parts)
+
+    def measure(self) -> bool:
+        try:
+            return super().measure()
+        except LimitReached as error:
+            revision = self._response.header.revision
+            what = f"the transaction was applied (revision {revision}), but its ranges are too large to return"
+            raise LimitReached(error.option, what) from None
+
+    def _add_transaction(self, response: etcdserverpb.TxnResponse, parts: _Parts) -> Generator[None, None, None]:
+        parts.append(etcdserverpb.TxnResponse(header=response.header, succeeded=response.succeeded).SerializeToString())
+        for operation in response.responses:
+            inner: _Parts = []
+            is_range = operation.HasField("response_range")
+            self._position += is_range
+            if operation.HasField("response_txn"):
+                yield from self._add_transaction(operation.response_txn, inner)
+                _add_response(False, inner, parts)
+            elif is_range and self._position in self._deferred.by_position:
+                yield from self._add_range(self._deferred.by_position[self._position], inner)
+                _add_response(True, inner, parts)
+            else:
+                self._count_inline(operation.response_range)
+                parts.append(etcdserverpb.TxnResponse(responses=[operation]).SerializeToString())
+
+    def _count_inline(self, response: etcdserverpb.RangeResponse) -> None:
+        size_bytes = sum([len(ranges.field(kv.SerializeToString())) for kv in response.kvs])
+        self._range_limit.check(len(response.kvs), size_bytes, self._sent_keys, self._sent_bytes)
+        self._sent_keys += len(response.kvs)
+        self._sent_bytes += size_bytes
+
+
+def _add_response(is_range: bool, inner: _Parts, parts: _Parts) -> None:
+    """Add a ResponseOp that consists of `inner`, which is a range or a nested transaction."""
+    tag = transaction_run.RANGE_RESPONSE if is_range else transaction_run.TXN_RESPONSE
+    parts.append(transaction_run.response_start(tag, _size_of(inner)))
+    parts += inner
+
+
+def _size_of(parts: _Parts) -> int:
+    return sum([part.size_bytes if isinstance(part, IncrementalRange) else len(part) for part in parts])

@@ -1,1 +1,0 @@
-"""Leases: granted, extended, revoked."""
