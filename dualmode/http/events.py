@@ -1,14 +1,29 @@
 """Decides: what an HTTP connection tells its driver.
 
-RequestReceived is on the hot path, hence a plain slotted class; the others are frozen values.
+The events are plain classes. Dataclasses would add a third to the CPU time of `ctl get`, which imports this module.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from typing import Final
+from typing import ClassVar, Final
 
 from dualmode.http.heads import Pairs, RequestHead
+
+
+class _Value:
+    """An event that is compared and printed by the fields in its `__match_args__`."""
+
+    __slots__ = ()
+
+    def _fields(self) -> list[object]:
+        names: tuple[str, ...] = getattr(type(self), "__match_args__", ())
+        return [getattr(self, name) for name in names]
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Value) and type(other) is type(self) and self._fields() == other._fields()
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({', '.join(map(repr, self._fields()))})"
 
 
 class RequestReceived:
@@ -26,37 +41,46 @@ class RequestReceived:
         self.body = body
 
 
-@dataclass(frozen=True, slots=True)
-class RequestStarted:
+class RequestStarted(_Value):
     """A request whose body is streamed. A request without body is followed by StreamEnded at once."""
 
-    stream_id: int
-    head: RequestHead
+    __slots__ = ("head", "stream_id")
+    __match_args__: ClassVar = ("stream_id", "head")
+
+    def __init__(self, stream_id: int, head: RequestHead) -> None:
+        self.stream_id = stream_id
+        self.head = head
 
 
 #: How much is kept of a body that is dropped: a gRPC message says its size there.
 BODY_START_BYTES: Final = 5
 
 
-@dataclass(frozen=True, slots=True)
-class BodyTooLarge:
+class BodyTooLarge(_Value):
     """A gathered body went over its limit. All of it is dropped but its first bytes; the driver answers.
 
     `start` has BODY_START_BYTES, or fewer where no more have come.
     """
 
-    stream_id: int
-    head: RequestHead
-    start: bytes
+    __slots__ = ("head", "start", "stream_id")
+    __match_args__: ClassVar = ("stream_id", "head", "start")
+
+    def __init__(self, stream_id: int, head: RequestHead, start: bytes) -> None:
+        self.stream_id = stream_id
+        self.head = head
+        self.start = start
 
 
-@dataclass(frozen=True, slots=True)
-class ResponseStarted:
+class ResponseStarted(_Value):
     """Client role: a final response head (1xx are dropped). `fields` has no pseudo-headers."""
 
-    stream_id: int
-    status: int
-    fields: Pairs
+    __slots__ = ("fields", "status", "stream_id")
+    __match_args__: ClassVar = ("stream_id", "status", "fields")
+
+    def __init__(self, stream_id: int, status: int, fields: Pairs) -> None:
+        self.stream_id = stream_id
+        self.status = status
+        self.fields = fields
 
 
 class ResponseReceived:
@@ -75,63 +99,75 @@ class ResponseReceived:
         self.trailers: Pairs | None = None
 
 
-@dataclass(slots=True, init=False)
-class DataReceived:
+class DataReceived(_Value):
     """Body bytes of a streamed request or a response. `flow_bytes` (padding included) is what `acknowledge` takes. Not
     frozen: one is made for every message of a stream, and it may grow before anybody sees it."""
 
-    stream_id: int
-    data: bytes
-    flow_bytes: int
+    __slots__ = ("data", "flow_bytes", "stream_id")
+    __match_args__: ClassVar = ("stream_id", "data", "flow_bytes")
 
-    # Written out because it is hot: what a dataclass generates is never compiled.
     def __init__(self, stream_id: int, data: bytes, flow_bytes: int) -> None:
         self.stream_id = stream_id
         self.data = data
         self.flow_bytes = flow_bytes
 
 
-@dataclass(frozen=True, slots=True)
-class StreamEnded:
+class StreamEnded(_Value):
     """The peer has said all it wants to say on this stream."""
 
-    stream_id: int
-    trailers: Pairs
+    __slots__ = ("stream_id", "trailers")
+    __match_args__: ClassVar = ("stream_id", "trailers")
+
+    def __init__(self, stream_id: int, trailers: Pairs) -> None:
+        self.stream_id = stream_id
+        self.trailers = trailers
 
 
-@dataclass(frozen=True, slots=True)
-class StreamReset:
+class StreamReset(_Value):
     """The stream is gone: reset by the peer, or by us because the peer broke the protocol on it, or lost with the
     connection. After it no call on this stream has an effect."""
 
-    stream_id: int
-    error_code: int
-    by_peer: bool
+    __slots__ = ("by_peer", "error_code", "stream_id")
+    __match_args__: ClassVar = ("stream_id", "error_code", "by_peer")
+
+    def __init__(self, stream_id: int, error_code: int, by_peer: bool) -> None:
+        self.stream_id = stream_id
+        self.error_code = error_code
+        self.by_peer = by_peer
 
 
-@dataclass(frozen=True, slots=True)
-class StreamDrained:
+class StreamDrained(_Value):
     """What was queued for this stream has fallen below the low-water mark."""
 
-    stream_id: int
+    __slots__ = ("stream_id",)
+    __match_args__: ClassVar = ("stream_id",)
+
+    def __init__(self, stream_id: int) -> None:
+        self.stream_id = stream_id
 
 
-@dataclass(frozen=True, slots=True)
-class GoawayReceived:
+class GoawayReceived(_Value):
     """The peer opens or accepts no further streams above `last_stream_id`."""
 
-    last_stream_id: int
-    error_code: int
-    debug: bytes
+    __slots__ = ("debug", "error_code", "last_stream_id")
+    __match_args__: ClassVar = ("last_stream_id", "error_code", "debug")
+
+    def __init__(self, last_stream_id: int, error_code: int, debug: bytes) -> None:
+        self.last_stream_id = last_stream_id
+        self.error_code = error_code
+        self.debug = debug
 
 
-@dataclass(frozen=True, slots=True)
-class ConnectionEnded:
+class ConnectionEnded(_Value):
     """Nothing more will be read. Send what `take_output` gives, then close. `error` says what the peer did wrong, or
     is empty for an orderly end."""
 
-    error: str
-    error_code: int
+    __slots__ = ("error", "error_code")
+    __match_args__: ClassVar = ("error", "error_code")
+
+    def __init__(self, error: str, error_code: int) -> None:
+        self.error = error
+        self.error_code = error_code
 
 
 Event = (

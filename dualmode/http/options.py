@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from dualmode import limits
 
@@ -35,8 +34,7 @@ GRPC_KEEPALIVE_INTERVAL_SECONDS: Final = 7200.0
 GRPC_KEEPALIVE_TIMEOUT_SECONDS: Final = 20.0
 
 
-@dataclass(frozen=True, slots=True)
-class Http2Options:
+class Http2Options(NamedTuple):
     """What one side of an HTTP/2 connection allows and how it keeps the connection alive."""
 
     #: Streams the peer may have open at once (SETTINGS_MAX_CONCURRENT_STREAMS).
