@@ -1,1 +1,1 @@
-"""Fixtures for pytest, there as soon as the package is installed."""
+"""The pytest plugin, whose fixtures are available as soon as the package is installed."""

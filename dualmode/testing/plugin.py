@@ -1,7 +1,8 @@
-"""Does: the fixtures `etcd`, `async_etcd`, `etcd_member` and `etcd_cluster`, and how a test gets them as good as new.
+"""The fixtures `etcd`, `async_etcd`, `etcd_member` and `etcd_cluster`.
 
-Members live as long as the run (with xdist: one set for each worker) and are emptied for each test, which takes
-milliseconds. A run whose tests ask for none of this pays for the import of this module and for nothing else.
+pytest loads this plugin in every project that has the package installed. It therefore imports nothing, starts nothing
+and changes no test unless one of its own fixtures is requested. Members are shared by the tests of one process and
+reset before each test.
 """
 
 from __future__ import annotations
@@ -9,49 +10,64 @@ from __future__ import annotations
 import functools
 import inspect
 import itertools
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import pytest
 
 if TYPE_CHECKING:
     from dualmode import AsyncClient, Client, Cluster, Member
-    from dualmode.testing.elsewhere import Elsewhere
+    from dualmode.testing.external import ExternalMember
 
-#: What tests share.
 Shared = TypeVar("Shared", "Member", "Cluster")
-
-#: One of them, a client that empties it, and the options that it was made with.
+#: A member or cluster, the client that resets it, and the options that it was created with.
 Kept = tuple[Shared, "Client", dict[str, Any]]
 
-#: Behind what tests ask for; a project may have an `etcd` of its own.
-_FIXTURES = frozenset({"_etcd_members", "_etcd_clusters"})
+_OPTION: Final = "--etcd-endpoints"
+_DESTINATION: Final = "dualmode_endpoints"
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """An etcd that runs already."""
-    group = parser.getgroup("etcd")
-    group.addoption(
-        "--etcd-endpoints",
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
+    """Add `--dualmode-endpoints`, and also `--etcd-endpoints` if the project has loaded this plugin by name."""
+    _add_option(parser, "--dualmode-endpoints")
+    if pluginmanager.has_plugin(__name__):
+        _add_option(parser, _OPTION)
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_load_initial_conftests(parser: pytest.Parser, args: list[str]) -> Generator[None, object, None]:
+    """Add `--etcd-endpoints` if it is used and the project has not defined an option of that name itself."""
+    yield
+    if any(argument.partition("=")[0] == _OPTION for argument in args):
+        _, unknown = parser.parse_known_and_unknown_args([f"{_OPTION}=x"])
+        if unknown:
+            _add_option(parser, _OPTION)
+
+
+def _add_option(parser: pytest.Parser, name: str) -> None:
+    parser.getgroup("dualmode").addoption(
+        name,
+        dest=_DESTINATION,
         metavar="URL[,URL]",
-        help="take an etcd that runs already, for `etcd` and `async_etcd`; it has to be empty, and tests empty it",
+        help="use an existing etcd for the `etcd` and `async_etcd` fixtures; it must be empty, and the tests empty it",
     )
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """What `async_etcd` gives belongs to the test's loop, and has to end there, whichever plugin runs that loop."""
+    """Close the `async_etcd` client inside the test's own event loop, whichever plugin runs that loop."""
     for item in items:
-        test = getattr(item, "obj", None)
-        if inspect.iscoroutinefunction(test) and _has_it_alone(item):
+        if _is_only_user_of_async_etcd(item) and inspect.iscoroutinefunction(test := getattr(item, "obj", None)):
             item.obj = _closing(test)  # type: ignore[attr-defined]
 
 
-def _has_it_alone(item: pytest.Item) -> bool:
-    """Whether the test itself uses `async_etcd`, and no fixture does: one that does may want it after the test. Then it
-    ends with the loop."""
+def _is_only_user_of_async_etcd(item: pytest.Item) -> bool:
+    """Return whether a test requests this plugin's `async_etcd`, and no fixture does, which might use it later."""
     information = getattr(item, "_fixtureinfo", None)
     if information is None or "async_etcd" not in information.argnames:
+        return False
+    definitions = information.name2fixturedefs.get("async_etcd")
+    if not definitions or getattr(definitions[-1].func, "__module__", None) != __name__:
         return False
     fixtures = itertools.chain.from_iterable(information.name2fixturedefs.values())
     return not any("async_etcd" in fixture.argnames for fixture in fixtures)
@@ -66,70 +82,17 @@ def _closing(test: Callable[..., Awaitable[object]]) -> Callable[..., Awaitable[
     return run
 
 
-def pytest_collection_finish(session: pytest.Session) -> None:
-    """The slow half of a first start, its imports, begins beside the first tests, if any test will want it."""
-    is_wanted = any(_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items)
-    if is_wanted and not session.config.option.collectonly and not session.config.getoption("--etcd-endpoints"):
-        from dualmode.embed.launcher import LAUNCHER
-
-        LAUNCHER.prepare()
-
-
 @pytest.fixture(scope="session")
 def etcd_options() -> dict[str, Any]:
-    """Options of the members, as `dualmode.Member` takes them. Define a fixture of this name to choose."""
+    """The keyword arguments of the fixtures' `dualmode.Member`s. Override this fixture to change them."""
     return {}
 
 
 @pytest.fixture(scope="session")
 def _etcd_members() -> Iterator[list[Kept[Member]]]:
-    """The one that tests share; or none yet."""
     members: list[Kept[Member]] = []
     yield members
     _close(members)
-
-
-@pytest.fixture(scope="session")
-def _etcd_elsewhere(pytestconfig: pytest.Config) -> Elsewhere | None:
-    endpoints = pytestconfig.getoption("--etcd-endpoints")
-    if not endpoints:
-        return None
-    from dualmode.testing.elsewhere import Elsewhere
-
-    if getattr(pytestconfig, "workerinput", {}).get("workercount", 1) > 1:
-        raise pytest.UsageError("--etcd-endpoints: several workers would empty one etcd under each other's feet (-n 0)")
-    return Elsewhere(endpoints)
-
-
-@pytest.fixture
-def etcd_member(
-    _etcd_elsewhere: Elsewhere | None, _etcd_members: list[Kept[Member]], etcd_options: dict[str, Any]
-) -> Member:
-    """A member that is a cluster of its own, with an empty store."""
-    if _etcd_elsewhere is not None:
-        _etcd_elsewhere.empty()
-        return cast("Member", _etcd_elsewhere)
-
-    from dualmode import Member
-
-    def mend(member: Member) -> None:
-        member.thaw()
-        member.start()
-
-    return _as_new(_etcd_members, 1, mend, lambda: Member(**etcd_options), etcd_options)
-
-
-@pytest.fixture
-def etcd(etcd_member: Member) -> Iterator[Client]:
-    """A client of an empty store."""
-    with etcd_member.client() as client:
-        yield client
-
-
-@pytest.fixture
-def async_etcd(etcd_member: Member) -> AsyncClient:
-    """The same for tests on asyncio and trio: it is closed when the test ends."""
-    return etcd_member.async_client()
 
 
 @pytest.fixture(scope="session")
@@ -139,42 +102,75 @@ def _etcd_clusters() -> Iterator[list[Kept[Cluster]]]:
     _close(clusters)
 
 
+@pytest.fixture(scope="session")
+def _etcd_external(pytestconfig: pytest.Config) -> ExternalMember | None:
+    endpoints = pytestconfig.getoption(_DESTINATION)
+    if not endpoints:
+        return None
+    from dualmode.testing.external import ExternalMember
+
+    if getattr(pytestconfig, "workerinput", {}).get("workercount", 1) > 1:
+        raise pytest.UsageError("parallel workers would delete each other's keys in the existing etcd; pass -n 0")
+    return ExternalMember(endpoints)
+
+
+@pytest.fixture
+def etcd_member(
+    _etcd_external: ExternalMember | None, _etcd_members: list[Kept[Member]], etcd_options: dict[str, Any]
+) -> Member:
+    """A single-member cluster with an empty store and no history."""
+    if _etcd_external is not None:
+        _etcd_external.empty()
+        return cast("Member", _etcd_external)
+
+    from dualmode import Member
+    from dualmode.testing.reset import restore_member
+
+    return _reset_or_create(_etcd_members, 1, restore_member, lambda: Member(**etcd_options), etcd_options)
+
+
+@pytest.fixture
+def etcd(etcd_member: Member) -> Iterator[Client]:
+    """A `dualmode.Client` of an empty store."""
+    with etcd_member.client() as client:
+        yield client
+
+
+@pytest.fixture
+def async_etcd(etcd_member: Member) -> AsyncClient:
+    """A `dualmode.AsyncClient` of an empty store, for asyncio and trio tests."""
+    return etcd_member.async_client()
+
+
 @pytest.fixture
 def etcd_cluster(_etcd_clusters: list[Kept[Cluster]], etcd_options: dict[str, Any]) -> Cluster:
-    """Three members with an empty store; what an earlier test did to them is mended."""
+    """A healthy three-member cluster with an empty store."""
     from dualmode import Cluster
+    from dualmode.testing.reset import restore_cluster
 
-    def mend(cluster: Cluster) -> None:
-        cluster.heal()
-        for member in cluster.members:
-            member.thaw()
-        cluster.start()
-        _ = cluster.leader  # waits for one
-
-    return _as_new(_etcd_clusters, 3, mend, lambda: Cluster(**etcd_options), etcd_options)
+    return _reset_or_create(_etcd_clusters, 3, restore_cluster, lambda: Cluster(**etcd_options), etcd_options)
 
 
-def _as_new(
+def _reset_or_create(
     kept: list[Kept[Shared]],
     size: int,
-    mend: Callable[[Shared], None],
-    make: Callable[[], Shared],
+    restore: Callable[[Shared, Client], None],
+    create: Callable[[], Shared],
     options: dict[str, Any],
 ) -> Shared:
-    """The one that earlier tests had, mended and emptied; or a new one. It has `size` members."""
+    """Return the `size` members of earlier tests after resetting them, or new ones if that is not possible."""
     from dualmode import EtcdError, StartError
-    from dualmode.testing.emptying import empty, is_marked
+    from dualmode.testing.reset import empty, needs_replacing
 
-    for shared, client, made_with in list(kept):
-        if made_with == options:
-            # RuntimeError: a test has closed it.
-            with suppress(EtcdError, StartError, TimeoutError, RuntimeError):
-                mend(shared)
+    for shared, client, created_with in list(kept):
+        if created_with == options:
+            with suppress(EtcdError, StartError, TimeoutError, RuntimeError):  # RuntimeError: a test has closed it
+                restore(shared, client)
                 empty(client)
-                if not is_marked(client, size):
+                if not needs_replacing(client, size):
                     return shared
         _close(kept)
-    shared = make()
+    shared = create()
     try:
         kept.append((shared, shared.start().client(), dict(options)))
     except BaseException:

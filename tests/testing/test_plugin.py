@@ -200,3 +200,58 @@ def _run(text: str, tmp_path: Path, *options: str) -> str:
     ]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120)
     return done.stdout + done.stderr
+
+
+HISTORY = """
+urls = set()
+
+def test_writes(etcd, etcd_member):
+    urls.add(etcd_member.url)
+    etcd.put("a", "old")
+
+def test_sees_no_earlier_event(etcd, etcd_member):
+    assert urls == {etcd_member.url}
+    assert etcd.put("a", "new").revision == 2
+    assert etcd.watch("a", from_revision=1).next(30).text == "new"
+"""
+UNRELATED = """
+import sys, pytest
+
+@pytest.fixture
+def anyio_backend():
+    return "asyncio"
+
+@pytest.fixture
+def async_etcd():
+    return {"a": "b"}
+
+@pytest.mark.anyio
+async def test_own_fixture(async_etcd):
+    assert async_etcd["a"] == "b"
+
+@pytest.mark.skip
+def test_skipped(etcd):
+    pass
+
+def test_own_option(pytestconfig):
+    assert pytestconfig.getoption("--etcd-endpoints") == "theirs"
+    assert not pytestconfig.getoption("--dualmode-endpoints")
+    assert not {"dualmode.client", "dualmode.embed"} & set(sys.modules)
+"""
+
+
+@pytest.mark.slow
+def test_a_test_sees_no_history_of_earlier_tests(tmp_path: Path) -> None:
+    said = _run(HISTORY, tmp_path)
+    assert "2 passed" in said, said
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("default", "options"), [("theirs", ()), ("", ("--etcd-endpoints=theirs",))])
+def test_a_project_that_does_not_use_the_plugin_is_unaffected(
+    tmp_path: Path, default: str, options: tuple[str, ...]
+) -> None:
+    conftest = f"def pytest_addoption(parser):\n    parser.addoption('--etcd-endpoints', default={default!r})\n"
+    (tmp_path / "conftest.py").write_text(conftest)
+    said = _run(UNRELATED, tmp_path, *options)
+    assert "2 passed, 1 skipped" in said, said
