@@ -15,23 +15,32 @@ if TYPE_CHECKING:
     from dualmode.client.public.asynchronous import AsyncClient as AsyncClient
     from dualmode.client.public.readers import AsyncObserver as AsyncObserver
     from dualmode.client.public.readers import AsyncWatch as AsyncWatch
+    from dualmode.client.public.synchronous import STM as STM
     from dualmode.client.public.synchronous import Client as Client
+    from dualmode.client.public.synchronous import Leadership as Leadership
+    from dualmode.client.public.synchronous import Lease as Lease
+    from dualmode.client.public.synchronous import Lock as Lock
+    from dualmode.client.public.synchronous import Mirror as Mirror
+    from dualmode.client.public.synchronous import Observer as Observer
+    from dualmode.client.public.synchronous import ReadWriteLock as ReadWriteLock
+    from dualmode.client.public.synchronous import Semaphore as Semaphore
+    from dualmode.client.public.synchronous import Watch as Watch
     from dualmode.client.recipes.leases import AsyncLease as AsyncLease
     from dualmode.client.recipes.locks import AsyncLeadership as AsyncLeadership
     from dualmode.client.recipes.locks import AsyncLock as AsyncLock
+    from dualmode.client.recipes.locks import AsyncReadWriteLock as AsyncReadWriteLock
+    from dualmode.client.recipes.locks import AsyncSemaphore as AsyncSemaphore
+    from dualmode.client.recipes.mirror import AsyncMirror as AsyncMirror
+    from dualmode.client.recipes.stm import AsyncSTM as AsyncSTM
     from dualmode.client.status import CallError
     from dualmode.client.status import CompactedError as CompactedError
-    from dualmode.client.synchronous.coordination import Leadership as Leadership
-    from dualmode.client.synchronous.coordination import Lease as Lease
-    from dualmode.client.synchronous.coordination import Lock as Lock
-    from dualmode.client.synchronous.reading import Observer as Observer
-    from dualmode.client.synchronous.reading import Watch as Watch
     from dualmode.client.transactions import Condition as Condition
     from dualmode.client.transactions import Delete as Delete
     from dualmode.client.transactions import Get as Get
     from dualmode.client.transactions import Key as Key
     from dualmode.client.transactions import Put as Put
     from dualmode.client.transactions import Transaction as Transaction
+    from dualmode.client.transactions import Txn as Txn
     from dualmode.client.values import Alarm as Alarm
     from dualmode.client.values import DeleteResult as DeleteResult
     from dualmode.client.values import Event as Event
@@ -39,6 +48,7 @@ if TYPE_CHECKING:
     from dualmode.client.values import KeyValues as KeyValues
     from dualmode.client.values import LeaseInfo as LeaseInfo
     from dualmode.client.values import MemberInfo as MemberInfo
+    from dualmode.client.values import Permission as Permission
     from dualmode.client.values import PutResult as PutResult
     from dualmode.client.values import Status as Status
     from dualmode.embed.cluster import Cluster as Cluster
@@ -56,7 +66,11 @@ _PUBLIC = {
     "AsyncLeadership": ("client.recipes.locks", "AsyncLeadership"),
     "AsyncLease": ("client.recipes.leases", "AsyncLease"),
     "AsyncLock": ("client.recipes.locks", "AsyncLock"),
+    "AsyncMirror": ("client.recipes.mirror", "AsyncMirror"),
     "AsyncObserver": ("client.public.readers", "AsyncObserver"),
+    "AsyncReadWriteLock": ("client.recipes.locks", "AsyncReadWriteLock"),
+    "AsyncSTM": ("client.recipes.stm", "AsyncSTM"),
+    "AsyncSemaphore": ("client.recipes.locks", "AsyncSemaphore"),
     "AsyncWatch": ("client.public.readers", "AsyncWatch"),
     "Call": ("client.core.tracing", "Call"),
     "Client": ("client.public.synchronous", "Client"),
@@ -72,19 +86,25 @@ _PUBLIC = {
     "Key": ("client.transactions", "Key"),
     "KeyValue": ("client.values", "KeyValue"),
     "KeyValues": ("client.values", "KeyValues"),
-    "Leadership": ("client.synchronous.coordination", "Leadership"),
-    "Lease": ("client.synchronous.coordination", "Lease"),
+    "Leadership": ("client.public.synchronous", "Leadership"),
+    "Lease": ("client.public.synchronous", "Lease"),
     "LeaseInfo": ("client.values", "LeaseInfo"),
-    "Lock": ("client.synchronous.coordination", "Lock"),
+    "Lock": ("client.public.synchronous", "Lock"),
     "Member": ("embed.member", "Member"),
     "MemberInfo": ("client.values", "MemberInfo"),
-    "Observer": ("client.synchronous.reading", "Observer"),
+    "Mirror": ("client.public.synchronous", "Mirror"),
+    "Observer": ("client.public.synchronous", "Observer"),
+    "Permission": ("client.values", "Permission"),
     "Put": ("client.transactions", "Put"),
     "PutResult": ("client.values", "PutResult"),
+    "ReadWriteLock": ("client.public.synchronous", "ReadWriteLock"),
+    "STM": ("client.public.synchronous", "STM"),
+    "Semaphore": ("client.public.synchronous", "Semaphore"),
     "StartError": ("errors", "StartError"),
     "Status": ("client.values", "Status"),
     "Transaction": ("client.transactions", "Transaction"),
-    "Watch": ("client.synchronous.reading", "Watch"),
+    "Txn": ("client.transactions", "Txn"),
+    "Watch": ("client.public.synchronous", "Watch"),
     "run_member": ("embed.in_nursery", "run_member"),
 }
 # The `dualmode-client` distribution does not include the server.

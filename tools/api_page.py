@@ -1,94 +1,97 @@
-"""Does: `python -m tools.api_page > docs/python-api.md`: every public call, from the signatures and
-docstrings."""
+"""Generate the API reference from signatures and docstrings: `python -m tools.api_page > docs/python-api.md`."""
 
 from __future__ import annotations
 
 import inspect
 import re
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 import dualmode
-from dualmode.client.synchronous.users import Users
+from dualmode.client.public.synchronous import Users
 
-HEAD: Final = """# The Python API
+_HEAD: Final = """# Python API reference
 
-Made from the docstrings by `python -m tools.api_page`; change it there. [python.md](python.md) explains, with
-examples.
+Generated from the docstrings by `python -m tools.api_page`. [python.md](python.md) explains the API with examples.
+Keys, values and names are `str` or `bytes`, and times are in seconds.
 
-`Text` is `str | bytes`. Each class that has an `Async` twin has the same calls there, to be awaited: `AsyncClient`,
-`AsyncWatch`, `AsyncLease`, `AsyncLock`, `AsyncLeadership`, `AsyncObserver`. `close()` of a client is `aclose()` there.
+`AsyncClient`, `AsyncWatch`, `AsyncObserver`, `AsyncMirror`, `AsyncSTM`, `AsyncLease`, `AsyncLock`, `AsyncLeadership`,
+`AsyncSemaphore` and `AsyncReadWriteLock` have the methods of their blocking counterparts. Those that wait are
+coroutines, and callbacks may be coroutine functions. `AsyncClient` closes with `aclose()`. An `AsyncMirror` starts with
+`async with` or `await mirror.start()`.
+
+These earlier names still work: `is_ours` (`is_held`), `change` (`proclaim`), `leave` (`resign`), `give_role`
+(`grant_role`), `take_role` (`revoke_role`), `allow` (`grant_permission`), `answers` (`responses`) and `cut_off`
+(`isolate`).
 """
-#: In the order of docs/python.md.
-GROUPS: Final = {
-    "Clients": ("Client", "Watch", "Observer", "Lease", "Lock", "Leadership", "Call"),
-    "Transactions": ("Key", "Condition", "Put", "Get", "Delete", "Transaction"),
-    "What comes out": (
-        *("KeyValue", "KeyValues", "Event", "PutResult", "DeleteResult", "LeaseInfo", "MemberInfo", "Status", "Alarm"),
-    ),
-    "Errors": ("EtcdError", "CompactedError", "Code", "StartError"),
-    "Members": ("Member", "Cluster", "run_member"),
+_GROUPS: Final = {
+    "Client": "Client Client.users Watch Mirror Call",
+    "Transactions": "Key Condition Put Get Delete Txn Transaction STM",
+    "Coordination": "Lease Lock Leadership Observer Semaphore ReadWriteLock",
+    "Results": "KeyValue KeyValues Event PutResult DeleteResult LeaseInfo MemberInfo Status Alarm Permission",
+    "Errors": "EtcdError CompactedError Code StartError",
+    "Embedded members": "Member Cluster run_member",
 }
-#: The others come out of calls.
-MADE_BY_PROGRAMS: Final = {"Client", "Key", "Put", "Get", "Delete", "Member", "Cluster", "run_member"}
-#: What only we call, and what `Key` explains by itself.
-HIDDEN: Final = {"of", "message", "forget_raising", "let_go", "launch", "wait_ready"}
+#: Programs call these directly. Instances of the other classes are returned by methods.
+_CONSTRUCTED: Final = {"Client", "Key", "Put", "Get", "Delete", "Txn", "Member", "Cluster", "run_member"}
+_HIDDEN: Final = {"of", "message", "forget_raising", "launch", "wait_ready"} | {
+    *("is_ours", "change", "leave", "give_role", "take_role", "allow", "answers", "cut_off"),
+}
+#: Class -> the only members to list. The others are those of `Lock`.
+_ONLY: Final = {"Leadership": {"proclaim", "resign"}, "Semaphore": set()}
+_STANDARD_MODULES: Final = ("builtins", "enum", "collections.abc", "typing")
 
 
 def page() -> str:
-    """The whole text."""
-    lines = [HEAD]
-    for title, names in GROUPS.items():
-        lines.append(f"## {title}\n")
-        for name in names:
-            lines += entry(name, getattr(dualmode, name))
-            if name == "Client":
-                lines += entry("Client.users", Users)
-    return "\n".join(lines).rstrip() + "\n"
+    """Return the text of the page."""
+    blocks = [_HEAD]
+    for title, names in _GROUPS.items():
+        blocks.append(f"## {title}\n")
+        for name in names.split():
+            blocks += _entry(name, Users if name == "Client.users" else getattr(dualmode, name))
+    return "\n".join(blocks)
 
 
-def entry(name: str, value: object) -> Iterator[str]:
-    """A class or a function."""
+def _entry(name: str, value: Any) -> Iterator[str]:
     yield f"### `{name}`\n"
-    if name in MADE_BY_PROGRAMS:
-        yield f"`{name}{signature(value)}`\n"
-    yield told(value) + "\n"
-    if inspect.isclass(value):
-        rows = [row for attribute in dir(value) if (row := member(value, attribute)) and not row.endswith("|  |")]
-        if name == "Code":
-            yield ", ".join(f"`{code.name}`" for code in dualmode.Code) + "\n"
-        elif rows:
-            yield "| | |\n| --- | --- |\n" + "\n".join(rows) + "\n"
+    if name in _CONSTRUCTED:
+        yield f"`{name}{_signature(value, with_result=False)}`\n"
+    yield f"{inspect.getdoc(value)}\n"
+    if name == "Code":
+        yield ", ".join(f"`{code.name}`" for code in dualmode.Code) + "\n"
+    elif inspect.isclass(value):
+        fields = [field for field in getattr(value, "_fields", ()) if field not in _HIDDEN]
+        if fields:
+            yield "Fields: " + ", ".join(f"`{field}`" for field in fields) + ".\n"
+        if items := list(_members(name, value)):
+            yield "\n".join(items) + "\n"
 
 
-def member(owner: type, name: str) -> str:
-    """A row of its table; empty for what is no business of a program."""
-    of_python = any(name in vars(base) for base in owner.__mro__ if base.__module__ in ("builtins", "enum"))
-    if name.startswith("_") or name in HIDDEN or of_python:
-        return ""
-    found = inspect.getattr_static(owner, name)
-    text = told(found) if isinstance(found, property) else ""
-    if name in getattr(owner, "_fields", ()):
-        text = f"`{owner.__annotations__[name].__forward_arg__}`"
-    elif callable(found) or isinstance(found, classmethod | staticmethod):
-        name, text = name + signature(getattr(owner, name)), told(found)
-    return (
-        f"| `{name}` | {text} |".replace(" | None", r" \| None")
-        .replace("str | ", r"str \| ")
-        .replace("on | ", r"on \| ")
-    )
+def _members(class_name: str, owner: type) -> Iterator[str]:
+    """Yield a list item for each public method and property, in the order of their definition."""
+    bases = [base for base in reversed(owner.__mro__) if base.__module__ not in _STANDARD_MODULES]
+    for name in dict.fromkeys(name for base in bases for name in vars(base)):
+        if name.startswith("_") or name in _HIDDEN or name not in _ONLY.get(class_name, {name}):
+            continue
+        value = getattr(owner, name)
+        if class_name == "Lock" and name in _ONLY["Leadership"]:
+            continue
+        if (isinstance(value, property) or callable(value)) and value.__doc__:
+            signature = "" if isinstance(value, property) else _signature(value)
+            yield f"- `{name}{signature}`: {' '.join(value.__doc__.split())}"
 
 
-def signature(value: object) -> str:
-    """As somebody would write it."""
-    text = re.sub(r"(: |-> )'([^']*)'", r"\1\2", str(inspect.signature(value)))  # type: ignore[arg-type]
-    text = re.sub(r"\(self(, )?", "(", text).replace(" -> None", "").replace("SupportsIndex", "int")
-    return text.replace("task_status: trio.TaskStatus[str] = TASK_STATUS_IGNORED, ", "")
-
-
-def told(value: object) -> str:
-    """The docstring in one line."""
-    return " ".join((inspect.getdoc(value) or "").split())
+def _signature(value: Any, with_result: bool = True) -> str:
+    """Return a signature without parameter annotations, and with the blocking class as its result."""
+    signature = inspect.signature(value)
+    parameters = [
+        one.replace(annotation=one.empty)
+        for one in signature.parameters.values()
+        if one.name not in ("self", "task_status")
+    ]
+    text = str(signature.replace(parameters=parameters, return_annotation=signature.empty))
+    result = re.sub(r"\bAsync", "", str(signature.return_annotation))
+    return f"{text} -> {result}" if with_result and result not in ("None", "Any", "Result", "Item | None") else text
 
 
 if __name__ == "__main__":

@@ -29,7 +29,6 @@ _OF_RESET: Final = {
 }
 
 CLOSED: Final = "the client is closed"
-FOREIGN: Final = "the client belongs to another loop or process: make one here"
 
 _PICKLED: Final = frozenset({"may_have_left", "trailers", "__notes__"})
 
@@ -71,6 +70,18 @@ class CompactedError(CallError):
         return type(self), (self.revision,), self._state()
 
 
+class RollbackError(CompactedError):
+    """A watched cluster was restored from a backup or replaced. As after a compaction, the caller must read again."""
+
+    def __init__(self, revision: int = 0) -> None:
+        super().__init__(revision)
+        self.message = (
+            f"cannot resume the watch: the cluster was restored or replaced and is now at revision {revision}; "
+            "read the keys again and start a new watch"
+        )
+        self.args = (self.message,)
+
+
 CallError.__module__ = CompactedError.__module__ = "dualmode"
 CallError.__name__ = CallError.__qualname__ = "EtcdError"
 
@@ -90,7 +101,7 @@ def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError
     number = int(found) if found.isdigit() and len(found) < 4 else -1
     if number == Code.OK:
         return None
-    from dualmode.rpc.grpc.status import decode_message  # most calls end well
+    from dualmode.rpc.grpc.status import decode_message  # slow to import, and most `ctl` runs do without
 
     message = decode_message(_find(carrier, b"grpc-message") or b"")
     if message == errors.COMPACTED.message:
@@ -110,30 +121,34 @@ def from_reset(error_code: int, may_have_left: bool) -> CallError:
     return CallError(code, message, may_have_left=may_have_left)
 
 
-def reason_lost(error: Any) -> str:
-    """What has ended a connection, or kept it from being made."""
-    if getattr(error, "reason", None):  # of TLS: who has no such connection need not load what is known of it
-        from dualmode.edge.tls.errors import describe_error
-
-        return describe_error(error)
-    if isinstance(error, TimeoutError):  # TLS has words of its own for it
-        return "no answer in time"
+def describe_failure(error: BaseException) -> str:
+    """Return why a connection failed or could not be made."""
+    if isinstance(error, TimeoutError):
+        return "no response in time"
+    if isinstance(error, ConnectionRefusedError):  # each platform and event loop has its own wording
+        return "Connection refused"
     return str(getattr(error, "strerror", None) or error) or type(error).__name__
 
 
 def lost(reason: str, may_have_left: bool) -> CallError:
-    """The connection went away under the call."""
+    """Return the error of a call whose connection failed."""
     return CallError(Code.UNAVAILABLE, reason, may_have_left=may_have_left)
 
 
-def closed() -> CallError:
-    """No call begins any more."""
-    return CallError(Code.CANCELLED, CLOSED, may_have_left=False)
+def cancelled() -> CallError:
+    """Return the error of a call that its caller cancelled."""
+    return CallError(Code.CANCELLED, "the call was cancelled")
+
+
+def closed(may_have_left: bool = False) -> CallError:
+    """Return the error of a call on a closed client."""
+    return CallError(Code.CANCELLED, CLOSED, may_have_left=may_have_left)
 
 
 def foreign() -> CallError:
-    """No call begins here, in a forked child say. No server is lost, so that a watch ends by it."""
-    return CallError(Code.FAILED_PRECONDITION, FOREIGN, may_have_left=False)
+    """Return the error of a call from the wrong event loop or process. Its code stops a watch from retrying."""
+    message = "the client or watch belongs to another event loop or process; create a new one here"
+    return CallError(Code.FAILED_PRECONDITION, message, may_have_left=False)
 
 
 def _find(pairs: Pairs, name: bytes) -> bytes | None:

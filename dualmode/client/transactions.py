@@ -1,47 +1,50 @@
-"""Decides: transactions as a program writes them.
+"""The conditions, operations and results of transactions.
 
 etcd.transact(Key("balance").value == "100", then=[Put("balance", "90")], otherwise=[Get("balance")])
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from operator import index
 from typing import Any, Final, NamedTuple, SupportsIndex
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.values import DeleteResult, KeyValue, KeyValues, PutResult, Text, as_bytes, prefix_interval
+from dualmode.api import mvccpb
+from dualmode.client.values import DeleteResult, KeyValue, KeyValues, PutResult, Text, as_bytes, interval, lease_id
 
 
 class Condition:
-    """A comparison, made by `Key`. There is no truth in it: the server finds out."""
+    """A comparison that the server evaluates, created by comparing an attribute of `Key`. It has no truth value."""
 
     __slots__ = ("message",)
 
-    def __init__(self, key: bytes, field: str, relation: str, operand: Any) -> None:
+    def __init__(self, key: bytes, field: str, relation: str, operand: object, range_end: bytes = b"") -> None:
         target = {"create_revision": "CREATE", "mod_revision": "MOD"}.get(field, field.upper())
-        self.message = pb.Compare(key=key, target=target, result=relation, **{field: operand})
+        fields: dict[str, Any] = {"target": target, "result": relation, field: operand}
+        self.message = pb.Compare(key=key, range_end=range_end, **fields)
 
     def __repr__(self) -> str:
-        return f"<dualmode.Condition {shown(self.message)}>"
+        return f"<dualmode.Condition {_one_line(self.message)}>"
 
     def __bool__(self) -> bool:
-        raise TypeError("a condition is judged by the server: give it to transact()")
+        raise TypeError("a condition is evaluated by the server: pass it to transact()")
 
 
 class _Field:
-    """One side of a comparison."""
+    """The left side of a comparison."""
 
-    __slots__ = ("_key", "_name")
+    __slots__ = ("_interval", "_name")
     __hash__ = None  # type: ignore[assignment]
 
-    def __init__(self, key: bytes, name: str) -> None:
-        self._key = key
+    def __init__(self, keys: tuple[bytes, bytes], name: str) -> None:
+        self._interval = keys
         self._name = name
 
     def _compare(self, relation: str, operand: Any) -> Condition:
         compared = as_bytes(operand) if self._name == "value" else index(operand)
-        return Condition(self._key, self._name, relation, compared)
+        key, range_end = self._interval
+        return Condition(key, self._name, relation, compared, range_end)
 
     def __eq__(self, operand: object) -> Condition:  # type: ignore[override]
         return self._compare("EQUAL", operand)
@@ -57,88 +60,136 @@ class _Field:
 
 
 class Key:
-    """What a transaction can ask of a key: `value`, `version`, `create_revision`, `mod_revision` and `lease`, each to
-    be compared by `==`, `!=`, `<` or `>`; and the two below."""
+    """The subject of a condition.
+
+    Compare `value`, `version`, `create_revision`, `mod_revision` or `lease` with `==`, `!=`, `<` or `>`. With `prefix`
+    or `end`, the comparison must be true for every key in the range.
+    """
 
     __slots__ = ("create_revision", "lease", "mod_revision", "value", "version")
 
-    def __init__(self, key: Text) -> None:
-        name = as_bytes(key)
-        self.value = _Field(name, "value")
-        self.version = _Field(name, "version")
-        self.create_revision = _Field(name, "create_revision")
-        self.mod_revision = _Field(name, "mod_revision")
-        self.lease = _Field(name, "lease")
+    def __init__(self, key: Text, *, prefix: bool = False, end: Text | None = None) -> None:
+        keys = interval(key, prefix, end)
+        self.value = _Field(keys, "value")
+        self.version = _Field(keys, "version")
+        self.create_revision = _Field(keys, "create_revision")
+        self.mod_revision = _Field(keys, "mod_revision")
+        self.lease = _Field(keys, "lease")
 
     @property
     def exists(self) -> Condition:
-        """There is such a key."""
+        """The condition that the key exists."""
         return self.create_revision > 0
 
     @property
     def is_missing(self) -> Condition:
-        """There is none."""
+        """The condition that the key does not exist."""
         return self.create_revision == 0
 
 
 class _Operation:
-    """What a transaction does."""
+    """An operation of a transaction."""
 
     __slots__ = ("message",)
-    message: Any
+    message: pb.RequestOp
 
     def __repr__(self) -> str:
-        return f"<dualmode.{type(self).__name__} {shown(self.message)}>"
+        return f"<dualmode.{type(self).__name__} {_one_line(self.message)}>"
 
 
 class Put(_Operation):
-    """Sets a key."""
+    """An operation that sets a key, with the arguments of `put`. Its response is a PutResult."""
 
     __slots__ = ()
 
-    def __init__(self, key: Text, value: Text, *, lease: SupportsIndex = 0, previous: bool = False) -> None:
-        put = pb.PutRequest(key=as_bytes(key), value=as_bytes(value), lease=lease.__index__(), prev_kv=previous)
-        self.message = pb.RequestOp(request_put=put)
+    def __init__(
+        self,
+        key: Text,
+        value: Text,
+        *,
+        lease: SupportsIndex | None = 0,
+        previous: bool = False,
+        ignore_lease: bool = False,
+    ) -> None:
+        self.message = pb.RequestOp(request_put=put_request(key, value, lease, previous, ignore_lease))
 
 
 class Get(_Operation):
-    """Reads a key, or with `prefix=True` all that begin with it."""
+    """An operation that reads a key, a prefix, or the range up to `end`. Its response is a KeyValues."""
 
     __slots__ = ()
 
-    def __init__(self, key: Text, *, prefix: bool = False) -> None:
-        first, end = prefix_interval(key) if prefix else (as_bytes(key), b"")
-        self.message = pb.RequestOp(request_range=pb.RangeRequest(key=first, range_end=end))
+    def __init__(self, key: Text, *, prefix: bool = False, end: Text | None = None) -> None:
+        first, range_end = interval(key, prefix, end)
+        self.message = pb.RequestOp(request_range=pb.RangeRequest(key=first, range_end=range_end))
 
 
 class Delete(_Operation):
-    """Deletes a key, or with `prefix=True` all that begin with it."""
+    """An operation that deletes a key, a prefix, or the range up to `end`. Its response is a DeleteResult."""
 
     __slots__ = ()
 
-    def __init__(self, key: Text, *, prefix: bool = False, previous: bool = False) -> None:
-        first, end = prefix_interval(key) if prefix else (as_bytes(key), b"")
-        delete = pb.DeleteRangeRequest(key=first, range_end=end, prev_kv=previous)
+    def __init__(self, key: Text, *, prefix: bool = False, end: Text | None = None, previous: bool = False) -> None:
+        first, range_end = interval(key, prefix, end)
+        delete = pb.DeleteRangeRequest(key=first, range_end=range_end, prev_kv=previous)
         self.message = pb.RequestOp(request_delete_range=delete)
 
 
-Operation = Put | Get | Delete
-Answer = PutResult | KeyValues | DeleteResult
+class Txn(_Operation):
+    """A nested transaction, with the arguments of `transact`. Its response is a Transaction.
+
+    Its conditions see the store as it was before the outermost transaction.
+    """
+
+    __slots__ = ()
+
+    def __init__(
+        self,
+        when: Condition | Iterable[Condition] = (),
+        then: Sequence[Operation] = (),
+        otherwise: Sequence[Operation] = (),
+    ) -> None:
+        self.message = pb.RequestOp(request_txn=request_of(when, then, otherwise))
+
+
+Operation = Put | Get | Delete | Txn
 
 
 class Transaction(NamedTuple):
-    """What came of it: whether the conditions held, and an answer for each operation. True if they held."""
+    """The result of a transaction. It is true if the conditions were true."""
 
     succeeded: bool
-    answers: list[Answer]
+    answers: list[Response]
     revision: int
 
     def __bool__(self) -> bool:
         return self.succeeded
 
+    @property
+    def responses(self) -> list[Response]:
+        """The response to each operation of the branch that ran."""
+        return self.answers
 
-def request_of(when: Condition | Iterable[Condition], then: Sequence[Operation], otherwise: Sequence[Operation]) -> Any:
-    """A TxnRequest."""
+
+Response = PutResult | KeyValues | DeleteResult | Transaction
+
+
+def put_request(
+    key: Text, value: Text, lease: SupportsIndex | None, previous: bool, ignore_lease: bool
+) -> pb.PutRequest:
+    """Build a PutRequest. Raises ValueError if both `lease` and `ignore_lease` are given."""
+    request = pb.PutRequest(key=as_bytes(key), value=as_bytes(value), lease=lease_id(lease), prev_kv=previous)
+    if ignore_lease:
+        if request.lease:
+            raise ValueError("`lease` and `ignore_lease` cannot be combined")
+        request.ignore_lease = True
+    return request
+
+
+def request_of(
+    when: Condition | Iterable[Condition], then: Sequence[Operation], otherwise: Sequence[Operation]
+) -> pb.TxnRequest:
+    """Build a TxnRequest."""
     conditions = [when] if isinstance(when, Condition) else list(when)
     return pb.TxnRequest(
         compare=[one.message for one in conditions],
@@ -147,40 +198,39 @@ def request_of(when: Condition | Iterable[Condition], then: Sequence[Operation],
     )
 
 
-def shown(message: Any) -> str:
-    """A message in one line, for who looks at it."""
+def _one_line(message: object) -> str:
     return " ".join(str(message).split())
 
 
-def previous_of(message: Any) -> KeyValue | None:
-    """Of a PutResponse or an Event."""
+def previous_of(message: pb.PutResponse | mvccpb.Event) -> KeyValue | None:
+    """Return the previous key of a put or an event, if the message has one."""
     return KeyValue.of(message.prev_kv) if message.HasField("prev_kv") else None
 
 
-def put_result(answer: Any) -> PutResult:
-    """From a PutResponse."""
-    return PutResult(answer.header.revision, previous_of(answer))
+def put_result(response: pb.PutResponse) -> PutResult:
+    """Convert a PutResponse."""
+    return PutResult(response.header.revision, previous_of(response))
 
 
-def delete_result(answer: Any) -> DeleteResult:
-    """From a DeleteRangeResponse."""
-    return DeleteResult(answer.header.revision, answer.deleted, [KeyValue.of(one) for one in answer.prev_kvs])
+def delete_result(response: pb.DeleteRangeResponse) -> DeleteResult:
+    """Convert a DeleteRangeResponse."""
+    return DeleteResult(response.header.revision, response.deleted, [KeyValue.of(one) for one in response.prev_kvs])
 
 
-#: Field of a ResponseOp -> what makes its answer.
-_ANSWERS: Final = {
+def transaction_of(response: pb.TxnResponse) -> Transaction:
+    """Convert a TxnResponse."""
+    results = []
+    for one in response.responses:
+        field = one.WhichOneof("response") or ""
+        part = getattr(one, field)
+        part.header.revision = response.header.revision  # the server leaves it out of the parts
+        results.append(_CONVERTERS[field](part))
+    return Transaction(response.succeeded, results, response.header.revision)
+
+
+_CONVERTERS: Final[dict[str, Callable[[Any], Response]]] = {
     "response_put": put_result,
     "response_range": KeyValues,
     "response_delete_range": delete_result,
+    "response_txn": transaction_of,
 }
-
-
-def transaction_of(answer: Any) -> Transaction:
-    """From a TxnResponse. The parts have no revision of their own on the wire."""
-    answers: list[Any] = []
-    for one in answer.responses:
-        field = one.WhichOneof("response")
-        part = getattr(one, field)
-        part.header.revision = answer.header.revision
-        answers.append(_ANSWERS[field](part))
-    return Transaction(answer.succeeded, answers, answer.header.revision)

@@ -1,47 +1,73 @@
-"""Decides: what a program puts into etcd and gets out of it.
+"""The values that the client accepts and returns.
 
-Keys and values go in as text or bytes. They come out as bytes (`key`, `value`) and, where one asks, as text (`name`,
-`text`).
+Keys and values are given as str or bytes. They are returned as bytes (`key`, `value`) and as str (`name`, `text`).
 """
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, SupportsIndex
 
 from dualmode.api.key_range import prefix_end
+
+if TYPE_CHECKING:
+    from dualmode.api import etcdserverpb as pb
+    from dualmode.api import mvccpb
 
 Text = str | bytes
 
 
 def as_bytes(text: Text) -> bytes:
-    """Text as UTF-8. Raises TypeError for what is neither text nor bytes."""
+    """Encode str as UTF-8. Raises TypeError for anything that is neither str nor bytes-like."""
     if isinstance(text, str):
         return text.encode()
     return text if type(text) is bytes else _from_buffer(text)
 
 
 def _from_buffer(value: object) -> bytes:
-    """Not by `bytes(value)` alone: of 5 that is five NULs, and of 0 the prefix of every key."""
+    # `bytes(value)` alone would turn 5 into five NUL bytes, and 0 into the prefix of every key.
     if isinstance(value, bytes | bytearray | memoryview):
         return bytes(value)
-    raise TypeError(f"keys and values are text or bytes, not {type(value).__name__}: write str(...) or encode it")
+    raise TypeError(f"keys and values must be text or bytes, not {type(value).__name__}; convert it with str()")
 
 
 def prefix_interval(prefix: Text) -> tuple[bytes, bytes]:
-    """(first key, end) of all keys that begin with `prefix`; all keys there are for an empty one."""
+    """Return the key and range end that select all keys with `prefix`. An empty prefix selects every key."""
     first = as_bytes(prefix)
     return first or b"\0", prefix_end(first)
 
 
-def checked_revision(revision: int) -> int:
-    """0 is now. Raises ValueError for a negative one, which etcd takes for now too: whoever has counted back too far
-    would read the present for the past."""
-    if revision < 0:
+def range_interval(first: Text, end: Text) -> tuple[bytes, bytes]:
+    """Return the key and range end for `first <= key < end`. Raises ValueError for an empty `end`."""
+    range_end = as_bytes(end)
+    if not range_end:  # the server would read it as "only the key `first`"
+        raise ValueError('no key sorts before an empty `end`; pass "\\0" for all keys from `first` on')
+    return as_bytes(first) or b"\0", range_end
+
+
+def interval(key: Text, prefix: bool, end: Text | None) -> tuple[bytes, bytes]:
+    """Return the key and range end for one key, a prefix or a range. Raises ValueError if both are requested."""
+    if end is None:
+        return prefix_interval(key) if prefix else (as_bytes(key), b"")
+    if prefix:
+        raise ValueError("`prefix` and `end` cannot be combined")
+    return range_interval(key, end)
+
+
+def checked_revision(revision: int | None) -> int:
+    """Return a revision for a request, where 0 means the latest.
+
+    Raises ValueError for a negative one: etcd would silently return the latest data to a caller that wanted old data.
+    """
+    if revision is not None and revision < 0:
         raise ValueError(f"there is no revision {revision}")
-    return revision
+    return revision or 0
 
 
-#: What keys can be sorted by.
+def lease_id(lease: SupportsIndex | None) -> int:
+    """Return the ID of a lease, or 0 for no lease."""
+    return 0 if lease is None else lease.__index__()
+
+
 SortBy = Literal["key", "value", "version", "create_revision", "mod_revision"]
 _SORT_TARGETS: Final = {
     "key": "KEY",
@@ -52,17 +78,17 @@ _SORT_TARGETS: Final = {
 }
 
 
-def sorting(sort_by: SortBy, descending: bool) -> dict[str, Any]:
-    """The fields of a RangeRequest; none for the order that keys have anyway."""
+def sorting(sort_by: SortBy, descending: bool) -> dict[str, str]:
+    """Return the sort fields of a RangeRequest. Ascending key order needs none."""
     if sort_by not in _SORT_TARGETS:
-        raise ValueError(f"keys are sorted by one of {', '.join(_SORT_TARGETS)}, not by {sort_by!r}")
+        raise ValueError(f"keys can be sorted by {', '.join(_SORT_TARGETS)}, not by {sort_by!r}")
     if sort_by == "key" and not descending:
         return {}
     return {"sort_target": _SORT_TARGETS[sort_by], "sort_order": "DESCEND" if descending else "ASCEND"}
 
 
 class KeyValue(NamedTuple):
-    """A key as it was at some revision."""
+    """A key with its value and metadata at some revision. `lease` is 0 if it has no lease."""
 
     key: bytes
     value: bytes
@@ -73,18 +99,17 @@ class KeyValue(NamedTuple):
 
     @property
     def name(self) -> str:
-        """The key as text."""
+        """The key, decoded as UTF-8."""
         return self.key.decode()
 
     @property
     def text(self) -> str:
-        """The value as text."""
+        """The value, decoded as UTF-8."""
         return self.value.decode()
 
     @classmethod
-    def of(cls, message: Any) -> KeyValue:
-        """From a message `mvccpb.KeyValue`. Thousands may come at once: this way takes half as long as a call of the
-        class."""
+    def of(cls, message: mvccpb.KeyValue) -> KeyValue:
+        """Convert an `mvccpb.KeyValue` message."""
         fields = (
             message.key,
             message.value,
@@ -93,27 +118,27 @@ class KeyValue(NamedTuple):
             message.version,
             message.lease,
         )
-        return tuple.__new__(cls, fields)
+        return tuple.__new__(cls, fields)  # twice as fast as `cls(...)`, which matters for large ranges
 
 
 class KeyValues(list[KeyValue]):
-    """Keys in their order. `total` is how many there are, also beyond a limit; `revision` is the store's."""
+    """A list of KeyValue. `total` counts the matching keys regardless of `limit`; `revision` is the store's."""
 
-    def __init__(self, answer: Any) -> None:
+    def __init__(self, answer: pb.RangeResponse) -> None:
         super().__init__(map(KeyValue.of, answer.kvs))
         self.total: int = answer.count
         self.revision: int = answer.header.revision
 
 
 class PutResult(NamedTuple):
-    """`previous` is what was there, if it was asked for."""
+    """The result of a put. `previous` is the replaced key, if it existed and was requested."""
 
     revision: int
     previous: KeyValue | None
 
 
 class DeleteResult(NamedTuple):
-    """How many keys are gone; `previous` are they, if asked for."""
+    """The result of a delete. `deleted` counts the keys, and `previous` lists them if requested."""
 
     revision: int
     deleted: int
@@ -121,7 +146,7 @@ class DeleteResult(NamedTuple):
 
 
 class Event(NamedTuple):
-    """A change of a key. Of one that was deleted there is no value."""
+    """A put or a deletion of one key. A deletion has an empty value."""
 
     is_delete: bool
     kv: KeyValue
@@ -129,32 +154,32 @@ class Event(NamedTuple):
 
     @property
     def key(self) -> bytes:
-        """Of which key."""
+        """The key that changed."""
         return self.kv.key
 
     @property
     def name(self) -> str:
-        """The key as text."""
+        """The key, decoded as UTF-8."""
         return self.kv.name
 
     @property
     def value(self) -> bytes:
-        """What it is now."""
+        """The new value."""
         return self.kv.value
 
     @property
     def text(self) -> str:
-        """The value as text."""
+        """The new value, decoded as UTF-8."""
         return self.kv.text
 
     @property
     def revision(self) -> int:
-        """When it happened."""
+        """The revision of the change."""
         return self.kv.mod_revision
 
 
 class MemberInfo(NamedTuple):
-    """A member of the cluster."""
+    """A member of the cluster. Pass it wherever a member ID is expected."""
 
     id: int
     name: str
@@ -163,17 +188,16 @@ class MemberInfo(NamedTuple):
     is_learner: bool
 
     def __index__(self) -> int:
-        """It stands for its id."""
         return self.id
 
     @classmethod
-    def of(cls, message: Any) -> MemberInfo:
-        """From a message `etcdserverpb.Member`."""
+    def of(cls, message: pb.Member) -> MemberInfo:
+        """Convert an `etcdserverpb.Member` message."""
         return cls(message.ID, message.name, tuple(message.peerURLs), tuple(message.clientURLs), message.isLearner)
 
 
 class Status(NamedTuple):
-    """What a member says of itself."""
+    """The status of one member."""
 
     version: str
     member_id: int
@@ -184,16 +208,24 @@ class Status(NamedTuple):
 
 
 class Alarm(NamedTuple):
-    """A member in trouble: `kind` is "NOSPACE" or "CORRUPT"."""
+    """An alarm raised by a member. `kind` is "NOSPACE" or "CORRUPT"."""
 
     member_id: int
     kind: str
 
 
 class LeaseInfo(NamedTuple):
-    """How long a lease was granted for, how long it is good for, and the keys that hang on it."""
+    """A lease's granted TTL, remaining time and attached keys."""
 
     id: int
     ttl_seconds: int
     remaining_seconds: int
     keys: tuple[bytes, ...]
+
+
+class Permission(NamedTuple):
+    """A role's access to `key`, or to `key <= k < end` if `end` is not None."""
+
+    access: str
+    key: bytes
+    end: bytes | None

@@ -39,10 +39,11 @@ class ConcurrentSession(Session):
     @asynccontextmanager
     async def connected(self, *endpoints: str) -> AsyncIterator[Cluster]:
         """Yield a Cluster for calls and streams. Its connections are closed when the block exits."""
-        async with trio.open_nursery() as nursery:
-            cluster = self.cluster(TrioLink(nursery), *endpoints)
-            yield cluster
-            await cluster.link.close()
+        link = TrioLink()
+        try:
+            yield self.cluster(link, *endpoints)
+        finally:
+            await link.close()
 
 
 def concurrent_command(function: Callable[..., Awaitable[int | None]]) -> Callable[..., int | None]:

@@ -10,13 +10,12 @@ import functools
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final
 
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.endpoints import servers_of
+from dualmode.client.core.endpoints import endpoint_url, servers_of
 from dualmode.client.core.link import finish
-from dualmode.client.endpoint_url import endpoint_url
-from dualmode.client.single_calls import SingleCalls
+from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
 from dualmode.ctl.faults import CommandError, bad_arguments
 from dualmode.ctl.piped_files import rereadable
@@ -33,8 +32,7 @@ if TYPE_CHECKING:
 #: The longest that gRPC can say: for calls that take as long as they take.
 _WITHOUT_END_SECONDS: Final = 99_999_999
 _TLS_FILES: Final = ("cacert", "cert", "key")
-#: Of a Link it has what calls one after the other ask for.
-BLOCKING_LINK: Final = cast("Link", SingleCalls())
+BLOCKING_LINK: Final = BlockingLink()
 
 
 class Session:

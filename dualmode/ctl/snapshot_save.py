@@ -10,7 +10,6 @@ import trio
 from dualmode.client.core.snapshots import save_snapshot
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
-from dualmode.ctl.faults import innermost
 from dualmode.ctl.global_flags import GlobalOptions
 from dualmode.errors import StorageError
 
@@ -29,10 +28,7 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
 
     try:
         return trio.run(receive)
-    except BaseExceptionGroup as group:
-        error = innermost(group)
-        if isinstance(error, OSError):
-            raise StorageError(f"could not write {file}: {error.strerror}") from None
-        if isinstance(error, CallError):
-            raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}") from None
-        raise error from None
+    except OSError as error:
+        raise StorageError(f"could not write {file}: {error.strerror}") from None
+    except CallError as error:
+        raise StorageError(f"cannot take a snapshot from {session.url_of(endpoint)}: {error}") from None

@@ -1,9 +1,10 @@
-"""Fixtures of the client tests: one real etcd for all of them."""
+"""Servers shared by all client tests: a real etcd, with and without TLS, and a dualmode member."""
 
 from collections.abc import Iterator
 
 import pytest
 
+import dualmode
 from tests.interop.servers import Certificates, Server, make_certificates, start_etcd
 
 
@@ -22,3 +23,15 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
 def tls_etcd(tmp_path_factory: pytest.TempPathFactory, certificates: Certificates) -> Iterator[Server]:
     with start_etcd(tmp_path_factory.mktemp("tls-etcd"), certificates) as server:
         yield server
+
+
+@pytest.fixture(scope="session")
+def shared_member() -> Iterator[dualmode.Member]:
+    with dualmode.Member() as member:
+        yield member
+
+
+@pytest.fixture(params=["dualmode", "etcd"])
+def url(request: pytest.FixtureRequest) -> str:
+    """The client URL of each kind of server in turn."""
+    return str(request.getfixturevalue("shared_member" if request.param == "dualmode" else "etcd").url)

@@ -34,13 +34,13 @@ class Contest:
     def enter(self, place: dualmode.Lock | dualmode.AsyncLock) -> None:
         with self._mutex:
             self.turns += 1
-            self.overlaps += any(other.is_ours for other in self._inside) and place.is_ours
+            self.overlaps += any(other.is_held for other in self._inside) and place.is_held
             self._inside.append(place)
 
     def leave(self, place: dualmode.Lock | dualmode.AsyncLock) -> None:
         with self._mutex:
             self._inside.remove(place)
-            self.lost += not place.is_ours
+            self.lost += not place.is_held
 
 
 def fail_in_turn(cluster: dualmode.Cluster, until: float) -> int:
@@ -54,7 +54,7 @@ def fail_in_turn(cluster: dualmode.Cluster, until: float) -> int:
         elif way == 2:
             member.freeze()
         else:
-            cluster.cut_off(member)
+            cluster.isolate(member)
         time.sleep(2)
         member.thaw()
         cluster.heal()
@@ -84,7 +84,7 @@ def fight(cluster: dualmode.Cluster, until: float, contest: Contest) -> None:
                 with etcd.lock("contest", ttl=3, timeout=20) as place:
                     contest.enter(place)
                     left = time.monotonic() + 0.1
-                    while place.is_ours and time.monotonic() < left:
+                    while place.is_held and time.monotonic() < left:
                         time.sleep(0.002)
                     contest.leave(place)
             except (dualmode.EtcdError, TimeoutError):

@@ -37,7 +37,7 @@ def client() -> Iterator[dualmode.Client]:
         lambda etcd, wrong: etcd.lock(wrong).__enter__(),
         lambda etcd, wrong: etcd.campaign("a", wrong).__enter__(),
         lambda etcd, wrong: etcd.leader(wrong),
-        lambda etcd, wrong: etcd.users.allow("role", wrong, prefix=True),
+        lambda etcd, wrong: etcd.users.grant_permission("role", wrong, prefix=True),
         lambda etcd, wrong: Put("a", wrong),
         lambda etcd, wrong: Get(wrong, prefix=True),
         lambda etcd, wrong: Delete(wrong, prefix=True),
@@ -84,7 +84,7 @@ def test_an_empty_text_is_no_end_and_no_key(client: dualmode.Client) -> None:
 
 @pytest.mark.parametrize("timeout", [0, -1, float("nan")])
 def test_a_call_needs_some_time(timeout: float) -> None:
-    with pytest.raises(ValueError, match="timeout is a number of seconds above 0"):
+    with pytest.raises(ValueError, match="timeout must be a positive number"):
         dualmode.Client(timeout=timeout)
 
 

@@ -110,7 +110,7 @@ def test_what_does_not_arrive_whole_is_no_snapshot(
     server: Server, save: Callable[..., int], tmp_path: Path, sent: list[Any]
 ) -> None:
     server.answers = sent
-    with pytest.raises(StorageError, match="did not arrive whole"):
+    with pytest.raises(StorageError, match="incomplete or corrupt"):
         save()
     assert list(tmp_path.iterdir()) == []
 

@@ -49,9 +49,9 @@ def test_the_life_of_a_member(tmp_path: Path) -> None:
 def test_clients_neither_hold_up_a_stop_nor_are_lost_by_it(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd, etcd.watch("a") as events:
         etcd.put("a", "1")
-        assert any(etcd._inner._link._idle.values())
+        assert any(etcd._inner.cluster.link._idle.values())
         member.stop()
-        assert not any(etcd._inner._link._idle.values())  # the member would have waited for its word
+        assert not any(etcd._inner.cluster.link._idle.values())  # the member would have waited for its word
         member.start()
         etcd.put("a", "2")
         assert [event.text for event in (events.next(30), events.next(30)) if event is not None] == ["1", "2"]

@@ -1,4 +1,4 @@
-"""Decides: what a program can do about an error that a call ended with. It stands below the error in a traceback."""
+"""Remedies for common errors, attached to an EtcdError as a note so that they appear in its traceback."""
 
 from __future__ import annotations
 
@@ -8,33 +8,32 @@ from dualmode import errors
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 
-#: Text in etcd's message -> what to do.
-_OF_MESSAGE: Final = {
-    errors.USER_EMPTY.message: "Users are turned on: give the client user= and password=.",
-    errors.AUTH_FAILED.message: "Look at user= and password=.",
-    errors.PERMISSION_DENIED.message: "A role of the user must allow it: etcd.users.allow(role, key, prefix=True).",
-    errors.NO_SPACE.message: "Compact, defragment, then etcd.disarm(); or start the members with a larger quota.",
-    errors.NO_LEADER.message: "More than half of the members must run and reach each other.",
+#: Part of an error message -> the remedy.
+_BY_MESSAGE: Final = {
+    errors.USER_EMPTY.message: "Authentication is enabled: pass user= and password= to the client.",
+    errors.AUTH_FAILED.message: "Check user= and password=.",
+    errors.PERMISSION_DENIED.message: "Grant one of the user's roles access with users.grant_permission().",
+    errors.NO_SPACE.message: "Call compact(), defragment() and disarm(), or restart the members with a larger quota.",
+    errors.NO_LEADER.message: "More than half of the members must be running and able to reach each other.",
+    errors.NOT_LEADER.message: "Only the leader serves this call: add its client URL to the endpoints.",
     errors.COMPACTED.message: "Read at a newer revision, or without one.",
-    errors.LEASE_NOT_FOUND.message: "The lease has ended; ask for a new one.",
-    "CERTIFICATE_VERIFY_FAILED": (
-        "Name the authority of the certificate in ca_file=, and in server_name= a name that it has, "
-        "if it has not the endpoint's."
+    errors.LEASE_NOT_FOUND.message: "The lease has expired or was revoked; grant a new one.",
+    "certificate verify failed": (
+        "Pass the CA certificate as ca_file=. If the server's certificate is for another name, pass server_name=."
     ),
-    "[SSL: ": "If the server speaks without TLS there, write http://.",
-    "onnection refused": "Nobody listens there. Clients are served on port 2379, unless a member was told otherwise.",
-    "ame or service not known": "No such host.",
-}
-_OF_CODE: Final = {
-    Code.DEADLINE_EXCEEDED: "Nobody has answered in time. A write may have been done; timeout= gives calls more time.",
+    "wrong version number": "If the server does not use TLS on this port, use http://.",
+    "onnection refused": "No server is listening at this address. The default client port is 2379.",
+    "ame or service not known": "The endpoint's host name could not be resolved.",
 }
 
 
 def advice(error: CallError, is_plain: bool) -> str:
-    """Empty where there is nothing to say. `is_plain`: the call went without TLS."""
-    for text, what in _OF_MESSAGE.items():
+    """Return the remedy for an error, or "" if none is known. `is_plain` says that the call did not use TLS."""
+    for text, remedy in _BY_MESSAGE.items():
         if text in error.message:
-            return what
+            return remedy
     if is_plain and error.code == Code.UNAVAILABLE and not error.message.startswith("etcdserver:"):
-        return "If the server speaks TLS, write https://, and name the authority of its certificate in ca_file=."
-    return _OF_CODE.get(error.code, "")
+        return "If the server uses TLS, use https:// and pass its CA certificate as ca_file=."
+    if error.code == Code.DEADLINE_EXCEEDED:
+        return "No member responded in time. A write may still have been applied. Pass timeout= to allow more time."
+    return ""

@@ -1,232 +1,366 @@
-"""Does: a client's calls to a cluster: which endpoint, how often, how long, and as whom.
+"""Calls to a cluster: endpoint failover, retries, timeouts and authentication.
 
-An endpoint is kept until it fails. A call that provably reached nobody is made again elsewhere; one that may have been
-carried out is made again only if a repeat does no harm. A token that the servers no longer know is asked for anew. One
-that has met a limit is made again when the server says so.
+The client uses one endpoint until it fails. A request that provably was not executed is retried. One that may have been
+executed is retried only if the caller marks it as repeatable.
 """
 
 from __future__ import annotations
 
-import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+import os
+from collections.abc import Awaitable, Callable
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from dualmode import errors, limits
+from dualmode.client import status
+from dualmode.client.core.advice import advice
+from dualmode.client.core.endpoints import call_seconds, synchronized
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.namespaces import strip_prefix, with_prefix
 from dualmode.client.status import CallError
 from dualmode.errors import Code
+from dualmode.runtime.backoff import Backoff
 
 if TYPE_CHECKING:
-    from dualmode.client.core.link import Link, Server, Stream
+    from google.protobuf.message import Message
 
-#: Answers to a token that was good once: nothing has been done. The last two are how etcd 3.5 says it of snapshots.
-_STALE_TOKEN: Final = (
-    errors.INVALID_AUTH_TOKEN.message,
-    errors.AUTH_OLD_REVISION.message,
-    "auth: invalid auth token",
-    "auth: revision in header is old",
-)
-_AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
-#: Where there are several endpoints: a machine that is off leaves the rest of a call's time to the next one.
-_CONNECTING_PART: Final = 0.5
+    from dualmode.client.core.endpoints import Server
+    from dualmode.client.core.link import Flag, Link, Stream
+    from dualmode.client.core.tracing import Trace
 
 Result = TypeVar("Result")
+Pairs = tuple[tuple[str, str], ...]
+
+#: Makes a member without a leader refuse a call, or end a stream, instead of leaving it unanswered.
+REQUIRE_LEADER: Final[Pairs] = (("hasleader", "true"),)
+
+#: Refusals that a new token may cure. The "auth:" forms are how etcd 3.5 words them for snapshots.
+_TOKEN_ERRORS: Final = frozenset(
+    {
+        errors.INVALID_AUTH_TOKEN.message,
+        errors.AUTH_OLD_REVISION.message,
+        errors.USER_EMPTY.message,
+        "auth: invalid auth token",
+        "auth: revision in header is old",
+        "auth: user name is empty",
+    }
+)
+_AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
+#: The time allowed for a new connection in the first round of the endpoints. Later rounds allow more.
+_FIRST_CONNECT_SECONDS: Final = 2.0
+#: With less time than this left, a retry would only replace the real error with a timeout.
+_SHORTEST_ATTEMPT_SECONDS: Final = 0.02
+
+
+def jitter() -> float:
+    """Return a random number from 0 to 1. It is independent of `random`, which programs may seed identically."""
+    return os.urandom(1)[0] / 255
+
+
+def retry_backoff() -> Backoff:
+    """Return the delays between a client's retries."""
+    return Backoff(limits.CLIENT_RETRY_SECONDS, limits.CLIENT_LONGEST_RETRY_SECONDS, jitter)
 
 
 class Cluster:
-    """The endpoints of one cluster, and the calls to them."""
+    """The endpoints of one cluster, and the calls that a client makes to them over one link."""
 
     def __init__(
-        self, link: Link, servers: Sequence[Server], user: str, password: str, timeout: float, token: str = ""
+        self,
+        link: Link,
+        servers: list[Server],
+        user: str,
+        password: str,
+        timeout: float,
+        token: str = "",
+        *,
+        trace: Trace | None = None,
+        namespace: bytes = b"",
+        auto_sync_seconds: float | None = None,
     ) -> None:
-        """`token` is of who has signed in elsewhere; a user takes its place."""
+        """`token` was obtained elsewhere, and is ignored if there is a `user`."""
         self.link = link
         self.timeout = timeout
-        self._servers = list(servers)
-        if len(self._servers) > 1:
-            for server in self._servers:
-                server.connecting_part = _CONNECTING_PART
+        self.namespace = namespace
+        #: The endpoint in use comes first. The list is replaced, never changed, because threads share it.
+        self.servers = list(servers)
+        self._configured = list(servers)
         self._user = user
         self._password = password
-        self._token: tuple[tuple[str, str], ...] = (("token", token),) if token and not user else ()
-
-    @property
-    def size(self) -> int:
-        """How many endpoints there are."""
-        return len(self._servers)
+        #: The metadata that authenticates a call, or None if the client must log in first.
+        self._token: Pairs | None = None if user else (("token", token),) if token else ()
+        #: Process id -> the login in progress there. A forked child must not wait for its parent's.
+        self._logins: dict[int, Flag] = {}
+        self._trace = trace
+        self._auto_sync_seconds = auto_sync_seconds
+        self._auto_sync_pid = 0
 
     async def call(
-        self, path: str, request: Any, response_class: Any, *, repeatable: bool = False, timeout: float | None = None
+        self,
+        path: str,
+        request: Message,
+        response_class: Any,
+        *,
+        repeatable: bool = False,
+        timeout: float | None = None,
+        needs_leader: bool = False,
     ) -> Any:
-        """Any unary method with its messages. Raises CallError."""
-        answer = await self.call_raw(path, request.SerializeToString(), repeatable=repeatable, timeout=timeout)
-        return response_class.FromString(answer)
+        """Make a unary call with protobuf messages, as `call_raw` does, within the client's namespace."""
+        if self.namespace:
+            request = with_prefix(request, self.namespace)
+        response = response_class.FromString(
+            await self.call_raw(
+                path, request.SerializeToString(), repeatable=repeatable, timeout=timeout, needs_leader=needs_leader
+            )
+        )
+        if self.namespace:
+            strip_prefix(response, self.namespace)
+        return response
 
     async def call_raw(
-        self, path: str, message: bytes, *, repeatable: bool = False, timeout: float | None = None
+        self,
+        path: str,
+        message: bytes,
+        *,
+        repeatable: bool = False,
+        timeout: float | None = None,
+        needs_leader: bool = False,
     ) -> bytes:
-        """The same with serialised messages. `repeatable` says that doing it twice is as good as once."""
-        allowed = self.timeout if timeout is None else timeout
-        deadline = time.monotonic() + allowed
-        token = await self._token_for(path)
-        server = self._servers[0]
-        try:
-            return await self.link.unary(server, path, message, token, allowed)
-        except CallError as error:
-            if not self._may_repeat(error, repeatable):
-                self._note_silence(server, error)
-                raise _told(error, path, server) from None
-            return await self._again(path, message, repeatable, deadline, server, error)
+        """Make a unary call and return the serialized response. Raises CallError.
 
-    async def _again(
-        self, path: str, message: bytes, repeatable: bool, deadline: float, server: Server, error: CallError
-    ) -> bytes:
-        """Further tries, at all endpoints, until one answers or the time is over."""
-        import random  # only calls that fail need these: a program that makes one call would pay for them
-
-        from dualmode.client.core.logger import LOGGER
-
-        pauses = _pauses()
-        tries = 1
+        `timeout` covers logging in, connecting and all retries; None is the client's timeout. `repeatable` says that
+        executing the request twice is harmless. `needs_leader` lets a partitioned member pass the call on to the next
+        endpoint instead of holding it.
+        """
+        seconds = self.timeout if timeout is None else call_seconds(timeout)
+        deadline = monotonic() + seconds
+        retries = None
+        if self._auto_sync_seconds is not None:
+            self._start_auto_sync()
         while True:
-            wait_seconds = 0.0
-            needs_login = self._needs_login(error)
-            if error.retry_after_seconds is not None:
-                # At another endpoint the share would be another one, but the limit is meant for the client.
-                wait_seconds = error.retry_after_seconds * random.uniform(1, 1.2)  # noqa: S311 - spreads clients
-            elif needs_login:
-                if tries > 1:  # the new token may be refused as well
-                    wait_seconds = next(pauses)
-            else:
-                self._pass_over(server)
-                if tries % len(self._servers) == 0:
-                    wait_seconds = next(pauses)
-            if wait_seconds:
-                if time.monotonic() + wait_seconds >= deadline:
-                    raise _told(error, path, server)
-                await self.link.pause(wait_seconds)
-            if needs_login:
-                await self._authenticate()
-            token = await self._token_for(path)
-            server = self._servers[0]
-            left = round(deadline - time.monotonic(), 1)
-            if left <= 0:
-                raise _told(error, path, server)
-            LOGGER.info("%s is tried again at %s: %s", path, server.url, error.message)
+            metadata = () if path == _AUTHENTICATE else self._token
+            if metadata is None:
+                metadata = await self._log_in(deadline)
+                seconds = max(deadline - monotonic(), 0.0)
+            servers = self.servers
+            server = servers[0]
+            if needs_leader and len(servers) > 1:
+                metadata += REQUIRE_LEADER
+            connect_seconds = _connect_seconds(seconds, len(servers), retries.failures if retries else 0)
             try:
-                return await self.link.unary(server, path, message, token, left)
-            except CallError as newest:
-                if not self._may_repeat(newest, repeatable):
-                    self._note_silence(server, newest)
-                    raise _told(newest, path, server) from None
-                error = newest
-            tries += 1
+                if self._trace is None:
+                    return await self.link.unary(server, path, message, metadata, seconds, connect_seconds, repeatable)
+                call = _traced(path, server, metadata)
+                with self._trace(call):
+                    traced = tuple(call.metadata)
+                    return await self.link.unary(server, path, message, traced, seconds, connect_seconds, repeatable)
+            except CallError as error:
+                retries = retries or Retries(self, path, deadline)
+                seconds = await retries.after(error, server, metadata, repeatable)
 
-    def _needs_login(self, error: CallError) -> bool:
-        """Whether a new token may help."""
-        return bool(self._user) and error.message in _STALE_TOKEN
+    async def stream(
+        self,
+        path: str,
+        metadata: Pairs = (),
+        *,
+        timeout: float | None = None,
+        login_seconds: float | None = None,
+        failures: int = 0,
+    ) -> Stream:
+        """Start a stream at the current endpoint, logging in first if necessary. Raises CallError.
 
-    def _may_repeat(self, error: CallError, repeatable: bool) -> bool:
-        if self._needs_login(error) or error.retry_after_seconds is not None:
-            return True
-        return error.code == Code.UNAVAILABLE and (repeatable or not error.may_have_left)
+        `timeout` is how long the caller can wait for the first response. It also limits the login, unless
+        `login_seconds` is given. `failures` is how many attempts preceded this one. If the stream fails, the caller
+        reports that with `note_failure`.
+        """
+        seconds = self.timeout if timeout is None else timeout
+        if self._auto_sync_seconds is not None:
+            self._start_auto_sync()
+        token = self._token
+        if token is None:
+            token = await self._log_in(monotonic() + (login_seconds or seconds))
+        metadata = token + metadata
+        server, connect_seconds = self.servers[0], _connect_seconds(seconds, len(self.servers), failures)
+        if self._trace is None:
+            return self.link.stream(server, path, metadata, seconds, connect_seconds)
+        call = _traced(path, server, metadata)
+        with self._trace(call):
+            return self.link.stream(server, path, tuple(call.metadata), seconds, connect_seconds)
 
-    def _note_silence(self, server: Server, error: CallError) -> None:
-        """Who has not answered in time may be frozen, and connections to it stand: the next call goes elsewhere. One
-        that has all the time it wants hears of it from its connection, which has been given up."""
-        if error.code in (Code.DEADLINE_EXCEEDED, Code.UNAVAILABLE):
-            self._pass_over(server)
+    async def read_stream(
+        self, path: str, read: Callable[[Stream, float], Awaitable[Result]], timeout: float | None = None
+    ) -> Result:
+        """Return `await read(stream, remaining_seconds)` for a new stream, retrying as for a repeatable call."""
+        seconds = self.timeout if timeout is None else call_seconds(timeout)
+        retries = Retries(self, path, monotonic() + seconds)
+        while True:
+            stream = await self.stream(path, timeout=seconds, failures=retries.failures)
+            try:
+                return await read(stream, retries.deadline - monotonic())
+            except TimeoutError:
+                error = CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
+            except CallError as failure:
+                error = failure
+            finally:
+                stream.cancel()
+            seconds = await retries.after(error, stream.server, stream.metadata, True)
 
-    def _pass_over(self, server: Server) -> None:
-        """The next endpoint's turn, unless another call has turned already."""
-        if self._servers[0] is server and len(self._servers) > 1:
-            self._servers.append(self._servers.pop(0))
+    def needs_login(self, error: CallError) -> bool:
+        """Return whether logging in again may cure `error`."""
+        return bool(self._user) and error.message in _TOKEN_ERRORS
 
-    async def _token_for(self, path: str) -> tuple[tuple[str, str], ...]:
-        """What a call says of who makes it. Empty where nobody logs in."""
-        if path == _AUTHENTICATE:
-            return ()
-        return self._token or (await self._authenticate() if self._user else ())
+    def forget_token(self, metadata: Any) -> bool:
+        """Discard the token in `metadata` unless it was already replaced. Return whether the client can log in."""
+        if self._user and all(pair in metadata for pair in self._token or ()):
+            self._token = None
+        return bool(self._user)
 
-    async def _authenticate(self) -> tuple[tuple[str, str], ...]:
-        """The new token. The old one stays until then: other calls under way would be nobody's."""
+    def note_failure(self, server: Server, metadata: Any, error: CallError) -> None:
+        """Arrange for the next attempt to use a new token or the next endpoint, whichever `error` calls for."""
+        if self.needs_login(error):
+            self.forget_token(metadata)
+        elif error.retry_after_seconds is None:  # a rate limit is meant for the client, so it does not shop around
+            self.skip(server)
+
+    def skip(self, server: Server) -> None:
+        """Switch to the next endpoint, unless another call has already left `server`."""
+        servers = self.servers
+        if servers[0] is server:
+            self.servers = [*servers[1:], server]
+
+    async def sync_endpoints(self, timeout: float | None = None) -> None:
+        """Add the client URLs of the voting members to the endpoints, and drop those of removed members."""
+        from dualmode.api import etcdserverpb as pb
+
+        request = pb.MemberListRequest(linearizable=True)
+        path = "/etcdserverpb.Cluster/MemberList"
+        response = await self.call(
+            path, request, pb.MemberListResponse, repeatable=True, timeout=timeout, needs_leader=True
+        )
+        urls = [url for member in response.members if not member.isLearner for url in member.clientURLs]
+        self.servers = synchronized(self.servers, self._configured, urls)
+
+    def _start_auto_sync(self) -> None:
+        """Start the auto-sync job once in each process."""
+        if self._auto_sync_pid == os.getpid():
+            return
+        self._auto_sync_pid = os.getpid()
+        stop = self.link.flag()
+
+        async def run() -> None:
+            while True:
+                try:
+                    await self.sync_endpoints()
+                except Exception as error:
+                    LOGGER.info("could not synchronize the endpoints with the member list: %s", error)
+                if await stop.wait(self._auto_sync_seconds):
+                    return
+
+        self.link.start(run, stop)
+
+    async def _log_in(self, deadline: float) -> Pairs:
+        """Return a token. Concurrent callers share one login, because each costs the server a password hash."""
+        done = self.link.flag()
+        try:
+            while (other := self._logins.setdefault(os.getpid(), done)) is not done:
+                if not await other.wait(deadline - monotonic()):
+                    raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=False)
+            token = self._token
+            return await self._authenticate(deadline) if token is None else token
+        finally:
+            if self._logins.get(os.getpid()) is done:
+                del self._logins[os.getpid()]
+            done.set()
+
+    async def _authenticate(self, deadline: float) -> Pairs:
         from dualmode.api import etcdserverpb as pb
 
         request = pb.AuthenticateRequest(name=self._user, password=self._password)
+        seconds = max(deadline - monotonic(), _SHORTEST_ATTEMPT_SECONDS)
         try:
-            answer = await self.call(_AUTHENTICATE, request, pb.AuthenticateResponse, repeatable=True)
+            response = await self.call(
+                _AUTHENTICATE, request, pb.AuthenticateResponse, repeatable=True, timeout=seconds, needs_leader=True
+            )
         except CallError as error:
             if error.message != errors.AUTH_NOT_ENABLED.message:
                 raise
-            self._token = ()  # as etcd's own client has it: the calls are allowed to everybody
+            # Once authentication is enabled the server refuses a call without a token, which triggers a login. But it
+            # would accept a client certificate as another identity, so such a client has to ask before every call.
+            if not any(server.tls is not None and server.tls.settings.cert_file for server in self.servers):
+                self._token = ()
             return ()
-        self._token = token = (("token", answer.token),)
+        self._token = token = (("token", response.token),)
         return token
 
-    async def stream(
-        self, path: str, metadata: tuple[tuple[str, str], ...] = (), timeout: float | None = None
-    ) -> tuple[Stream, Server]:
-        """Opens a streaming call at the present endpoint. Raises CallError; see `lost`."""
-        token = await self._token_for(path)
-        server = self._servers[0]
-        try:
-            allowed = self.timeout if timeout is None else timeout
-            return await self.link.stream(server, path, (*token, *metadata), allowed), server
-        except CallError as error:
-            if error.retry_after_seconds is None:
-                self._pass_over(server)
-            raise _told(error, path, server) from None
 
-    async def read_stream(self, path: str, read: Callable[[Stream], Awaitable[Result]]) -> Result:
-        """What `read` gets from a stream of its own: once more at each endpoint while one is lost, and with a new token
-        where that helps. Raises CallError."""
-        tries_left = len(self._servers)
-        while True:
-            try:
-                return await self._read_once(path, read)
-            except CallError as error:
-                may_help = error.code == Code.UNAVAILABLE or self._needs_login(error)
-                if not tries_left or self.link.is_closed or not may_help:
-                    raise
-                tries_left -= 1
+class Retries:
+    """The retry decisions for one call."""
 
-    async def _read_once(self, path: str, read: Callable[[Stream], Awaitable[Result]]) -> Result:
-        stream, server = await self.stream(path)
-        try:
-            return await read(stream)
-        except TimeoutError:
-            await self.lost(server, None)
-            raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded") from None
-        except CallError as error:
-            await self.lost(server, error)
-            raise
-        finally:
-            stream.cancel()
+    def __init__(self, cluster: Cluster, path: str, deadline: float) -> None:
+        self.deadline = deadline
+        self.failures = 0
+        self._cluster = cluster
+        self._path = path
+        self._backoff = retry_backoff()
+        self._logins = self._misdirections = 0
+        self._may_have_left = False
 
-    async def lost(self, server: Server, error: CallError | None) -> None:
-        """A stream to this endpoint has ended: the next one goes elsewhere, or with a new token where that helps."""
-        if error is not None and self._needs_login(error):
-            self._token = ()
-        else:
-            self._pass_over(server)
+    async def after(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float:
+        """Wait until the next attempt is due and return its timeout, or raise `error` if there will be none."""
+        cluster = self._cluster
+        if cluster.link.is_closed:
+            raise status.closed(error.may_have_left) from None
+        delay_seconds = self._delay_seconds(error, server, metadata, repeatable)
+        if delay_seconds is None or monotonic() + delay_seconds + _SHORTEST_ATTEMPT_SECONDS > self.deadline:
+            raise self._explained(error, server) from None
+        self._may_have_left |= repeatable and error.may_have_left
+        LOGGER.info("retrying %s after it failed at %s: %s", self._path, server.url, error.message)
+        if delay_seconds:
+            await cluster.link.pause(delay_seconds)
+        remaining_seconds = self.deadline - monotonic()
+        if remaining_seconds <= 0:
+            raise self._explained(error, server) from None
+        return remaining_seconds
+
+    def _delay_seconds(self, error: CallError, server: Server, metadata: Any, repeatable: bool) -> float | None:
+        """Return the delay before the next attempt, or None if the call must not be retried."""
+        cluster, count = self._cluster, len(self._cluster.servers)
+        if error.retry_after_seconds is not None:
+            return error.retry_after_seconds * (1 + jitter() / 5)
+        if cluster.needs_login(error):
+            cluster.forget_token(metadata)
+            self._logins += 1
+            return self._backoff.next_delay_seconds() if self._logins > 1 else 0.0
+        if error.message in (errors.NOT_SUPPORTED_FOR_LEARNER.message, errors.NOT_LEADER.message):
+            cluster.skip(server)
+            self._misdirections += 1
+            return 0.0 if self._misdirections < count else None
+        if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+            return None
+        cluster.skip(server)
+        is_refused = error.message == errors.NO_LEADER.message and REQUIRE_LEADER[0] in metadata
+        if error.code == Code.DEADLINE_EXCEEDED or (error.may_have_left and not repeatable and not is_refused):
+            return None
+        self.failures += 1
+        return 0.0 if self.failures % count else self._backoff.next_delay_seconds()
+
+    def _explained(self, error: CallError, server: Server) -> CallError:
+        """Prepare the final error for the caller: add a remedy and drop the client's internal frames."""
+        error.may_have_left |= self._may_have_left
+        if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
+            LOGGER.info("%s failed at %s: %s", self._path, server.url, error.message)
+        if (remedy := advice(error, server.tls is None)) and not getattr(error, "__notes__", None):
+            error.add_note(remedy)
+        return error.with_traceback(None)
 
 
-def _pauses() -> Iterator[float]:
-    """Seconds, more and more, and never the same for two clients."""
-    import random
-
-    longest = limits.CLIENT_RETRY_SECONDS
-    while True:
-        yield longest * random.uniform(0.5, 1)  # noqa: S311
-        longest = min(longest * 2, limits.CLIENT_LONGEST_RETRY_SECONDS)
+def _connect_seconds(remaining_seconds: float, endpoints: int, failures: int) -> float:
+    """Return how long a new connection may take, leaving time for the endpoints not yet tried in this round."""
+    longest_seconds = _FIRST_CONNECT_SECONDS if failures < endpoints else limits.CONNECT_TIMEOUT_SECONDS
+    return min(remaining_seconds / (endpoints - failures % endpoints), longest_seconds)
 
 
-def _told(error: CallError, path: str, server: Server) -> CallError:
-    """What a program gets: without the frames that say nothing to it, and with what it can do."""
-    from dualmode.client.core.advice import advice
-    from dualmode.client.core.logger import LOGGER
+def _traced(path: str, server: Server, metadata: Pairs) -> Any:
+    from dualmode.client.core.tracing import Call
 
-    if error.code in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
-        LOGGER.info("%s failed at %s: %s", path, server.url, error.message)
-    if (what := advice(error, server.tls is None)) and not getattr(error, "__notes__", None):
-        error.add_note(what)
-    return error.with_traceback(None)
+    return Call(path, str(server.url), list(metadata))

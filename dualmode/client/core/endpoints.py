@@ -1,53 +1,92 @@
-"""Does: from what a program says of a cluster to the servers that a client calls."""
+"""Parsing and validation of a client's endpoints and connection arguments."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
-from dualmode.client.core.link import Server
-from dualmode.client.endpoint_url import endpoint_url
-from dualmode.urls import parse_address
+from dualmode.client.request_heads import RequestHeads
+from dualmode.urls import Url, parse_address, parse_url
 
 if TYPE_CHECKING:
     from dualmode.edge.tls import ClientTls
 
-#: Three years: the wire and the loops have no word for longer.
-_FOREVER_SECONDS: Final = 1e8
+#: About three years, which stands for "no timeout": gRPC cannot express a longer one.
+FOREVER_SECONDS: Final = 1e8
 _TLS_ARGUMENTS: Final = ("ca_file", "cert_file", "key_file", "server_name")
+
+
+class Server:
+    """An endpoint and its TLS settings. Links key their connections by the identity of this object."""
+
+    __slots__ = ("heads", "tls", "url")
+
+    def __init__(self, url: Url, tls: ClientTls | None) -> None:
+        self.url = url
+        self.tls = tls
+        self.heads = RequestHeads(url)
+
+
+def endpoint_url(endpoint: str, tls_files: Iterable[str], insecure_transport: bool = True) -> str:
+    """Add a scheme to a `host:port` endpoint as etcdctl does: https if a TLS file is given or TLS is required."""
+    if "://" in endpoint:
+        return endpoint
+    is_secure = any(tls_files) or not insecure_transport
+    return f"{'https' if is_secure else 'http'}://{endpoint}"
 
 
 def servers_of(
     endpoints: tuple[str, ...], ca_file: str, cert_file: str, key_file: str, server_name: str, insecure: bool
 ) -> list[Server]:
-    """Endpoints are URLs or `host:port`, also several in one text with commas between. Raises StartError, TypeError."""
+    """Parse endpoints, each a URL, a `host:port` or a comma-separated list. Raises StartError and TypeError."""
     if wrong := [type(one).__name__ for one in endpoints if not isinstance(one, str)]:
-        raise TypeError(f"an endpoint is a text, not {wrong[0]}: Client(*endpoints) takes a list of them")
+        raise TypeError(f"an endpoint must be a str, not {wrong[0]}; pass a list as Client(*endpoints)")
     texts = [text.strip() for one in endpoints for text in one.split(",") if text.strip()]
     urls = [parse_address(endpoint_url(text, (ca_file, cert_file, key_file))) for text in texts or ["localhost:2379"]]
     tls: ClientTls | None = None
     if any(url.is_tls for url in urls):
-        from dualmode.edge.tls import ClientTls, ClientTlsOptions  # a tenth of what a single call takes
+        from dualmode.edge.tls import ClientTls, ClientTlsOptions  # slow to import, and most `ctl` runs do without
 
         tls = ClientTls(ClientTlsOptions(ca_file, cert_file, key_file, server_name, insecure, protocols=("h2",)))
     return [Server(url, tls if url.is_tls else None) for url in urls]
 
 
+def synchronized(current: list[Server], configured: list[Server], advertised: Iterable[str]) -> list[Server]:
+    """Return the endpoints to use, given the client URLs that the members advertise.
+
+    The configured endpoints are always kept. An advertised URL is used only if it has the scheme of the configured
+    ones, so that a client that uses TLS never sends its credentials in the clear.
+    """
+    tls = next((server.tls for server in configured if server.tls is not None), None)
+    urls = []
+    for text in advertised:
+        try:
+            url = parse_url(text)
+        except ValueError:
+            continue
+        if url.scheme == ("http" if tls is None else "https") and url.host not in ("", "0.0.0.0", "::"):  # noqa: S104
+            urls.append(url)
+    kept = [server for server in current if server in configured or server.url in urls]
+    known = {server.url for server in kept}
+    return kept + [Server(url, tls) for url in dict.fromkeys(urls) if url not in known]
+
+
 def call_seconds(timeout: float | None) -> float:
-    """How long a call may take. Raises ValueError for no time at all."""
+    """Return a timeout as a finite number of seconds. Raises ValueError unless it is positive or None."""
     if timeout is None:
-        return _FOREVER_SECONDS
+        return FOREVER_SECONDS
     if not timeout > 0:
-        raise ValueError(f"timeout is a number of seconds above 0, or None for no limit, not {timeout!r}")
-    return min(timeout, _FOREVER_SECONDS)
+        raise ValueError(f"timeout must be a positive number of seconds or None, not {timeout!r}")
+    return min(timeout, FOREVER_SECONDS)
 
 
 def check_arguments(endpoints: tuple[str, ...], servers: list[Server], user: str, password: str, *tls: str) -> None:
-    """Raises ValueError for an argument that would do nothing: who gives files for TLS relies on it."""
+    """Raise ValueError for a client argument that would have no effect."""
     if endpoints and not any(one.strip(", ") for one in endpoints):
-        raise ValueError("the endpoint is an empty text; without any, it is localhost:2379")
+        raise ValueError("the endpoint is an empty string; omit it to use localhost:2379")
     if password and not user:
-        raise ValueError("a password needs a user")
+        raise ValueError("password was given without user")
     given = next((name for name, value in zip(_TLS_ARGUMENTS, tls, strict=True) if value), "")
     plain = next((str(server.url) for server in servers if server.tls is None), "")
     if given and plain:
-        raise ValueError(f"{given} is for TLS, and {plain} is without: write https:// there")
+        raise ValueError(f"{given} requires TLS, but the endpoint {plain} does not use it; use https://")

@@ -1,7 +1,7 @@
-"""Decides: whose an error is that ends a wait: a connection's, or one that a signal handler of the program has raised.
+"""Detection of exceptions that the program's signal handlers raise during a blocking wait.
 
-A handler may raise what a lost connection raises as well: `TimeoutError` after `signal.alarm` is a habit. Taken for a
-lost connection it would be mended, and the program would go on waiting.
+A handler may raise the same exceptions as a socket; raising TimeoutError from a SIGALRM handler is common. If the
+client mistook one for a connection failure, it would retry and the program would keep waiting.
 """
 
 from __future__ import annotations
@@ -11,34 +11,33 @@ from types import CodeType
 
 
 class Interruption(BaseException):
-    """On its way to the program, which gets `error` itself."""
+    """A wrapper that carries a signal handler's exception past the client's own `except` clauses."""
 
     def __init__(self, error: Exception) -> None:
         super().__init__(error)
         self.error = error
 
 
-def let_through(error: Exception) -> None:
-    """Raises Interruption where a signal handler has raised it."""
+def reraise_from_signal_handler(error: Exception) -> None:
+    """Raise Interruption if a signal handler raised `error`."""
     if is_of_signal_handler(error):
         raise Interruption(error) from None
 
 
 def is_of_signal_handler(error: Exception) -> bool:
-    """Whether one was at work when it was raised."""
+    """Return whether the traceback of `error` passes through an installed signal handler."""
     frames, at = set(), error.__traceback__
     while at is not None:
         frames.add(at.tb_frame.f_code)
         at = at.tb_next
-    return not frames.isdisjoint(_handlers())
+    return len(frames) > 1 and not frames.isdisjoint(_handlers())
 
 
 def _handlers() -> set[CodeType | None]:
-    """What runs when a signal comes."""
     found = set()
     for number in signal.valid_signals():
         handler = signal.getsignal(number)
         if callable(handler):
-            handler = getattr(handler, "func", handler)  # of functools.partial
+            handler = getattr(handler, "func", handler)  # unwraps functools.partial
             found.add(getattr(handler, "__code__", None) or getattr(type(handler).__call__, "__code__", None))
     return found - {None}

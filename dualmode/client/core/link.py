@@ -1,134 +1,370 @@
-"""Decides: what a client asks of the loop it runs on: calls to a server, pauses, and work beside the program.
+"""The boundary between the client core and its drivers: connection pooling, calls and background jobs.
 
-Everything above is written once, as `async` functions that wait for nothing but these. There are three links: on trio,
-on asyncio, and on blocking sockets, where an `async` function runs through without ever being suspended (`finish`).
+Everything above this module is written once, as `async` functions that wait only on a `Link`. Each driver subclasses
+`Link`. The blocking driver's coroutines block instead of suspending, so `finish` runs them without an event loop.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+import math
+import os
+import threading
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine
+from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from dualmode.client import status
 from dualmode.client.core.interruptions import Interruption
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.session import Exchange, Session, Waiter
 from dualmode.client.status import CallError
+from dualmode.errors import Code
+from dualmode.rpc.grpc.framing import frame
 
 if TYPE_CHECKING:
+    from dualmode.client.core.endpoints import Server
     from dualmode.client.request_heads import Metadata
-    from dualmode.edge.tls import ClientTls
-    from dualmode.urls import Url
 
 Result = TypeVar("Result")
+Work = Callable[[], Coroutine[Any, Any, None]]
 
-#: How long somebody who gives up waits until the cluster has heard of it. An answer takes milliseconds; where nobody
-#: answers, what was held ends with its lease.
-GIVING_BACK_SECONDS: Final = 1.0
-#: How long a call waits for others to end where the server takes no more on a connection: watches may fill it for days.
-ROOM_SECONDS: Final = 0.1
-
-
-class Server:
-    """An endpoint, and how to speak to it. One object each: links keep what belongs to it under the object itself."""
-
-    __slots__ = ("connecting_part", "tls", "url")
-
-    def __init__(self, url: Url, tls: ClientTls | None) -> None:
-        self.url = url
-        self.tls = tls
-        #: Of the time that a call has: so much may go by before there is a connection.
-        self.connecting_part = 1.0
+#: How long a cancelled or closing caller waits for its leases to be revoked. After that they expire with their TTL.
+CLEANUP_SECONDS: Final = 1.0
+#: How often drivers call `Session.tick`.
+TICK_SECONDS: Final = 1.0
 
 
-class Stream(Protocol):
-    """A streaming call. One task or thread receives."""
+class Connection(Protocol):
+    """A driver's socket and its session. It connects in the background or on first use."""
 
-    async def send(self, message: bytes) -> None:
-        """Raises CallError once the call has ended."""
+    session: Session
 
-    async def close_send(self) -> None:
-        """No more messages from us."""
+    def waiter(self) -> Waiter:
+        """Return a waiter for one call on this connection."""
 
-    async def receive(self, timeout: float | None = None) -> bytes | None:
-        """The next message, None when the server ended the call in order. Raises CallError at any other end,
-        TimeoutError when nothing has come for so many seconds: the call goes on then."""
+    def apply(self, method: Callable[..., Result], *arguments: Any) -> Result:
+        """Call a method of the session with exclusive access, then send the session's output."""
 
-    def cancel(self) -> None:
-        """Ends the call; from any task or thread."""
+    def cancel(self, exchange: Exchange) -> None:
+        """Cancel a call. This is safe in any thread, in a signal handler and in a finalizer."""
 
-    def forget(self) -> None:
-        """Ends a call that nobody knows any more; called by the garbage collector, in whatever thread it runs."""
-
-
-class Job(Protocol):
-    """Work beside the program."""
-
-    def stop(self) -> None:
-        """It ends as soon as it waits; `stop` does not wait for it."""
+    def close(self) -> None:
+        """Fail all calls and close the socket."""
 
 
 class Flag(Protocol):
-    """Something that happens once."""
+    """A one-time event."""
 
     def set(self) -> None:
-        """It has happened."""
+        """Set the flag and wake all waiters."""
 
     def is_set(self) -> bool:
-        """Whether it has."""
+        """Return whether the flag is set."""
 
     async def wait(self, timeout: float | None = None) -> bool:
-        """Whether it has happened, at the latest after so many seconds."""
+        """Wait at most `timeout` seconds for the flag, and return whether it is set."""
 
 
-#: Waits so many seconds; False when the work is to end.
-Pause = Callable[[float], Awaitable[bool]]
+class Stream:
+    """A call in progress. One thread or task at a time may receive from it."""
+
+    __slots__ = ("_connection", "_exchange", "_link", "metadata", "server")
+
+    def __init__(
+        self, link: Link, server: Server, metadata: Metadata, exchange: Exchange, connection: Connection
+    ) -> None:
+        self.server = server
+        self.metadata = metadata
+        self._link = link
+        self._exchange = exchange
+        self._connection = connection
+
+    def start_on(self, connection: Connection) -> None:
+        """Hand the unsent call to a connection."""
+        self._connection = connection
+        self._exchange.waiter = connection.waiter()
+        connection.apply(connection.session.start, self._exchange, monotonic())
+
+    def send(self, message: bytes, *, is_last: bool = False) -> None:
+        """Queue a message. A failure is reported by `receive`."""
+        self._link.check_owner()
+        self._connection.apply(self._connection.session.send, self._exchange, frame(message), is_last, monotonic())
+
+    async def receive(self, timeout: float | None = None) -> bytes | None:
+        """Return the next message, or None if the server ended the call successfully.
+
+        Raises CallError if the call failed. Raises TimeoutError after `timeout` seconds, leaving the call open.
+        """
+        self._link.check_owner()
+        exchange = self._exchange
+        deadline = math.inf if timeout is None else monotonic() + timeout
+        while not (exchange.is_ended or exchange.messages):
+            if not await self._wait(deadline):
+                raise TimeoutError(f"no message arrived within {timeout:g} s")
+        if not exchange.messages:
+            if exchange.error is not None:
+                raise exchange.error
+            return None
+        message = exchange.messages.popleft()
+        if not exchange.messages:
+            self._connection.apply(self._connection.session.acknowledge, exchange)
+        return message
+
+    async def complete(self, deadline: float) -> None:
+        """Wait until the call has ended, and fail it at the deadline."""
+        try:
+            while not self._exchange.is_ended:
+                if not await self._wait(deadline):
+                    self._connection.apply(self._connection.session.expire, self._exchange, monotonic())
+        finally:
+            self.cancel()
+
+    def cancel(self) -> None:
+        """Cancel the call. This is safe in any thread, in a signal handler and in a finalizer."""
+        if not self._exchange.is_ended:
+            self._connection.cancel(self._exchange)
+
+    async def _wait(self, deadline: float) -> bool:
+        """Wait for the call to make progress, or run its timers. Return False once the deadline has passed."""
+        exchange, now = self._exchange, monotonic()
+        if now >= deadline:
+            return False
+        if now < exchange.check_at:
+            await exchange.waiter.wait(min(deadline, exchange.check_at) - now)
+        elif self._connection.apply(self._connection.session.check, exchange, now):
+            self.start_on(self._link.shared_connection(self.server))
+        return True
 
 
-class Link(Protocol):
-    """One per client."""
+class Link(ABC):
+    """The connections and background jobs of one client on one event loop, or of one blocking client."""
 
-    @property
-    def is_closed(self) -> bool:
-        """Whether `close` was called: no call begins any more."""
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._shared: dict[Server, list[Connection]] = {}
+        self._pool_lock = threading.RLock()
+        self._closing = self.flag()
+        #: For each running job, the flag that is set when it finishes -> the flag that asks it to stop.
+        self._jobs: dict[Flag, Flag | None] = {}
+        self._job_callers: dict[Flag, object] = {}
+        self._cleanups: set[Flag] = set()
+        LINKS.add(self)
 
-    async def unary(self, server: Server, path: str, message: bytes, metadata: Metadata, timeout: float) -> bytes:
-        """One request, one answer. Raises CallError; its `may_have_left` is False when the server provably has not seen
-        the request."""
+    @abstractmethod
+    def flag(self) -> Flag:
+        """Return a new flag that is not set."""
 
-    async def stream(self, server: Server, path: str, metadata: Metadata, timeout: float) -> Stream:
-        """Opens a streaming call; `timeout` is for connecting."""
+    @abstractmethod
+    def caller(self) -> object:
+        """Return a value that identifies the calling thread or task."""
+
+    @abstractmethod
+    def is_current(self) -> bool:
+        """Return whether the caller runs in the event loop and process that this link belongs to."""
+
+    @abstractmethod
+    async def in_thread(self, work: Callable[[], object]) -> None:
+        """Run a blocking function without blocking the event loop."""
+
+    @abstractmethod
+    def _connect(self, server: Server) -> Connection:
+        """Start connecting to a server, and return the connection without waiting."""
+
+    @abstractmethod
+    def _spawn(self, work: Work) -> None:
+        """Run `work`, which raises no Exception, in a new thread or task."""
+
+    async def _wait_shielded(self, flag: Flag, timeout_seconds: float) -> None:
+        """Wait for a flag even if the caller has been cancelled."""
+        await flag.wait(timeout_seconds)
+
+    def check_owner(self) -> None:
+        """Raise CallError if the caller runs in another event loop or process."""
+        if not self.is_current():
+            raise status.foreign()
+
+    async def unary(
+        self,
+        server: Server,
+        path: str,
+        message: bytes,
+        metadata: Metadata,
+        timeout: float,
+        connect_seconds: float,
+        repeatable: bool,
+    ) -> bytes:
+        """Make one attempt at a unary call and return the serialized response. Raises CallError.
+
+        `timeout` covers the whole attempt. `connect_seconds` is how much of it a new connection may take.
+        """
+        now = monotonic()
+        head = server.heads.head(path, metadata, timeout)
+        exchange = Exchange(head, frame(message), timeout, connect_seconds, repeatable)
+        connection = self._borrow(server)
+        exchange.waiter = waiter = connection.waiter()
+        try:
+            connection.apply(connection.session.start, exchange, now)
+            if not exchange.is_ended:  # most calls complete in this first wait
+                await waiter.wait(min(timeout, exchange.check_at - now))
+            if not exchange.is_ended:
+                await Stream(self, server, metadata, exchange, connection).complete(now + timeout)
+        except BaseException:
+            connection.cancel(exchange)
+            raise
+        self._give_back(connection)
+        return exchange.response()
+
+    def stream(self, server: Server, path: str, metadata: Metadata, timeout: float, connect_seconds: float) -> Stream:
+        """Start a streaming call without waiting. `timeout` only determines how soon a silent server is probed."""
+        exchange = Exchange(server.heads.head(path, metadata, None), b"", timeout, connect_seconds, True)
+        connection = self.shared_connection(server)
+        stream = Stream(self, server, metadata, exchange, connection)
+        stream.start_on(connection)
+        return stream
+
+    def shared_connection(self, server: Server) -> Connection:
+        """Return a multiplexed connection to a server, opening one if all others are full or unresponsive."""
+        self.check_owner()
+        with self._pool_lock:
+            if self.is_closed:
+                raise status.closed()
+            connections = self._shared.setdefault(server, [])
+            busy = None
+            for connection in connections:
+                session = connection.session
+                if session.is_usable:
+                    if session.has_free_stream:
+                        return connection
+                    if not session.is_saturated:
+                        busy = connection
+            if busy is not None:
+                return busy
+            connections[:] = [connection for connection in connections if not connection.session.is_over]
+            connections.append(self._connect(server))
+            return connections[-1]
+
+    def _borrow(self, server: Server) -> Connection:
+        """Return the connection for a unary call."""
+        return self.shared_connection(server)
+
+    def _give_back(self, connection: Connection) -> None:  # noqa: B027 - a shared connection needs nothing
+        """Take back a connection from `_borrow` after its call has ended."""
 
     async def pause(self, seconds: float) -> None:
-        """Sleeps."""
+        """Sleep, but return early if the client is closed."""
+        await self._closing.wait(seconds)
 
-    def start(self, work: Callable[[Pause], Coroutine[Any, Any, None]]) -> Job:
-        """Runs `work` beside the program."""
+    def start(self, work: Work, stop: Flag | None = None) -> Flag:
+        """Run `work` in the background, log any exception, and return a flag that is set when it finishes.
 
-    async def to_its_end(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Runs what gives something back, also when the caller is cancelled: it then waits no longer than
-        `GIVING_BACK_SECONDS`, and the work goes on beside the program."""
+        If `stop` is given, `close` sets it and waits briefly for the job. Otherwise the job outlives the link.
+        """
+        done = self.flag()
 
-    async def in_thread(self, work: Callable[[], object]) -> None:
-        """Runs what waits for a disk where the program's loop does not wait with it."""
+        async def run() -> None:
+            self._job_callers[done] = self.caller()
+            try:
+                await work()
+            except Exception:
+                LOGGER.exception("a background job of the etcd client failed")
+            finally:
+                self._jobs.pop(done, None)
+                self._job_callers.pop(done, None)
+                self._cleanups.discard(done)
+                done.set()
 
-    def flag(self) -> Flag:
-        """One that has not happened yet."""
+        self._jobs[done] = stop
+        if stop is not None and self.is_closed:
+            stop.set()
+        self._spawn(run)
+        return done
 
-    def caller(self) -> object:
-        """The thread or task that asks."""
+    async def run_shielded(self, work: Work) -> None:
+        """Run cleanup work to completion. A cancelled caller waits at most CLEANUP_SECONDS for it."""
+        self.check_owner()
+        errors: list[Exception] = [status.cancelled()]
+
+        async def run() -> None:
+            try:
+                await work()
+                errors.clear()
+            except Exception as error:
+                errors[0] = error
+
+        done = self.start(run)
+        self._cleanups.add(done)
+        try:
+            await done.wait()
+        except GeneratorExit:
+            raise
+        except BaseException:
+            await self._wait_shielded(done, CLEANUP_SECONDS)
+            raise
+        if errors:
+            raise errors.pop()
 
     async def close(self) -> None:
-        """Ends all calls, jobs and connections; what is being given back has `GIVING_BACK_SECONDS`."""
+        """Wait briefly for cleanup work, then close all connections and stop the background jobs."""
+        if not self.is_current():
+            self.is_closed = True
+            return
+        try:
+            await self._wait_all(list(self._cleanups))
+        finally:
+            with self._pool_lock:
+                self.is_closed = True
+                shared, self._shared = self._shared, {}
+            self._closing.set()
+            jobs = {done: stop for done, stop in self._jobs.copy().items() if stop is not None}
+            for stop in jobs.values():
+                stop.set()
+            for connections in shared.values():
+                for connection in connections:
+                    connection.close()
+        caller = self.caller()  # a callback may close the client from within a job
+        await self._wait_all([done for done in jobs if self._job_callers.get(done) != caller])
+
+    async def _wait_all(self, flags: list[Flag]) -> None:
+        deadline = monotonic() + CLEANUP_SECONDS
+        for flag in flags:
+            await self._wait_shielded(flag, max(0.0, deadline - monotonic()))
+
+    def after_fork(self) -> None:
+        """Forget the parent's jobs and locks in a forked child."""
+        self._pool_lock = threading.RLock()
+        self._jobs, self._job_callers, self._cleanups = {}, {}, set()
+
+
+#: Every link of this process.
+LINKS: Final[weakref.WeakSet[Link]] = weakref.WeakSet()
+
+
+def on_fork(objects: weakref.WeakSet[Result], reset: Callable[[Result], None]) -> None:
+    """Arrange for `reset` to be called with each of `objects` in a forked child, on platforms that fork."""
+
+    def reset_all() -> None:
+        for one in list(objects):
+            reset(one)
+
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=reset_all)
+
+
+on_fork(LINKS, lambda link: link.after_fork())
 
 
 def finish(coroutine: Coroutine[Any, Any, Result]) -> Result:
-    """Runs an `async` function that waits for a blocking link only, and so never gives control away."""
+    """Run a coroutine that waits only on a blocking link, and so never suspends, and return its result."""
     try:
         coroutine.send(None)
     except StopIteration as end:
         result: Result = end.value
         return result
     except CallError as error:
-        raise error.with_traceback(None) from None  # its way through here says nothing to a program
+        raise error.with_traceback(None) from None  # the client's internal frames do not help the caller
     except Interruption as interruption:
         raise interruption.error from None
     coroutine.close()
-    raise AssertionError("a blocking call was suspended")
+    raise CallError(Code.INTERNAL, "a callback of the blocking client awaited an event loop; use AsyncClient")

@@ -1,8 +1,4 @@
-"""Does: the logger `dualmode.client` of Python's own logging: what a client does by itself and its program may want to
-hear of. Reconnects and further tries are INFO, what is lost for good WARNING.
-
-A program that has not set up logging hears nothing.
-"""
+"""The `dualmode.client` logger. Retries and reconnections are logged at INFO, lost leases and locks at WARNING."""
 
 from __future__ import annotations
 

@@ -1,19 +1,22 @@
-"""Decides: gRPC calls on one HTTP/2 connection of ours, without I/O: whoever drives it moves bytes and wakes callers.
+"""The sans-I/O state of one client connection: TLS, HTTP/2, gRPC calls and failure detection.
 
-The blocking and the asyncio client stand on it. The trio client has a connection that the proxy shares
-(`connection.py`).
+A driver feeds received bytes to `Session.receive` and sends what `take_output` returns.
+
+A request is held back until the server has shown that it is alive, first by its HTTP/2 preface and, after an idle
+period, by acknowledging a probe. A frozen server or a connection that a firewall has dropped therefore fails a call
+before the request is sent, and even a write can safely be retried on another connection.
 """
 
 from __future__ import annotations
 
+import math
 from collections import deque
-from collections.abc import Callable
-from typing import Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode import limits
 from dualmode.client import status
 from dualmode.client.status import CallError
-from dualmode.errors import Code, RpcError
+from dualmode.errors import Code, DualmodeError, PeerError, RpcError
 from dualmode.http.interface import (
     ConnectionEnded,
     DataReceived,
@@ -26,76 +29,122 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.http.native import ClientConnection
+from dualmode.http.native import frames
+from dualmode.http.native.client import ClientConnection
 from dualmode.http.options import Http2Options
-from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer, frame
+from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer
 
-#: A program's client pings a server that has been silent for so long while a call waits, and gives it up when that is
-#: not answered: servers refuse pings more often than every 5 s.
-CLIENT_KEEPALIVE_SECONDS: Final = 6.0
-CLIENT_KEEPALIVE_TIMEOUT_SECONDS: Final = 4.0
+if TYPE_CHECKING:
+    from dualmode.client.core.endpoints import Server
 
-#: What all calls on a connection may have sent ahead of who reads: the greatest that the protocol knows. Each has a
-#: window of its own. A narrower one here would be filled by a few watches that nobody reads, and every other call, and
-#: what the reader of such a watch asks before it reads on, would wait for ever.
-CLIENT_CONNECTION_WINDOW_BYTES: Final = 2**31 - 1
+#: A connection that has been silent for this long is probed before it carries another request.
+IDLE_SECONDS: Final = 1.0
+#: How long a call waits for a free stream before it moves to another connection. Watches can occupy streams for days.
+STREAM_WAIT_SECONDS: Final = 0.1
+#: A server may stay silent for a fifth of a call's timeout, within these bounds, before it is probed. It then has the
+#: same time to acknowledge the probe.
+_SHORTEST_SILENCE_SECONDS: Final = 0.25
+_LONGEST_SILENCE_SECONDS: Final = 2.0
+#: Servers must acknowledge an empty SETTINGS frame. A PING would count against gRPC's limit on the ping rate.
+_PROBE: Final = frames.build(frames.SETTINGS, 0, 0)
 
-#: A server that says nothing is asked whether it is there: a watch may wait for days, and a lost machine tells nobody.
-OPTIONS: Final = Http2Options(
-    connection_window_bytes=CLIENT_CONNECTION_WINDOW_BYTES,
+_OPTIONS: Final = Http2Options(
+    # The protocol's maximum. With less, a few unread watches would fill the window and block every other call. Each
+    # stream's own window still bounds what is buffered for it.
+    connection_window_bytes=2**31 - 1,
     gathers_responses=True,
-    keepalive_interval_seconds=CLIENT_KEEPALIVE_SECONDS,
-    keepalive_timeout_seconds=CLIENT_KEEPALIVE_TIMEOUT_SECONDS,
+    # Keepalive pings find dead connections under idle watches. Servers refuse pings less than 5 s apart.
+    keepalive_interval_seconds=6.0,
+    keepalive_timeout_seconds=4.0,
 )
 
 
+def _silence_seconds(timeout_seconds: float) -> float:
+    seconds = timeout_seconds / 5
+    if seconds >= _LONGEST_SILENCE_SECONDS:
+        return _LONGEST_SILENCE_SECONDS
+    return max(seconds, _SHORTEST_SILENCE_SECONDS)
+
+
+class Waiter(Protocol):
+    """A driver's means of suspending the one thread or task that waits for a call."""
+
+    def wake(self) -> None:
+        """Make `wait` return."""
+
+    async def wait(self, timeout_seconds: float) -> None:
+        """Wait until `wake` is called or the timeout passes. Returning early is allowed."""
+
+
 class Exchange:
-    """One call: the messages that have come, and how it ended. `wake` is called when there is news."""
+    """The state of one gRPC call: its unsent request, the messages received and the final status."""
 
     __slots__ = (
+        "body",
+        "check_at",
+        "connect_seconds",
         "error",
         "fields",
+        "head",
         "http_status",
         "is_ended",
+        "is_half_closed",
+        "is_repeatable",
         "messages",
-        "owed_bytes",
+        "silence_seconds",
+        "since",
         "stream_id",
+        "unacknowledged_bytes",
         "unframer",
-        "wake",
+        "waiter",
     )
 
-    def __init__(self, wake: Callable[[], None] | None = None) -> None:
+    waiter: Waiter
+
+    def __init__(
+        self, head: Fields, body: bytes, timeout_seconds: float, connect_seconds: float, is_repeatable: bool
+    ) -> None:
+        """`body` is the framed request of a unary call, and empty for a stream."""
+        self.head = head
+        self.body = body
+        self.is_half_closed = bool(body)
+        self.connect_seconds = connect_seconds
+        self.silence_seconds = _silence_seconds(timeout_seconds)
+        #: Whether to fail the call as soon as the connection seems dead, so that it can be retried in time.
+        self.is_repeatable = is_repeatable
+        #: When the call began to wait for the server.
+        self.since = 0.0
+        #: When the caller must next call `Session.check`.
+        self.check_at = 0.0
+        #: 0 until the request is handed to the HTTP/2 engine.
+        self.stream_id = 0
         self.messages: deque[bytes] = deque()
         self.is_ended = False
         self.error: CallError | None = None
-        self.wake = wake
-        self.stream_id = 0
         self.http_status = 0
         self.fields: Pairs = ()
         self.unframer: Unframer | None = None
-        #: Not credited to the server yet: it may send no more than a window ahead of who reads.
-        self.owed_bytes = 0
+        #: Flow-control credit that is withheld until the caller has consumed `messages`.
+        self.unacknowledged_bytes = 0
 
     def end(self, error: CallError | None) -> None:
-        """The first end counts."""
+        """Record the call's status and wake its caller, unless it has already ended."""
         if not self.is_ended:
-            self.is_ended = True
             self.error = error
-            if self.wake is not None:
-                self.wake()
+            self.is_ended = True
+            self.waiter.wake()
 
-    def only_message(self) -> bytes:
-        """The answer of a unary call that has ended. Raises CallError."""
+    def response(self) -> bytes:
+        """Return the response of a unary call that has ended, or raise its CallError."""
         if self.error is not None:
             raise self.error
         if len(self.messages) != 1:
-            raise CallError(Code.INTERNAL, f"a unary call was answered with {len(self.messages)} messages")
+            raise CallError(Code.INTERNAL, f"the server sent {len(self.messages)} responses to a unary call")
         return self.messages[0]
 
-    def take(self, data: bytes) -> None:
-        """A piece of the body. Raises RpcError for one that is no gRPC."""
+    def feed(self, data: bytes) -> None:
+        """Split response body bytes into messages. Raises RpcError if the gRPC framing is invalid."""
         if self.unframer is None:
-            # Nearly always one whole message, not compressed.
             size = len(data) - PREFIX_BYTES
             if size >= 0 and data[0] == 0 and int.from_bytes(data[1:PREFIX_BYTES], "big") == size:
                 self.messages.append(data[PREFIX_BYTES:])
@@ -109,151 +158,303 @@ class Exchange:
 
 
 class Session:
-    """The calls on one connection. After anything that says something, the owner sends what `take_output` gives."""
+    """The calls on one connection to a server."""
 
-    def __init__(self, now: float) -> None:
-        self._http = ClientConnection(OPTIONS)
+    def __init__(self, server: Server, now: float) -> None:
+        self.server = server
+        #: Whether the connection is finished and the driver must close its socket.
+        self.is_over = False
+        #: Whether the server failed to respond in time. The connection gets no new calls until it does.
+        self.is_suspect = False
+        #: Whether a call has given up waiting for a free stream, and no stream has closed since.
+        self.is_saturated = False
+        #: Whether the driver has established the socket.
+        self.is_connected = False
+        #: Cancelled calls whose streams are yet to be reset. Any thread or finalizer may append to it.
+        self.cancelled: deque[Exchange] = deque()
+        self._http = ClientConnection(_OPTIONS)
         self._http.start(now)
         self._calls: dict[int, Exchange] = {}
-        self._newest_sent = 0
-        self._newest = 0
-        self.is_over = self._is_leaving = False
+        #: Calls that have not been sent yet, in order.
+        self._held: dict[Exchange, None] = {}
+        self._newest_stream = self._newest_sent_stream = 0
+        self._is_greeted = self._is_verified = self._is_leaving = self._must_probe = False
+        self._heard_at = self._stream_freed_at = now
+        self._probed_at: float | None = None
         self._reason = "transport is closing"
+        self._tls = None
+        if server.tls is not None:
+            try:
+                self._tls = server.tls.session(now, server.url.host or "localhost")
+                self._tls.start()
+            except (OSError, ValueError, DualmodeError) as error:
+                self.lose(status.describe_failure(error))
 
     @property
-    def can_call(self) -> bool:
-        """Whether a call may begin now."""
-        return not self.is_over and self._http.can_open_stream()
+    def is_usable(self) -> bool:
+        """Whether the connection may be given new calls."""
+        return not (self.is_over or self._is_leaving or self.is_suspect)
 
     @property
-    def is_full(self) -> bool:
-        """Whether a call may begin when another has ended, or when the server has said how many it takes."""
-        return not self.is_over and not self._is_leaving and not self._http.can_open_stream()
+    def has_free_stream(self) -> bool:
+        """Whether a new call would not have to wait for another to finish, as far as is known."""
+        return not self._is_greeted or self._http.can_open_stream()
 
-    def call(self, head: Fields, exchange: Exchange, message: bytes | None) -> None:
-        """Begins a call. With a message it is unary; without, messages follow with `send`."""
-        if message is None:
-            stream_id = self._http.open_stream(head)
+    @property
+    def call_count(self) -> int:
+        """The number of calls in flight or waiting to be sent."""
+        return len(self._calls) + len(self._held)
+
+    def start(self, exchange: Exchange, now: float) -> None:
+        """Send a call, or hold it back until the server has responded and a stream is free."""
+        exchange.since = now
+        if self.is_over or self._is_leaving:
+            exchange.end(status.lost(self._reason, may_have_left=False))
+            return
+        if self._is_verified and now - self._heard_at > IDLE_SECONDS:
+            self._is_verified = False
+            self._probe(now)
+        if self._is_verified and not self._held and self._http.can_open_stream():
+            self._open(exchange, now)
         else:
-            stream_id = self._http.open_stream(head, frame(message), True)
-        exchange.stream_id = self._newest = stream_id
-        self._calls[stream_id] = exchange
+            self._held[exchange] = None
+            exchange.check_at = self._held_until(exchange)
 
-    def send(self, exchange: Exchange, message: bytes) -> None:
-        """A further message of a stream."""
-        self._http.send_data(exchange.stream_id, frame(message))
+    def send(self, exchange: Exchange, data: bytes, is_last: bool, now: float) -> None:
+        """Send framed messages on a stream, and expect a response. `is_last` closes the sending side."""
+        exchange.is_half_closed = is_last
+        if not exchange.stream_id:
+            exchange.body += data
+        elif exchange.stream_id in self._calls:
+            self._http.send_data(exchange.stream_id, data, is_last)
+            exchange.since, exchange.check_at = now, now + exchange.silence_seconds
+            exchange.waiter.wake()
 
-    def end(self, exchange: Exchange) -> None:
-        """No further message of a stream."""
-        self._http.end_stream(exchange.stream_id)
+    def acknowledge(self, exchange: Exchange) -> None:
+        """Return flow-control credit for everything that the call has received."""
+        if exchange.unacknowledged_bytes:
+            self._http.acknowledge(exchange.stream_id, exchange.unacknowledged_bytes)
+            exchange.unacknowledged_bytes = 0
 
-    def cancel(self, exchange: Exchange) -> None:
-        """Gives a call up; the server hears of it."""
-        if self._calls.pop(exchange.stream_id, None) is not None:
-            self._http.reset_stream(exchange.stream_id, ErrorCode.CANCEL)
-        exchange.end(CallError(Code.CANCELLED, "the call was cancelled"))
+    def check(self, exchange: Exchange, now: float) -> bool:
+        """Run the timers of a waiting call. Return True if the caller must start it on another connection."""
+        if exchange.is_ended:
+            return False
+        if exchange.stream_id:
+            self._check_silence(exchange, now)
+            return False
+        exchange.check_at = self._held_until(exchange)
+        if now < exchange.check_at:
+            return False
+        if self._is_verified:
+            self.is_saturated = True
+            del self._held[exchange]
+            return True
+        self._give_up(exchange, self.not_sent("no response in time"))
+        return False
 
-    def read_on(self, exchange: Exchange) -> None:
-        """What has come for a call is consumed."""
-        if exchange.owed_bytes:
-            self._http.acknowledge(exchange.stream_id, exchange.owed_bytes)
-            exchange.owed_bytes = 0
+    def expire(self, exchange: Exchange, now: float) -> None:
+        """Fail a call whose deadline has passed."""
+        error = CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=exchange.stream_id > 0)
+        if not self.is_connected:
+            error = self.not_sent("no response in time")
+        if self._is_greeted and self._heard_at > exchange.since and self._probed_at is None:
+            self._cancel(exchange, error)
+        else:
+            self._probe(now)
+            self._give_up(exchange, error)
 
     def take_output(self) -> bytes:
-        """Bytes to send now. They count as sent."""
-        self._newest_sent = self._newest
-        return self._http.take_output()
+        """Return the bytes to write to the connected socket. From now on their requests count as sent."""
+        self.is_connected = True
+        while self.cancelled:
+            self._cancel(self.cancelled.popleft(), status.cancelled())
+        self._newest_sent_stream = self._newest_stream
+        data = self._http.take_output()
+        if self._must_probe:
+            self._must_probe = False
+            data += _PROBE
+        if self._tls is None:
+            return data
+        try:
+            self._tls.send(data)
+        except PeerError as error:
+            self.lose(str(error))
+        return self._tls.take_output()
 
     def receive(self, data: bytes, now: float) -> None:
-        """Bytes from the server; b"" is the end."""
-        self._handle(self._http.receive(data, now))
-        if not data:
-            self.lose(self._reason)
+        """Process bytes from the socket. Empty `data` means that the server closed the connection."""
+        is_closed = not data
+        if self._tls is not None:
+            try:
+                data = self._tls.receive(data)
+            except PeerError as error:
+                self.lose(str(error))
+                return
+            is_closed = is_closed or self._tls.is_closed_by_peer
+        if data:
+            self._heard_at, self._probed_at = now, None
+            was_verified = self._is_verified
+            self._is_greeted = self._is_verified = True
+            self.is_suspect = False
+            self._handle(self._http.receive(data, now))
+            if self._held:
+                self._open_held(now, was_verified)
+        if is_closed:
+            hint = ": the server closed the connection without responding; it may require https:// or a certificate"
+            self.lose(self._reason if self._is_greeted else self._reason + hint)
 
     def tick(self, now: float) -> None:
-        """Looks at the timers, about once a second while a call waits."""
+        """Run the connection's timers. The driver calls this about once a second."""
         self._handle(self._http.tick(now))
+        if self._held and self._is_verified:
+            self._open_held(now, True)
+        if (self.is_suspect or self._is_leaving) and not self.call_count:
+            self.lose(self._reason)
 
     def lose(self, reason: str) -> None:
-        """The connection is gone, and all calls on it."""
-        self.is_over = True
+        """Mark the connection as finished and fail all its calls."""
+        if not self.is_over:
+            self.is_over, self._reason = True, reason
         calls, self._calls = self._calls, {}
         for stream_id, exchange in calls.items():
-            exchange.end(status.lost(reason, may_have_left=stream_id <= self._newest_sent))
+            exchange.end(status.lost(reason, may_have_left=stream_id <= self._newest_sent_stream))
+        self._fail_held(reason)
+
+    def not_sent(self, reason: str) -> CallError:
+        """Return the error of a call that never reached the server."""
+        return status.lost(f"connection error: {self.server.url}: {reason}", may_have_left=False)
+
+    def _open(self, exchange: Exchange, now: float) -> None:
+        stream_id = self._http.open_stream(exchange.head, exchange.body, exchange.is_half_closed)
+        exchange.stream_id = self._newest_stream = stream_id
+        exchange.body = b""
+        exchange.since, exchange.check_at = now, now + exchange.silence_seconds
+        self._calls[stream_id] = exchange
+
+    def _open_held(self, now: float, was_verified: bool) -> None:
+        while self._held and self._http.can_open_stream():
+            exchange = next(iter(self._held))
+            del self._held[exchange]
+            if not exchange.is_ended:
+                self._stream_freed_at = now
+                self._open(exchange, now)
+                exchange.waiter.wake()  # its next check may now be due earlier
+        if not was_verified:
+            self._stream_freed_at = now
+            for exchange in self._held:
+                exchange.check_at = self._held_until(exchange)
+                exchange.waiter.wake()
+
+    def _held_until(self, exchange: Exchange) -> float:
+        if self._is_verified:
+            return max(exchange.since, self._stream_freed_at) + STREAM_WAIT_SECONDS
+        return exchange.since + (exchange.silence_seconds if self._is_greeted else exchange.connect_seconds)
+
+    def _fail_held(self, reason: str) -> None:
+        held, self._held = self._held, {}
+        for exchange in held:
+            exchange.end(self.not_sent(reason))
+
+    def _check_silence(self, exchange: Exchange, now: float) -> None:
+        """Tell a slow call from a dead connection by probing the server."""
+        silence_seconds = exchange.silence_seconds
+        due_at = max(self._heard_at, exchange.since) + silence_seconds
+        if now >= due_at:
+            due_at = self._probe(now) + silence_seconds
+        if now < due_at:
+            exchange.check_at = due_at
+        elif exchange.is_repeatable:
+            self._give_up(exchange, status.lost(f"{self.server.url} stopped responding", may_have_left=True))
+        else:
+            self.is_suspect = True
+            exchange.check_at = now + silence_seconds
+
+    def _probe(self, now: float) -> float:
+        """Send a probe unless one is outstanding, and return when it was sent."""
+        if self._probed_at is None:
+            self._probed_at, self._must_probe = now, self._is_greeted
+        return self._probed_at
+
+    def _give_up(self, exchange: Exchange, error: CallError) -> None:
+        self.is_suspect = True
+        self._cancel(exchange, error)
+        if not self.call_count:
+            self.lose(error.message)
+
+    def _cancel(self, exchange: Exchange, error: CallError) -> None:
+        self._held.pop(exchange, None)
+        if self._calls.get(exchange.stream_id) is exchange:
+            self._remove(exchange.stream_id)
+        exchange.end(error)
+
+    def _remove(self, stream_id: int) -> Exchange | None:
+        """Forget a stream, and reset it if either side is still open."""
+        self.is_saturated = False
+        self._http.reset_stream(stream_id, ErrorCode.CANCEL)
+        return self._calls.pop(stream_id, None)
 
     def _handle(self, events: list[Event]) -> None:
         if not events:
             return
         last = events[-1]
-        if type(last) is ResponseReceived and len(events) == 1:  # nearly always
-            self._on_response(last)
-            return
         if type(last) is ConnectionEnded:
-            # Known first, so that the resets before it are seen for what they are.
+            # Recorded first, so that the resets before it are reported as a lost connection.
             self.is_over = True
             self._reason = last.error or self._reason
         for event in events:
-            kind = type(event)
-            if kind is ResponseReceived:
-                self._on_response(event)  # type: ignore[arg-type]
+            if type(event) is ResponseReceived:
+                self._on_response(event)
                 continue
             match event:
                 case DataReceived(stream_id, data, flow_bytes):
-                    exchange = self._calls.get(stream_id)
-                    if exchange is None:
-                        self._http.acknowledge(stream_id, flow_bytes)
-                    else:
-                        self._take(exchange, data, flow_bytes)
+                    if (exchange := self._calls.get(stream_id)) is not None:
+                        self._on_data(exchange, data, flow_bytes)
                 case StreamEnded(stream_id, trailers):
-                    exchange = self._calls.pop(stream_id, None)
-                    if exchange is not None:
+                    if (exchange := self._remove(stream_id)) is not None:
                         exchange.end(status.from_trailers(exchange.http_status, exchange.fields, trailers))
-                    self._http.reset_stream(stream_id, ErrorCode.CANCEL)
                 case StreamReset(stream_id, error_code, by_peer):
-                    exchange = self._calls.pop(stream_id, None)
-                    if exchange is not None:
-                        refused = by_peer and error_code == ErrorCode.REFUSED_STREAM
-                        may_have_left = not refused and stream_id <= self._newest_sent
-                        if self.is_over:
-                            exchange.end(status.lost(self._reason, may_have_left))
-                        else:
-                            exchange.end(status.from_reset(error_code, may_have_left))
+                    self._on_reset(stream_id, error_code, by_peer)
                 case GoawayReceived(last_stream_id):
                     self._is_leaving = True
                     for stream_id in [number for number in self._calls if number > last_stream_id]:
                         self._calls.pop(stream_id).end(status.lost("the server is going away", may_have_left=False))
+                    self._fail_held("the server is going away")
                 case ConnectionEnded():
                     self.lose(self._reason)
 
     def _on_response(self, event: ResponseReceived) -> None:
         trailers = event.trailers
-        if trailers is None:
-            exchange = self._calls.get(event.stream_id)
-        else:
-            exchange = self._calls.pop(event.stream_id, None)
-            self._http.reset_stream(event.stream_id, ErrorCode.CANCEL)  # what we still had to say, if we had
+        exchange = self._calls.get(event.stream_id) if trailers is None else self._remove(event.stream_id)
         if exchange is None:
-            if event.flow_bytes and trailers is None:
-                self._http.acknowledge(event.stream_id, event.flow_bytes)
             return
         exchange.http_status, exchange.fields = event.status, event.fields
         if event.data:
-            self._take(exchange, event.data, event.flow_bytes)
+            self._on_data(exchange, event.data, event.flow_bytes)
         if trailers is not None:
             exchange.end(status.from_trailers(event.status, event.fields, trailers))
 
-    def _take(self, exchange: Exchange, data: bytes, flow_bytes: int) -> None:
-        exchange.owed_bytes += flow_bytes
-        if exchange.http_status != 200:  # the text of some proxy on the way
-            self.read_on(exchange)
-            return
-        try:
-            exchange.take(data)
-        except RpcError as error:
-            self.cancel(exchange)
-            exchange.error = CallError(error.code, error.message)
-            return
+    def _on_data(self, exchange: Exchange, data: bytes, flow_bytes: int) -> None:
+        exchange.unacknowledged_bytes += flow_bytes
+        if exchange.http_status == 200:  # any other body is the error page of an HTTP proxy
+            try:
+                exchange.feed(data)
+            except RpcError as error:
+                self._cancel(exchange, CallError(error.code, error.message))
+                return
         if not exchange.messages:
-            self.read_on(exchange)  # part of a long message: nothing to consume before it is whole
-        elif exchange.wake is not None:
-            exchange.wake()
+            self.acknowledge(exchange)  # the caller cannot consume part of a message
+            return
+        if not exchange.is_half_closed:
+            exchange.check_at = math.inf  # a stream may now be silent for any length of time
+        exchange.waiter.wake()
+
+    def _on_reset(self, stream_id: int, error_code: int, by_peer: bool) -> None:
+        if (exchange := self._remove(stream_id)) is None:
+            return
+        is_refused = by_peer and error_code == ErrorCode.REFUSED_STREAM
+        may_have_left = not is_refused and stream_id <= self._newest_sent_stream
+        if self.is_over:
+            exchange.end(status.lost(self._reason, may_have_left))
+        else:
+            exchange.end(status.from_reset(error_code, may_have_left))

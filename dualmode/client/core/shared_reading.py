@@ -1,9 +1,10 @@
-"""Decides: who reads where several tasks or threads wait for the next item of one source: one of them, for all."""
+"""A source of items that several threads or tasks read: one of them waits for the server on behalf of all."""
 
 from __future__ import annotations
 
 import os
 import time
+from abc import ABC, abstractmethod
 from collections import deque
 from typing import Final, Generic, TypeVar
 
@@ -13,41 +14,41 @@ from dualmode.client.status import CallError
 
 Item = TypeVar("Item")
 
-#: asyncio's and trio's.
+#: The names of asyncio's and trio's cancellation exceptions. This module imports neither library.
 _CANCELLATIONS: Final = frozenset({"CancelledError", "Cancelled", "GeneratorExit"})
-#: Who does not want to wait gets what has come already.
-_GLANCE_SECONDS: Final = 0.001
+#: Even with a timeout of 0 a reader looks at what has already arrived.
+_SHORTEST_WAIT_SECONDS: Final = 0.001
 
 
-class SharedReading(Generic[Item]):
-    """What comes from a server, to whoever asks next."""
+class SharedReading(ABC, Generic[Item]):
+    """Items from a server, each delivered to exactly one reader."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        #: What has come and has not been asked for yet.
+        #: Items received and not yet delivered.
         self.waiting: deque[Item] = deque()
-        #: Process -> who reads there. A forked child has none of its parent's threads.
+        #: Process id -> the thread or task that waits for the server. A forked child has none of its parent's threads.
         self._readers: dict[int, object] = {}
         self._others: deque[Flag] = deque()
 
     async def next(self, timeout: float | None = None) -> Item | None:
-        """The next one; None once this is closed. Raises TimeoutError after so many seconds without one,
-        CompactedError, CallError."""
-        deadline = None if timeout is None else time.monotonic() + max(timeout, _GLANCE_SECONDS)
+        """Return the next item, or None once the source is closed. Raises TimeoutError and CallError."""
+        deadline = None if timeout is None else time.monotonic() + max(timeout, _SHORTEST_WAIT_SECONDS)
         while True:
             try:
                 return self.waiting.popleft()
-            except IndexError:  # asked first, another thread might be quicker
+            except IndexError:  # testing first would race with other threads
+                self._cluster.link.check_owner()
                 caller = self._cluster.link.caller()
-            # Who is named there already was interrupted before it could leave.
+            # The caller may still be registered from a read that a signal interrupted.
             if self._readers.setdefault(os.getpid(), caller) != caller:
                 await self._wait_for_reader(deadline)
             elif not await self._read_for_all(deadline):
                 return None
 
+    @abstractmethod
     async def _read(self, deadline: float | None) -> bool:
-        """Waits for the server once, and puts what comes into `waiting`. False once this is closed."""
-        raise NotImplementedError
+        """Wait for the server once and append what arrives to `waiting`. Return False if the source is closed."""
 
     async def _read_for_all(self, deadline: float | None) -> bool:
         try:
@@ -58,17 +59,19 @@ class SharedReading(Generic[Item]):
                 self._others.popleft().set()
 
     async def _wait_for_reader(self, deadline: float | None) -> None:
-        has_ended = self._cluster.link.flag()
-        self._others.append(has_ended)
+        is_done = self._cluster.link.flag()
+        self._others.append(is_done)
         if os.getpid() not in self._readers:
-            return  # it ended before it could know of us
-        if not await has_ended.wait(None if deadline is None else max(0.0, deadline - time.monotonic())):
-            raise TimeoutError("nothing has come in time")
+            return  # the reader finished before it could see the flag
+        if not await is_done.wait(None if deadline is None else max(0.0, deadline - time.monotonic())):
+            raise TimeoutError("no event arrived in time")
 
 
-def came_while_waiting(error: BaseException, deadline: float | None) -> bool:
-    """Whether what ended a reading has taken nothing with it. A signal handler may raise anywhere, also where something
-    has been received and not been told; a TimeoutError too, which is ours only at the deadline."""
+def raised_while_waiting(error: BaseException, deadline: float | None) -> bool:
+    """Return whether `error` ended a read at a point where no received item can have been dropped.
+
+    A signal handler can raise anywhere. Its exception may be a TimeoutError; the client's own comes at the deadline.
+    """
     if isinstance(error, TimeoutError):
         return deadline is not None and time.monotonic() >= deadline
     return isinstance(error, CallError) or type(error).__name__ in _CANCELLATIONS

@@ -1,4 +1,4 @@
-"""Does: takes a snapshot of the data into a file, and proves it by its hash."""
+"""Download of a snapshot into a file, verified by its SHA-256 hash."""
 
 from __future__ import annotations
 
@@ -7,30 +7,33 @@ import os
 from contextlib import suppress
 from functools import partial
 from os import PathLike
-from typing import IO, Any, Final
+from typing import IO, Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.link import Stream
 from dualmode.client.status import CallError
 from dualmode.errors import Code
+from dualmode.runtime.platform import sync_file
 
 _SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 
 
 async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_seconds: float | None = None) -> int:
-    """Gives its size in bytes. A member that says nothing for so long (None: for the time that a call has) is given up.
-    Raises CallError, OSError."""
+    """Save a snapshot and return its size in bytes. Raises CallError and OSError.
+
+    The download fails if the member sends nothing for `silence_seconds`, by default the client's timeout.
+    """
     part = f"{os.fspath(file)}.part"
     try:
-        with os.fdopen(os.open(part, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as target:
-            size, is_whole = await cluster.read_stream(
-                _SNAPSHOT, lambda stream: _receive(stream, target, silence_seconds or cluster.timeout)
+        with open(part, "wb", opener=partial(os.open, mode=0o600)) as target:  # noqa: ASYNC230 - only fsync is slow
+            size, is_intact = await cluster.read_stream(
+                _SNAPSHOT, lambda stream, _: _receive(stream, target, silence_seconds or cluster.timeout)
             )
-            if not is_whole:
-                raise CallError(Code.DATA_LOSS, "the snapshot did not arrive whole: its hash does not fit")
+            if not is_intact:
+                raise CallError(Code.DATA_LOSS, "the snapshot is incomplete or corrupt: its hash does not match")
             target.flush()
-            await cluster.link.in_thread(partial(os.fsync, target.fileno()))
+            await cluster.link.in_thread(partial(sync_file, target.fileno()))
         os.replace(part, file)
     except BaseException:
         with suppress(FileNotFoundError):
@@ -40,22 +43,20 @@ async def save_snapshot(cluster: Cluster, file: str | PathLike[str], silence_sec
 
 
 async def _receive(stream: Stream, target: IO[bytes], silence_seconds: float) -> tuple[int, bool]:
-    """How many bytes came, and whether they are whole: the last 32 are the hash of all before them. They stay in the
-    file, for whoever restores it."""
+    """Write the snapshot, including its trailing hash, and return its size and whether the hash matches."""
     target.seek(0)
     target.truncate()
     digest = hashlib.sha256()
-    size, held = 0, b""  # the blob received last: the hash, if it is the last one
-    answer: Any = None
+    size, newest_blob = 0, b""  # the last blob is the hash of all before it
+    response = None
+    stream.send(b"", is_last=True)
     try:
-        await stream.send(b"")
-        await stream.close_send()
         while (message := await stream.receive(silence_seconds)) is not None:
-            answer = pb.SnapshotResponse.FromString(message)
-            digest.update(held)
-            held = answer.blob
-            size += len(held)
-            target.write(held)
+            response = pb.SnapshotResponse.FromString(message)
+            digest.update(newest_blob)
+            newest_blob = response.blob
+            size += len(newest_blob)
+            target.write(newest_blob)
     except TimeoutError:
         raise CallError(Code.DEADLINE_EXCEEDED, "the member stopped sending its snapshot") from None
-    return size, answer is not None and not answer.remaining_bytes and digest.digest() == held
+    return size, response is not None and not response.remaining_bytes and digest.digest() == newest_blob

@@ -1,37 +1,37 @@
-"""Does: a watch that goes on when its member is lost: at another one, from the revision behind the last that was seen.
+"""Watches that survive the loss of a member by resuming, at any endpoint, after the last revision they received.
 
-So no event is missed and none comes twice. It ends by an error only where the history itself is gone (`CompactedError`)
-or the server refuses.
+A watch neither misses nor repeats an event. If it cannot resume, because the history was compacted or rolled back or
+because the server refuses it, it raises.
 """
 
 from __future__ import annotations
 
-import time
+import math
+from time import monotonic
 from typing import Any, Final
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import Server, Stream
+from dualmode.client.core.cluster import REQUIRE_LEADER, Cluster, retry_backoff
+from dualmode.client.core.link import Stream
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.core.shared_reading import SharedReading, came_while_waiting
-from dualmode.client.status import CallError, CompactedError
+from dualmode.client.core.namespaces import strip_prefix, with_prefix
+from dualmode.client.core.shared_reading import SharedReading, raised_while_waiting
+from dualmode.client.status import CallError, CompactedError, RollbackError
 from dualmode.client.transactions import previous_of
 from dualmode.client.values import Event, KeyValue
 from dualmode.errors import Code
 
 _WATCH: Final = "/etcdserverpb.Watch/Watch"
-#: A member that has lost its leader ends the watch rather than being silent.
-_WITH_LEADER: Final = (("hasleader", "true"),)
 _DELETE: Final = 1
-#: A connection is given so long at least: who looks every few milliseconds would never have one.
-_CONNECTING_SECONDS: Final = 1.0
-#: How a lost member looks; all else is the server's word.
-_LOST: Final = frozenset({Code.UNAVAILABLE, Code.INTERNAL, Code.CANCELLED, Code.UNAUTHENTICATED})
+#: The least time for a call that resuming needs, such as a login. A caller that polls would otherwise never finish one.
+_SHORTEST_CALL_SECONDS: Final = 1.0
+#: The codes of a failed member or connection. Any other code is the cluster's verdict.
+_TRANSIENT: Final = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL, Code.CANCELLED})
 
 
 class Feed(SharedReading[Event]):
-    """The events of one watch. Any number of tasks or threads may ask for the next one."""
+    """The events of one watch. Any number of tasks or threads may read them."""
 
     def __init__(self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, **fields: Any) -> None:
         super().__init__(cluster)
@@ -40,128 +40,129 @@ class Feed(SharedReading[Event]):
         self.close = self._responses.close
 
     async def _read(self, deadline: float | None) -> bool:
-        told_before = self._responses.next_revision
+        undelivered_revision = self._responses.next_revision
         try:
             response = await self._responses.next(deadline)
             if response is None:
                 return False
-            self.waiting.extend([_event(one) for one in response.events])
+            self.waiting.extend([event_of(one) for one in response.events])
             return True
         except BaseException as error:
-            if not came_while_waiting(error, deadline) and not self.waiting:
-                self._responses.go_back(told_before)
+            if not raised_while_waiting(error, deadline) and not self.waiting:
+                self._responses.rewind(undelivered_revision)
             raise
 
 
 class Responses:
-    """The same as it comes: each WatchResponse that has events, or says how far the server is."""
+    """The WatchResponse messages of one watch that carry events or report progress."""
 
-    def __init__(self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, **fields: Any) -> None:
+    _stream: Stream | None = None
+
+    def __init__(
+        self, cluster: Cluster, key: bytes, range_end: bytes, from_revision: int, seen_revision: int = 0, **fields: Any
+    ) -> None:
+        """`seen_revision` is a revision that the cluster is known to have reached. `fields` go into the request."""
         self._cluster = cluster
         self._key = key
         self._range_end = range_end
         self._fields = fields
-        #: The first revision that has not been seen; 0 before the server has said where the watch begins.
+        #: The first revision not yet received, or 0 until the server has said where the watch starts.
         self.next_revision = from_revision
-        self._stream: Stream | None = None
-        self._server: Server | None = None
-        #: Until when the server has to confirm the watch; 0 once it has.
+        self._seen_revision = seen_revision
+        self._cluster_id = 0
+        #: The deadline for the server to confirm the stream, or 0 once it has.
         self._confirm_by = 0.0
-        #: No endpoint is asked again before.
-        self._ask_at = 0.0
-        self._pause_seconds = limits.CLIENT_RETRY_SECONDS
-        self._is_closed = False
+        #: Whether the member reported an older revision than was seen before. It may lag, or have been restored.
+        self._is_member_behind = False
+        self._rollback: RollbackError | None = None
+        self._retry_at = 0.0
+        self._backoff = retry_backoff()
+        self._failures = 0
+        self._last_error: CallError | None = None
+        self._has_renewed_token = self._is_closed = False
 
     def __del__(self) -> None:
-        """Of a watch that a program has left with `break`: the server would go on telling."""
-        stream: Stream | None = getattr(self, "_stream", None)
-        if stream is not None:
-            stream.forget()
+        """Cancel the stream of a watch that the program abandoned, for example with `break`."""
+        self._drop_stream()
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether a member has confirmed the current stream."""
+        return self._stream is not None and not self._confirm_by and not self._is_member_behind
+
+    async def begin(self) -> None:
+        """Wait until a member confirms the watch. Raises CallError, at the latest after the client's timeout."""
+        deadline = monotonic() + self._cluster.timeout
+        try:
+            while not self._is_closed and not self.is_connected:
+                if (remaining_seconds := deadline - monotonic()) <= 0:
+                    raise self._last_error or _not_confirmed()
+                await self._step(remaining_seconds)
+            if self._cluster.link.is_closed and self._last_error is not None:
+                raise self._last_error
+        except BaseException:
+            self.close()  # the caller gets no watch that it could close
+            raise
 
     async def next(self, deadline: float | None = None) -> Any:
-        """None once the watch is closed. Raises TimeoutError at the deadline, a time of `time.monotonic`,
-        CompactedError, CallError. What it has begun for who has little time is there for the next who asks."""
+        """Return the next response, or None once the watch is closed.
+
+        Raises TimeoutError at `deadline`, a `time.monotonic` value; the next call continues where this one stopped.
+        Raises CallError if the watch cannot continue.
+        """
         while not self._is_closed:
-            left = None if deadline is None else deadline - time.monotonic()
-            if left is not None and left <= 0:
-                raise TimeoutError("nothing has come in time")
-            try:
-                response = await self._advance(left)
-                if response is not None:
-                    return response
-            except CallError as error:
-                if self._cluster.link.is_closed:
-                    self.close()
-                else:
-                    await self._go_on(error)
+            remaining_seconds = math.inf if deadline is None else deadline - monotonic()
+            if remaining_seconds <= 0:
+                raise TimeoutError("no event arrived in time")
+            if (response := await self._step(remaining_seconds)) is not None:
+                return response
         return None
 
-    def go_back(self, revision: int) -> None:
-        """Tells again what came from `revision` on."""
-        stream, self._stream = self._stream, None
-        if stream is not None:
-            stream.cancel()
+    def rewind(self, revision: int) -> None:
+        """Deliver everything from `revision` on again."""
+        self._drop_stream()
         self.next_revision = revision or self.next_revision
 
     async def ask_progress(self) -> None:
-        """The server says at once how far it is."""
+        """Ask the server for a progress notification."""
         if self._stream is not None:
-            await self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
-
-    async def begin(self) -> None:
-        """Until a server has confirmed the watch: all that happens from now on will be told. Each endpoint is tried."""
-        tries = 0
-        try:
-            while not self._is_closed and (self._stream is None or self._confirm_by):
-                try:
-                    await self._advance(None)
-                except CallError as error:
-                    tries += 1
-                    if tries > self._cluster.size * 2 or self._cluster.link.is_closed:
-                        raise
-                    await self._go_on(error)
-        except BaseException:
-            self.close()  # nobody will: the block that it is for does not begin
-            raise
+            self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())
 
     def close(self) -> None:
-        """Ends the watch; from any task or thread."""
+        """Stop the watch. Any thread or task may call this."""
         self._is_closed = True
-        if self._stream is not None:
-            self._stream.cancel()
+        if (stream := self._stream) is not None:
+            stream.cancel()
 
-    async def _advance(self, timeout: float | None) -> Any:
-        """One step: the next response; None where that was to ask for the watch, to wait, or to hear that it has begun.
-        Raises CallError."""
-        if self._stream is None:
-            await self._ask(timeout)
-            return None
-        wait_seconds = timeout
-        if self._confirm_by:
-            left = max(0.0, self._confirm_by - time.monotonic())
-            wait_seconds = left if timeout is None else min(left, timeout)
+    def _drop_stream(self) -> None:
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.cancel()
+
+    async def _step(self, timeout: float) -> Any:
+        """Take one step towards the next response, and return it if it has arrived."""
+        if self._rollback is not None:
+            raise self._rollback.with_traceback(None)
+        stream = self._stream
         try:
-            message = await self._stream.receive(wait_seconds)
-        except TimeoutError:
-            if self._confirm_by and time.monotonic() >= self._confirm_by:
-                raise CallError(Code.UNAVAILABLE, "the watch was not confirmed in time") from None
-            return None
-        response = self._take(message)
-        return None if response.created else response
+            if stream is None:
+                await self._open(timeout)
+            elif self._is_member_behind:
+                await self._check_for_rollback(timeout)
+            else:
+                return await self._receive(stream, timeout)
+        except CallError as error:
+            self._recover(error, stream)
+        return None
 
-    async def _ask(self, timeout: float | None) -> None:
-        """Once the pause after a failure is over."""
-        pause_seconds = self._ask_at - time.monotonic()
-        if pause_seconds > 0:
-            await self._cluster.link.pause(pause_seconds if timeout is None else min(pause_seconds, timeout))
-        if not self._is_closed and (timeout is None or pause_seconds < timeout):
-            await self._open(self._cluster.timeout if timeout is None else max(timeout, _CONNECTING_SECONDS))
+    def _call_seconds(self, timeout: float) -> float:
+        return min(max(timeout, _SHORTEST_CALL_SECONDS), self._cluster.timeout)
 
     async def _open(self, timeout: float) -> None:
-        call_seconds = self._cluster.timeout
-        stream, self._server = await self._cluster.stream(_WATCH, _WITH_LEADER, min(timeout, call_seconds))
-        self._stream = stream
-        self._confirm_by = time.monotonic() + call_seconds
+        cluster = self._cluster
+        if (delay_seconds := self._retry_at - monotonic()) > 0 and not cluster.link.is_closed:
+            await cluster.link.pause(min(delay_seconds, timeout))
+            return
         create = pb.WatchCreateRequest(
             key=self._key,
             range_end=self._range_end,
@@ -169,55 +170,108 @@ class Responses:
             progress_notify=True,
             **self._fields,
         )
-        await stream.send(pb.WatchRequest(create_request=create).SerializeToString())
+        if cluster.namespace:
+            create = with_prefix(create, cluster.namespace)
+        login_seconds = self._call_seconds(timeout)
+        stream = await cluster.stream(_WATCH, REQUIRE_LEADER, login_seconds=login_seconds, failures=self._failures)
+        self._confirm_by, self._is_member_behind = monotonic() + cluster.timeout, False
+        self._stream = stream
+        stream.send(pb.WatchRequest(create_request=create).SerializeToString())
         if self._is_closed:
             stream.cancel()
 
-    async def _go_on(self, error: CallError) -> None:
-        """Lets the next step ask anew, later. Raises what no other member would answer differently."""
-        stream, self._stream = self._stream, None
-        if stream is not None:
-            stream.cancel()
-        if self._is_closed:
-            return
-        wait_seconds = error.retry_after_seconds
-        if wait_seconds is not None and wait_seconds < self._cluster.timeout:
-            self._ask_at = time.monotonic() + wait_seconds
-            return
-        if isinstance(error, CompactedError) or error.code not in _LOST:
-            raise error
-        LOGGER.info("a watch was lost, it goes on at revision %d: %s", self.next_revision, error)
-        if self._server is not None:
-            await self._cluster.lost(self._server, error)
-            self._server = None
-        self._ask_at = time.monotonic() + self._pause_seconds
-        self._pause_seconds = min(self._pause_seconds * 2, limits.CLIENT_LONGEST_RETRY_SECONDS)
-
-    def _take(self, message: bytes | None) -> Any:
-        """One WatchResponse; None is the end of the stream."""
+    async def _receive(self, stream: Stream, timeout: float) -> Any:
+        if self._confirm_by:
+            timeout = min(timeout, self._confirm_by - monotonic())
+        try:
+            message = await stream.receive(max(timeout, 0.0))
+        except TimeoutError:
+            if self._confirm_by and monotonic() >= self._confirm_by:
+                raise _not_confirmed() from None
+            return None
         if message is None:
             raise CallError(Code.UNAVAILABLE, "the server ended the watch")
         response = pb.WatchResponse.FromString(message)
         if response.canceled:
-            error = _cancelled(response)
+            error = _cancellation(response)
             error.response = response
             raise error
-        self._pause_seconds = limits.CLIENT_RETRY_SECONDS
-        self._confirm_by = 0.0
+        header = response.header
         if response.created:
-            self.next_revision = self.next_revision or response.header.revision + 1
-        elif response.events:
+            self._on_created(header)
+            return None
+        self._seen_revision = max(self._seen_revision, header.revision)
+        if self._cluster.namespace:
+            strip_prefix(response, self._cluster.namespace)
+        if response.events:
             self.next_revision = response.events[-1].kv.mod_revision + 1
-        else:  # a report of progress: all up to there has been told
-            self.next_revision = max(self.next_revision, response.header.revision + 1)
+        else:  # a progress notification: every event up to its revision has been sent
+            self.next_revision = max(self.next_revision, header.revision + 1)
         return response
 
+    def _on_created(self, header: pb.ResponseHeader) -> None:
+        if self._cluster_id and header.cluster_id not in (0, self._cluster_id):
+            self._rollback = RollbackError(header.revision)
+            raise self._rollback
+        self._cluster_id = self._cluster_id or header.cluster_id
+        self._is_member_behind = header.revision < self._seen_revision
+        self._seen_revision = max(self._seen_revision, header.revision)
+        self.next_revision = self.next_revision or header.revision + 1
+        self._confirm_by, self._failures, self._last_error, self._has_renewed_token = 0.0, 0, None, False
+        self._backoff.reset()
 
-def _event(message: Any) -> Event:
+    async def _check_for_rollback(self, timeout: float) -> None:
+        """Tell a lagging member from a restored cluster with a linearizable read."""
+        response = await self._cluster.call(
+            "/etcdserverpb.KV/Range",
+            pb.RangeRequest(key=self._key, count_only=True),
+            pb.RangeResponse,
+            repeatable=True,
+            timeout=self._call_seconds(timeout),
+            needs_leader=True,
+        )
+        if response.header.revision < self._seen_revision:
+            self._rollback = RollbackError(response.header.revision)
+            raise self._rollback
+        self._is_member_behind = False
+
+    def _recover(self, error: CallError, stream: Stream | None) -> None:
+        """Schedule another attempt, or raise `error` if no other member would respond differently."""
+        cluster = self._cluster
+        self._drop_stream()
+        self._last_error = error
+        if self._is_closed or cluster.link.is_closed:
+            self._is_closed = True
+            return
+        if error.retry_after_seconds is not None and error.retry_after_seconds < cluster.timeout:
+            self._retry_at = monotonic() + error.retry_after_seconds
+            return
+        if stream is not None and error.code == Code.PERMISSION_DENIED and not self._has_renewed_token:
+            # Older etcd versions report an expired token this way.
+            self._has_renewed_token = True
+            if cluster.forget_token(stream.metadata):
+                return
+        is_learner = error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message and len(cluster.servers) > 1
+        if error.code not in _TRANSIENT and not cluster.needs_login(error) and not is_learner:
+            raise error
+        LOGGER.info("a watch was interrupted and will resume at revision %d: %s", self.next_revision, error)
+        if stream is not None:
+            cluster.note_failure(stream.server, stream.metadata, error)
+        self._failures += 1
+        self._retry_at = monotonic() + self._backoff.next_delay_seconds()
+
+
+def event_of(message: Any) -> Event:
+    """Convert an `mvccpb.Event`."""
     return Event(message.type == _DELETE, KeyValue.of(message.kv), previous_of(message))
 
 
-def _cancelled(response: Any) -> CallError:
+def _not_confirmed() -> CallError:
+    return CallError(Code.UNAVAILABLE, "no member confirmed the watch in time")
+
+
+def _cancellation(response: pb.WatchResponse) -> CallError:
+    """Return the error for a watch that the server cancelled."""
     if response.compact_revision:
         return CompactedError(response.compact_revision)
     reason = response.cancel_reason

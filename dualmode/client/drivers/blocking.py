@@ -1,263 +1,388 @@
-"""Does: calls on blocking sockets, for programs without a loop. Any number of threads may use one link.
+"""The driver for programs without an event loop. Any number of threads may share one link.
 
-A connection serves one call at a time: a thread takes an idle one, or makes one, and puts it back. So no thread reads
-for another, there is no background thread, and a call costs one write and one read.
+A unary call borrows a connection and reads it in the calling thread, so it needs no thread switch. Watches and lease
+renewals share one connection per server, which a daemon thread reads.
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
+import math
+import select
+import socket
+import sys
 import threading
-import time
-import weakref
-from collections.abc import Callable, Coroutine
-from typing import Any, Final
+from collections import defaultdict
+from collections.abc import Callable
+from contextlib import suppress
+from time import monotonic
+from typing import Any, Final, cast
 
 from dualmode import limits
-from dualmode.client.blocking_connection import Connection
-from dualmode.client.core.interruptions import let_through
-from dualmode.client.core.link import Job, Pause, Server, finish
-from dualmode.client.core.session import Exchange
-from dualmode.client.request_heads import Metadata, RequestHeads
-from dualmode.client.status import CallError, closed
-from dualmode.errors import Code
+from dualmode.client import status
+from dualmode.client.core.endpoints import Server
+from dualmode.client.core.interruptions import reraise_from_signal_handler
+from dualmode.client.core.link import LINKS, TICK_SECONDS, Connection, Link, Result, Work, finish
+from dualmode.client.core.logger import LOGGER
+from dualmode.client.core.session import Exchange, Session
+from dualmode.client.drivers.sockets import SessionSocket, unix_family
+from dualmode.urls import Url
 
-#: Connections that a blocking client keeps when no call uses them: as many threads go on without connecting anew.
-CLIENT_IDLE_CONNECTIONS: Final = 32
-
-
-class BlockingStream:
-    """See event_loop.Stream. It has a connection of its own."""
-
-    def __init__(self, connection: Connection, exchange: Exchange) -> None:
-        self._connection = connection
-        self._exchange = exchange
-        self._is_cancelled = False
-
-    async def send(self, message: bytes) -> None:
-        if self._exchange.is_ended:
-            raise self._exchange.error or CallError(Code.INTERNAL, "the server has ended the call")
-        self._connection.session.send(self._exchange, message)
-        self._connection.flush()
-
-    async def close_send(self) -> None:
-        if not self._exchange.is_ended:
-            self._connection.session.end(self._exchange)
-            self._connection.flush()
-
-    async def receive(self, timeout: float | None = None) -> bytes | None:
-        exchange, connection = self._exchange, self._connection
-        deadline = float("inf") if timeout is None else time.monotonic() + timeout
-        while not exchange.messages:
-            if self._is_cancelled:
-                return None
-            if exchange.is_ended:
-                if exchange.error is not None:
-                    raise exchange.error
-                return None
-            if not connection.read(deadline):
-                raise TimeoutError(f"nothing has come for {timeout:g} s")
-            if not exchange.messages:
-                connection.flush()
-        message = exchange.messages.popleft()
-        if not exchange.messages:
-            connection.session.read_on(exchange)
-            connection.flush()
-        return message
-
-    def cancel(self) -> None:
-        self._is_cancelled = True
-        self._connection.cut()
-
-    def forget(self) -> None:
-        """See event_loop.Stream. The connection is closed with the last who knows it."""
-
-    def leave_to_parent(self) -> None:
-        """In a forked child, which would take what comes for its parent. A watch goes on here with a stream of its
-        own."""
-        self._connection.session.lose("the connection belongs to the process that this one was forked from")
-        self._connection.close()
+#: Idle connections kept per server for unary calls.
+_IDLE_CONNECTIONS: Final = 32
+#: A shared connection without streams is closed after this long, which also ends its thread.
+_LINGER_SECONDS: Final = 10.0
+#: Ctrl-C cannot interrupt a wait on Windows, so waits there are sliced.
+_LONGEST_WAIT_SECONDS: Final = 0.5 if sys.platform == "win32" else 3600.0
 
 
-class Thread:
-    """A Job: a thread that does not keep the program from ending."""
-
-    def __init__(self, work: Callable[[Pause], Coroutine[Any, Any, None]], jobs: set[Thread]) -> None:
-        """It is one of `jobs` until it has ended."""
-        self._is_stopped = threading.Event()
-        self._work = work
-        self._jobs = jobs
-        jobs.add(self)
-        threading.Thread(target=self._run, name="dualmode client", daemon=True).start()
-
-    def _run(self) -> None:
-        try:
-            finish(self._work(self._pause))
-        finally:
-            self._jobs.discard(self)
-
-    def stop(self) -> None:
-        self._is_stopped.set()
-
-    async def _pause(self, seconds: float) -> bool:
-        return not self._is_stopped.wait(seconds)
+def _wait_in_slices(wait: Callable[[float], bool], timeout_seconds: float) -> bool:
+    deadline = monotonic() + timeout_seconds
+    try:
+        while not wait(max(0.0, min(deadline - monotonic(), _LONGEST_WAIT_SECONDS))):
+            if monotonic() >= deadline:
+                return False
+    except OSError as error:
+        reraise_from_signal_handler(error)
+        raise
+    return True
 
 
-class ThreadFlag:
-    """See event_loop.Flag."""
+class _Flag:
+    """A `Flag` for threads."""
 
     def __init__(self) -> None:
         self._event = threading.Event()
-
-    def set(self) -> None:
-        self._event.set()
-
-    def is_set(self) -> bool:
-        return self._event.is_set()
+        self.set = self._event.set
+        self.is_set = self._event.is_set
 
     async def wait(self, timeout: float | None = None) -> bool:
-        try:
-            return self._event.wait(timeout)
-        except OSError as error:
-            let_through(error)
-            raise
+        return _wait_in_slices(self._event.wait, math.inf if timeout is None else timeout)
 
 
-class BlockingLink:
-    """See event_loop.Link."""
+class _ThreadWaiter:
+    """A `Waiter` that remembers a wake-up that arrives before the wait."""
 
     def __init__(self) -> None:
-        self._idle: dict[Server, list[Connection]] = {}
-        self._heads: dict[Server, RequestHeads] = {}
-        self._streams: weakref.WeakSet[BlockingStream] = weakref.WeakSet()
-        self._jobs: set[Thread] = set()
-        self.is_closed = False
-        _links.add(self)
+        self._lock = threading.Lock()
+        self._lock.acquire()
 
-    async def unary(self, server: Server, path: str, message: bytes, metadata: Metadata, timeout: float) -> bytes:
-        deadline = time.monotonic() + timeout
-        connection = self._take(server, timeout)
-        session, exchange = connection.session, Exchange()
+    def wake(self) -> None:
+        if self._lock.locked():
+            with suppress(RuntimeError):  # another thread has just released it
+                self._lock.release()
+
+    async def wait(self, timeout_seconds: float) -> None:
+        _wait_in_slices(lambda seconds: self._lock.acquire(timeout=seconds), timeout_seconds)
+
+
+class _PolledSocket(SessionSocket):
+    """A session's socket that a thread can wait on."""
+
+    def __init__(self, sock: socket.socket, session: Session) -> None:
+        super().__init__(sock, session)
+        # `select` fails for descriptors above 1023, except on Windows and under eventlet, which have no `poll`.
+        self._poller = select.poll() if hasattr(select, "poll") else None
+        self._is_writing = False
+        if self._poller is not None:
+            self._poller.register(sock, select.POLLIN)
+
+    def wait(self, timeout_seconds: float) -> bool:
+        """Wait until the socket is readable or, if output is pending, writable. Return whether it is."""
+        is_writing = bool(self.unsent)
         try:
-            session.call(self._head(server, path, metadata, timeout), exchange, message)
-            connection.flush()
-            while not exchange.is_ended:
-                if not connection.read(deadline):
-                    raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded")
-                if not exchange.is_ended:
-                    connection.flush()  # room for more of a long answer, or more of a long request
-            if not connection.is_settled:
-                # What is said back to a server's settings is due soon; credits and the like leave with the next call.
-                connection.is_settled = True
-                connection.flush()
-        except BaseException:
-            connection.close()  # what comes for this call must not meet the next one
-            raise
-        self._give_back(server, connection)
-        return exchange.only_message()
-
-    async def stream(self, server: Server, path: str, metadata: Metadata, timeout: float) -> BlockingStream:
-        connection = self._take(server, timeout)
-        exchange = Exchange()
-        connection.session.call(self._head(server, path, metadata, None), exchange, None)
-        connection.flush()
-        stream = BlockingStream(connection, exchange)
-        self._streams.add(stream)
-        return stream
-
-    async def pause(self, seconds: float) -> None:
-        try:
-            time.sleep(seconds)  # noqa: ASYNC251 - that is what a blocking link is
+            if self._poller is None:
+                sockets = [self.socket]
+                seconds = min(timeout_seconds, _LONGEST_WAIT_SECONDS)
+                return any(select.select(sockets, sockets if is_writing else [], [], seconds))
+            if is_writing != self._is_writing:
+                self._is_writing = is_writing
+                self._poller.register(self.socket, select.POLLIN | (select.POLLOUT if is_writing else 0))
+            return bool(self._poller.poll(timeout_seconds * 1000))
         except OSError as error:
-            let_through(error)
+            reraise_from_signal_handler(error)
             raise
 
-    def start(self, work: Callable[[Pause], Coroutine[Any, Any, None]]) -> Job:
-        return Thread(work, self._jobs)
 
-    async def to_its_end(self, work: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        await work()
+class _ExclusiveConnection:
+    """A connection that serves one unary call at a time. It is its own `Waiter`: waiting reads the socket."""
 
-    async def in_thread(self, work: Callable[[], object]) -> None:
-        work()
+    def __init__(self, server: Server) -> None:
+        self.session = Session(server, monotonic())
+        self._socket: _PolledSocket | None = None
 
-    def flag(self) -> ThreadFlag:
-        return ThreadFlag()
+    def waiter(self) -> _ExclusiveConnection:
+        return self
+
+    def wake(self) -> None:
+        """Do nothing: only the waiting thread itself changes the call."""
+
+    async def wait(self, timeout_seconds: float) -> None:
+        session, sock = self.session, self._socket
+        if sock is None:
+            try:
+                sock = self._socket = _PolledSocket(_connect(session.server.url, timeout_seconds), session)
+            except OSError as error:
+                reraise_from_signal_handler(error)
+                session.lose(status.describe_failure(error))
+                return
+        elif sock.wait(timeout_seconds):
+            sock.read()
+            if not session.call_count:
+                return  # any acknowledgements go out with the next call
+        session.tick(monotonic())
+        sock.write()
+
+    def apply(self, method: Callable[..., Result], *arguments: Any) -> Result:
+        result = method(*arguments)
+        if self._socket is not None:
+            self._socket.write()
+        return result
+
+    def refresh(self) -> bool:
+        """Process what arrived while the connection was idle, and return whether it can take a call."""
+        sock, session = self._socket, self.session
+        while sock is not None and sock.wait(0):
+            sock.read()
+            sock.write()
+            if not session.is_usable:
+                return False
+        return session.has_free_stream
+
+    def cancel(self, exchange: Exchange) -> None:
+        self.close()
+
+    def close(self) -> None:
+        self.session.lose(status.CLOSED)
+        if self._socket is not None:
+            self._socket.socket.close()
+
+
+class _SharedConnection:
+    """A connection that carries the streams of many threads. Its own thread connects and reads it."""
+
+    def __init__(self, server: Server) -> None:
+        self.session = Session(server, monotonic())
+        self._socket: _PolledSocket | None = None
+        self._lock = threading.Lock()
+        self._is_closed = False
+        try:
+            threading.Thread(target=self._run, name="dualmode connection", daemon=True).start()
+        except RuntimeError as error:
+            self.session.lose(str(error))
+
+    def waiter(self) -> _ThreadWaiter:
+        return _ThreadWaiter()
+
+    def apply(self, method: Callable[..., Result], *arguments: Any) -> Result:
+        with self._lock:
+            try:
+                result = method(*arguments)
+                if self._socket is not None and not self.session.is_over:
+                    self._socket.write()
+            except BaseException:
+                # A signal handler can raise anywhere and leave the session inconsistent. Its streams will reconnect.
+                self.session.lose("the connection was interrupted by an exception")
+                raise
+            finally:
+                if self.session.is_over:
+                    self._shut_down()
+        return result
+
+    def cancel(self, exchange: Exchange) -> None:
+        self.session.cancelled.append(exchange)
+        exchange.end(status.cancelled())
+        self._apply_unless_locked(lambda: None)
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._shut_down()
+        self._apply_unless_locked(lambda: self.session.lose(status.CLOSED))
+
+    def after_fork(self) -> None:
+        """Fail the streams in a forked child without disturbing the parent's connection."""
+        self._lock = threading.Lock()
+        sock, self._socket = self._socket, None
+        if sock is not None:
+            sock.socket.close()
+        self.session.lose("the connection belongs to the parent process")
+
+    def _apply_unless_locked(self, method: Callable[[], None]) -> None:
+        # A signal handler or finalizer may run while its own thread holds the lock. The reader catches up instead.
+        if not self._lock.locked():
+            self.apply(method)
+
+    def _shut_down(self) -> None:
+        """Wake the reader. Only the reader closes the socket, so that it never polls a reused descriptor."""
+        if (sock := self._socket) is not None:
+            with suppress(OSError):
+                sock.socket.shutdown(socket.SHUT_RDWR)
+
+    def _run(self) -> None:
+        session, reason = self.session, status.CLOSED
+        try:
+            self._socket = _PolledSocket(_connect(session.server.url, limits.CONNECT_TIMEOUT_SECONDS), session)
+            self._read_until_over(self._socket)
+        except OSError as error:
+            reason = status.describe_failure(error)
+        except Exception:
+            reason = "the connection failed because of an internal error"
+            LOGGER.exception("the connection to %s failed; please report this bug", session.server.url)
+        finally:
+            with self._lock:
+                session.lose(reason)
+                sock, self._socket = self._socket, None
+            if sock is not None:
+                sock.socket.close()
+
+    def _read_until_over(self, sock: _PolledSocket) -> None:
+        session = self.session
+        tick_at = used_at = monotonic()
+        while not session.is_over and not self._is_closed:
+            if (now := monotonic()) >= tick_at:
+                tick_at = now + TICK_SECONDS
+                self.apply(session.tick, now)
+                if session.call_count:
+                    used_at = now
+                elif now - used_at > _LINGER_SECONDS:
+                    return
+            elif sock.wait(tick_at - now):
+                self.apply(sock.read)
+
+
+class BlockingLink(Link):
+    """A link on blocking sockets and threads."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._idle: defaultdict[Server, list[_ExclusiveConnection]] = defaultdict(list)
+
+    def flag(self) -> _Flag:
+        return _Flag()
 
     def caller(self) -> object:
         return threading.get_ident()
 
+    def is_current(self) -> bool:
+        return True
+
+    async def in_thread(self, work: Callable[[], object]) -> None:
+        work()
+
+    async def run_shielded(self, work: Work) -> None:
+        await work()
+
     async def close(self) -> None:
-        self.is_closed = True
-        for job in list(self._jobs):
-            job.stop()
-        for stream in list(self._streams):
-            stream.cancel()
+        await super().close()
         for server in list(self._idle):
             self._close_idle(server)
 
     def leave(self, url: str) -> None:
-        """Keeps no connection to a server that is to stop: it would wait for a word from each."""
+        """Close the idle connections to the server at `url`."""
         for server in list(self._idle):
             if str(server.url) == url:
                 self._close_idle(server)
 
-    def _close_idle(self, server: Server) -> None:
-        idle = self._idle[server]
-        while idle:
-            with contextlib.suppress(IndexError):  # another thread was quicker
-                idle.pop().close()
+    def after_fork(self) -> None:
+        super().after_fork()
+        self._closing = self.flag()
+        self._idle.clear()
+        shared, self._shared = self._shared, {}
+        for connections in shared.values():
+            for connection in connections:
+                cast(_SharedConnection, connection).after_fork()
 
-    def _head(self, server: Server, path: str, metadata: Metadata, timeout: float | None) -> Any:
-        heads = self._heads.get(server)
-        if heads is None:
-            heads = self._heads[server] = RequestHeads(server.url)
-        return heads.head(path, metadata, timeout)
+    def _connect(self, server: Server) -> Connection:
+        return _SharedConnection(server)
 
-    def _take(self, server: Server, timeout: float) -> Connection:
+    def _spawn(self, work: Work) -> None:
+        threading.Thread(target=lambda: finish(work()), name="dualmode client", daemon=True).start()
+
+    def _borrow(self, server: Server) -> Connection:
         if self.is_closed:
-            raise closed()
-        idle = self._idle.setdefault(server, [])
+            raise status.closed()
+        idle = self._idle[server]
         while idle:
             try:
                 connection = idle.pop()
-            except IndexError:  # another thread was quicker
+            except IndexError:  # another thread took the last one
                 break
-            if connection.is_ready():
+            if connection.refresh():
                 return connection
             connection.close()
-        return Connection(server, min(timeout * server.connecting_part, limits.CONNECT_TIMEOUT_SECONDS))
+        return _ExclusiveConnection(server)
 
-    def _give_back(self, server: Server, connection: Connection) -> None:
-        idle = self._idle[server]
-        if self.is_closed or connection.session.is_over or len(idle) >= CLIENT_IDLE_CONNECTIONS:
+    def _give_back(self, connection: Any) -> None:
+        session = connection.session
+        idle = self._idle[session.server]
+        if self.is_closed or len(idle) >= _IDLE_CONNECTIONS:
             connection.close()
-        else:
+        elif session.is_usable:
             idle.append(connection)
+        else:
+            connection.close()
+            self._close_idle(session.server)  # whatever broke this one has probably broken the others
 
-    def forget(self) -> None:
-        """In a forked child: the connections are the parent's."""
-        self._idle.clear()
-        for stream in list(self._streams):
-            stream.leave_to_parent()
-        self._streams.clear()
-        self._jobs.clear()
-
-
-#: All there are.
-_links: Final[weakref.WeakSet[BlockingLink]] = weakref.WeakSet()
+    def _close_idle(self, server: Server) -> None:
+        idle = self._idle[server]
+        while idle:
+            with suppress(IndexError):  # another thread took the last one
+                idle.pop().close()
 
 
 def leave(url: str) -> None:
-    """See BlockingLink. Of all clients of this program."""
-    for link in list(_links):
-        link.leave(url)
+    """Close every blocking client's idle connections to `url`. Unread, they would delay the server's shutdown."""
+    for link in list(LINKS):
+        if isinstance(link, BlockingLink):
+            link.leave(url)
 
 
-def _forget_all() -> None:
-    for link in list(_links):
-        link.forget()
+def _connect(url: Url, timeout_seconds: float) -> socket.socket:
+    """Connect to a server within the timeout, which includes name resolution. Raises OSError."""
+    deadline = monotonic() + timeout_seconds
+    addresses = [(unix_family(), url.path)] if url.is_unix else _resolve(url, timeout_seconds)
+    failure: OSError = TimeoutError()
+    for tried, (family, address) in enumerate(addresses):
+        sock = None
+        try:
+            sock = socket.socket(family, socket.SOCK_STREAM)
+            sock.settimeout(max(0.001, (deadline - monotonic()) / (len(addresses) - tried)))
+            sock.connect(address)
+            if not url.is_unix:
+                sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+            connected, sock = sock, None
+            return connected
+        except OSError as error:
+            reraise_from_signal_handler(error)
+            failure = error
+        finally:
+            if sock is not None:
+                sock.close()
+    raise failure
 
 
-os.register_at_fork(after_in_child=_forget_all)
+def _resolve(url: Url, timeout_seconds: float) -> list[tuple[socket.AddressFamily, Any]]:
+    """Return the socket addresses of a server. `getaddrinfo` has no timeout, so it runs in a thread."""
+    family = socket.AF_INET6 if ":" in url.host else socket.AF_INET
+    with suppress(OSError):
+        socket.inet_pton(family, url.host)
+        return [(family, (url.host, url.port))]
+    results: list[Any] = []
+    done = threading.Event()
+
+    def look_up() -> None:
+        host = url.host.encode() if url.host.isascii() else url.host  # bytes avoid importing the IDNA codec
+        try:
+            results.append(socket.getaddrinfo(host, url.port, type=socket.SOCK_STREAM))
+        except (OSError, UnicodeError) as error:
+            results.append(error if isinstance(error, OSError) else OSError(str(error)))
+        done.set()
+
+    try:
+        threading.Thread(target=look_up, name="dualmode resolver", daemon=True).start()
+    except RuntimeError:  # no thread can start while the interpreter shuts down
+        look_up()
+    if not _wait_in_slices(done.wait, timeout_seconds):
+        raise OSError(f"the name {url.host} was not resolved in time")
+    if isinstance(results[0], OSError):
+        raise results[0]
+    return [(entry[0], entry[4]) for entry in results[0]]

@@ -1,36 +1,63 @@
-"""Does: connects a blocking socket to a server, and shakes hands where it speaks TLS."""
+"""Portable non-blocking socket I/O for a session, shared by the blocking and trio drivers."""
 
 from __future__ import annotations
 
+import errno
 import socket
-import time
-from typing import TYPE_CHECKING
+from time import monotonic
+from typing import Final
 
-if TYPE_CHECKING:
-    from dualmode.client.core.link import Server
+from dualmode.client import status
+from dualmode.client.core.interruptions import reraise_from_signal_handler
+from dualmode.client.core.session import Session
+
+_READ_BYTES: Final = 256 * 1024
 
 
-def connected(server: Server, timeout_seconds: float) -> socket.socket:
-    """Raises OSError, PeerError, StartError."""
-    url = server.url
-    if url.is_unix:
-        sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+class SessionSocket:
+    """A connected non-blocking socket that carries a session's bytes. Socket errors end the session."""
+
+    def __init__(self, sock: socket.socket, session: Session) -> None:
+        sock.setblocking(False)
+        self.socket = sock
+        #: Output that the socket has not accepted yet.
+        self.unsent: bytes | memoryview = b""
+        self._session = session
+
+    def __del__(self) -> None:
+        self.socket.close()
+
+    def write(self) -> None:
+        """Send as much of the session's output as the socket accepts."""
+        data: bytes | memoryview = self._session.take_output()
+        if self.unsent:
+            data = b"".join((self.unsent, data)) if data else self.unsent
+        if not data:
+            return
         try:
-            sock.settimeout(timeout_seconds)
-            sock.connect(url.path)
-        except BaseException:
-            sock.close()
-            raise
-    else:
-        # As bytes: for a text Python loads the rules of international names.
-        host = url.host.encode() if url.host.isascii() else url.host
-        sock = socket.create_connection((host, url.port), timeout_seconds)  # type: ignore[arg-type]
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    if server.tls is None:
-        return sock
-    try:
-        name = server.tls.settings.server_name or url.host or "localhost"
-        return server.tls.context(time.monotonic()).wrap_socket(sock, server_hostname=name)
-    except BaseException:
-        sock.close()
-        raise
+            sent = self.socket.send(data)
+        except OSError as error:
+            self._on_error(error)
+            sent = 0
+        self.unsent = b"" if sent == len(data) else memoryview(data)[sent:]
+
+    def read(self) -> None:
+        """Pass the bytes that have arrived to the session."""
+        try:
+            data = self.socket.recv(_READ_BYTES)
+        except OSError as error:
+            self._on_error(error)
+        else:
+            self._session.receive(data, monotonic())
+
+    def _on_error(self, error: OSError) -> None:
+        reraise_from_signal_handler(error)
+        if not isinstance(error, BlockingIOError):
+            self._session.lose(status.describe_failure(error))
+
+
+def unix_family() -> socket.AddressFamily:
+    """Return AF_UNIX. Raises OSError on platforms without Unix sockets."""
+    if not hasattr(socket, "AF_UNIX"):
+        raise OSError(errno.EAFNOSUPPORT, "this platform has no Unix sockets; use an http:// or https:// endpoint")
+    return socket.AF_UNIX

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from dualmode.client.endpoint_url import endpoint_url
+from dualmode.client.core.endpoints import endpoint_url
 from dualmode.config.durations import SECOND, parse_duration
 
 _FILES: Final = {"ETCDCTL_CACERT": "ca_file", "ETCDCTL_CERT": "cert_file", "ETCDCTL_KEY": "key_file"}

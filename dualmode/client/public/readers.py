@@ -1,4 +1,4 @@
-"""Does: what a program reads from as long as it likes: the events of a watch, the leaders of an election."""
+"""The asynchronous iterators of the client: watches, election observers and paginated scans."""
 
 from __future__ import annotations
 
@@ -12,8 +12,7 @@ Item = TypeVar("Item")
 
 
 class AsyncPages:
-    """Keys that are read page by page, all as of one revision. Not an async generator: trio complains of one that is
-    left before its end."""
+    """Keys read page by page at one revision. It is not an async generator, because trio warns of abandoned ones."""
 
     def __init__(
         self, read: Callable[[bytes, bytes, int], Awaitable[KeyValues]], first: bytes, end: bytes, revision: int
@@ -30,19 +29,19 @@ class AsyncPages:
 
     async def __anext__(self) -> KeyValue:
         if not self._waiting and not self._is_over:
-            await self._turn()
+            await self._read_page()
         if not self._waiting:
             raise StopAsyncIteration
         return self._waiting.popleft()
 
     async def aclose(self) -> None:
-        """No more keys come."""
+        """Stop the scan."""
         self._is_over = True
         self._waiting.clear()
 
-    async def _turn(self) -> None:
+    async def _read_page(self) -> None:
         if self._is_reading:
-            raise RuntimeError("another task waits for the next keys of this scan already")
+            raise RuntimeError("another task is already waiting for the next page of this scan")
         self._is_reading = True
         try:
             page = await self._read(self._first, self._end, self._revision)
@@ -58,33 +57,33 @@ class AsyncPages:
 
 
 class Source(Protocol[Item]):
-    """Where it comes from: `watching.Feed`, `observing.Leaders`."""
+    """The origin of a reader's items: `watching.Feed` or `observing.Leaders`."""
 
     waiting: deque[Item]
 
     async def begin(self) -> None:
-        """Returns when all that happens from now on will be told."""
+        """Wait until every later change is certain to be delivered."""
 
     async def next(self, timeout: float | None = None) -> Item | None:
-        """None once it is closed. Raises TimeoutError after so many seconds without one."""
+        """Return the next item, or None once the source is closed. Raises TimeoutError."""
 
     def close(self) -> None:
-        """Ends it; from any task or thread."""
+        """Stop the source. Any thread or task may call this."""
 
 
 class AsyncReader(Generic[Item]):
-    """What watches and observers have in common."""
+    """The common base of watches and observers."""
 
     def __init__(self, feed: Source[Item]) -> None:
         self._feed = feed
         self._waiting = feed.waiting
 
     async def next(self, timeout: float | None = None) -> Item | None:
-        """The next one, None once this is closed. Raises TimeoutError after so many seconds without one."""
+        """Return the next item, or None after `close`. Raises TimeoutError if none arrives in `timeout` seconds."""
         return await self._feed.next(timeout)
 
     def close(self) -> None:
-        """Ends it; whoever waits for the next one hears of it."""
+        """Stop the iteration and wake all readers. Any thread may call this."""
         self._feed.close()
 
     def __aiter__(self) -> Self:
@@ -107,9 +106,11 @@ class AsyncReader(Generic[Item]):
 
 
 class AsyncWatch(AsyncReader[Event]):
-    """The events of a watch: `async for event in watch`. As a context manager it is confirmed when the block begins,
-    and ends with it; else it begins with the first event that is asked for."""
+    """An async iterator of Event, created by `watch()`.
+
+    The watch starts when its `async with` block is entered, or else when the first event is requested.
+    """
 
 
 class AsyncObserver(AsyncReader[KeyValue]):
-    """The leaders of an election, one after the other: `async for leader in observer`."""
+    """An async iterator of the successive leaders of an election, created by `observe()`."""

@@ -1,18 +1,17 @@
-"""Does: the client of programs without a loop. Threads may share it.
+"""`Client` and the other blocking classes.
 
-    with dualmode.Client("localhost:2379") as etcd:
-        etcd.put("hello", "world")
-        for event in etcd.watch("hello"):
-            print(event.text)
-
-It is the asynchronous client on blocking sockets: each method runs that one's to its end.
+Each wraps its asynchronous counterpart on a blocking link, and takes its signatures and docstrings from there.
 """
 
 from __future__ import annotations
 
+import functools
+import inspect
 import os
+from collections.abc import Callable, Coroutine, ItemsView, Iterator, Mapping, ValuesView
+from contextlib import AbstractContextManager
 from os import PathLike
-from typing import Any, Self
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
 from dualmode import limits
 from dualmode.client.core.link import finish
@@ -20,19 +19,311 @@ from dualmode.client.core.tracing import Trace
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.public.asynchronous import AsyncClient
 from dualmode.client.public.environment import options_of
-from dualmode.client.synchronous.coordination import Coordination
-from dualmode.client.synchronous.keys import Keys
-from dualmode.client.synchronous.maintenance import Maintenance
-from dualmode.client.synchronous.users import Users
+from dualmode.client.public.readers import AsyncReader
+from dualmode.client.public.users import AsyncUsers
+from dualmode.client.recipes.leases import AsyncLease
+from dualmode.client.recipes.locks import AsyncClaim, AsyncLock, AsyncReadWriteLock
+from dualmode.client.recipes.mirror import AsyncMirror
+from dualmode.client.recipes.stm import AsyncSTM
+from dualmode.client.transactions import Condition
+from dualmode.client.values import Event, KeyValue, Text
+
+Arguments = ParamSpec("Arguments")
+Inner = TypeVar("Inner")
+Result = TypeVar("Result")
+Item = TypeVar("Item")
 
 
-class Client(Keys, Coordination, Maintenance):
-    """A client of one cluster. Several endpoints may be given; the client keeps to one until it fails.
+def _blocking(
+    method: Callable[Concatenate[Any, Arguments], Coroutine[Any, Any, Result]],
+) -> Callable[Concatenate[Any, Arguments], Result]:
+    """Return a method that runs the wrapped object's coroutine `method` to completion."""
 
-    Calls raise `EtcdError` with etcd's code and text. `timeout` is for each call, in seconds, tries at other endpoints
-    included; None is no limit. `trace` gives a context manager for each call (`Call`), for spans and metrics.
+    @functools.wraps(method)
+    def call(self: Any, /, *arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
+        return finish(method(self._inner, *arguments, **named))
 
-    It ends with `close` or with its `with` block, and opens again with another block.
+    return call
+
+
+def _wrapping(
+    method: Callable[Concatenate[Any, Arguments], Inner], wrap: Callable[[Inner], Result]
+) -> Callable[Concatenate[Any, Arguments], Result]:
+    """Return a method that calls the wrapped object's plain `method` and passes the result through `wrap`."""
+
+    @functools.wraps(method)
+    def call(self: Any, /, *arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
+        return wrap(method(self._inner, *arguments, **named))
+
+    return call
+
+
+def _plain(method: Callable[Concatenate[Any, Arguments], Result]) -> Callable[Concatenate[Any, Arguments], Result]:
+    """Return a method that calls the wrapped object's plain `method`."""
+    return _wrapping(method, lambda result: result)
+
+
+class _Attribute(property, Generic[Result]):
+    """A read-only property that reads the wrapped object's property of the same name."""
+
+    def __init__(self, source: Any, wrap: Callable[[Any], Result] = lambda value: value) -> None:
+        super().__init__(lambda outer: wrap(source.fget(outer._inner)))
+        self.__doc__ = source.__doc__
+
+    def __get__(self, instance: Any, owner: type | None = None, /) -> Result:  # type: ignore[override]
+        return cast(Result, super().__get__(instance, owner))
+
+
+class _Wrapper(Generic[Inner]):
+    """The base of the classes that wrap an asynchronous object."""
+
+    def __init__(self, inner: Inner) -> None:
+        self._inner = inner
+
+    def __repr__(self) -> str:
+        return repr(self._inner).replace("dualmode.Async", "dualmode.", 1)
+
+
+def _decorate(
+    function: Callable[Arguments, Result], context: Callable[[], AbstractContextManager[object]]
+) -> Callable[Arguments, Result]:
+    """Return a function that runs `function` inside a new `context()`. The body never runs outside it."""
+    refusal = "a blocking lock or lease cannot protect a coroutine; use AsyncClient"
+    if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
+        raise TypeError(refusal)
+
+    @functools.wraps(function)
+    def generate(*arguments: Arguments.args, **named: Arguments.kwargs) -> Any:
+        with context():
+            return (yield from cast(Any, function(*arguments, **named)))
+
+    @functools.wraps(function)
+    def call(*arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
+        with context():
+            result = function(*arguments, **named)
+        if inspect.iscoroutine(result):
+            result.close()
+            raise TypeError(refusal)
+        return result
+
+    return generate if inspect.isgeneratorfunction(function) else call
+
+
+class _Reader(_Wrapper[AsyncReader[Item]]):
+    """The common base of watches and observers."""
+
+    def __init__(self, inner: AsyncReader[Item]) -> None:
+        super().__init__(inner)
+        self._waiting = inner._waiting
+        finish(inner.__aenter__())
+
+    __repr__ = object.__repr__
+    close = _plain(AsyncReader.close)
+
+    def next(self, timeout: float | None = None) -> Item | None:
+        return finish(self._inner.next(timeout))
+
+    next.__doc__ = AsyncReader.next.__doc__  # noqa: A003
+
+    def __iter__(self) -> Iterator[Item]:
+        return self
+
+    def __next__(self) -> Item:
+        try:
+            return self._waiting.popleft()
+        except IndexError:  # testing first would race with other threads
+            pass
+        item = finish(self._inner.next())
+        if item is None:
+            raise StopIteration
+        return item
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Watch(_Reader[Event]):
+    """An iterator of Event, created by `watch()`, which returns once the watch is active. A `with` block closes it."""
+
+
+class Observer(_Reader[KeyValue]):
+    """An iterator of the successive leaders of an election, created by `observe()`. A `with` block closes it."""
+
+
+class Mirror(_Wrapper[AsyncMirror], Mapping[bytes, KeyValue]):
+    __doc__ = AsyncMirror.__doc__
+
+    def __init__(self, inner: AsyncMirror) -> None:
+        super().__init__(inner)
+        finish(inner.start())
+
+    revision = _Attribute[int](AsyncMirror.revision)
+    is_connected = _Attribute[bool](AsyncMirror.is_connected)
+    copy = _plain(AsyncMirror.copy)
+    wait_for = _blocking(AsyncMirror.wait_for)
+    close = _plain(AsyncMirror.close)
+
+    def __getitem__(self, key: Text) -> KeyValue:
+        return self._inner[key]
+
+    def __iter__(self) -> Iterator[bytes]:
+        return iter(self._inner)
+
+    def __len__(self) -> int:
+        return len(self._inner)
+
+    def items(self) -> ItemsView[bytes, KeyValue]:
+        return self._inner.items()
+
+    def values(self) -> ValuesView[KeyValue]:
+        return self._inner.values()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class STM(_Wrapper[AsyncSTM]):
+    __doc__ = AsyncSTM.__doc__
+
+    __repr__ = object.__repr__
+    get = _blocking(AsyncSTM.get)
+    put = _plain(AsyncSTM.put)
+    delete = _plain(AsyncSTM.delete)
+
+
+class Lease(_Wrapper[AsyncLease]):
+    __doc__ = AsyncLease.__doc__
+
+    id = _Attribute[int](AsyncLease.id)
+    ttl_seconds = _Attribute[int](AsyncLease.ttl_seconds)
+    remaining_seconds = _Attribute[float](AsyncLease.remaining_seconds)
+    is_alive = _Attribute[bool](AsyncLease.is_alive)
+    refresh = _blocking(AsyncLease.refresh)
+    revoke = _blocking(AsyncLease.revoke)
+    let_go = _plain(AsyncLease.let_go)
+    wait_lost = _blocking(AsyncLease.wait_lost)
+
+    def grant(self, *, timeout: float | None = None) -> Self:
+        finish(self._inner.grant(timeout=timeout))
+        return self
+
+    grant.__doc__ = AsyncLease.grant.__doc__
+
+    def __index__(self) -> int:
+        return self._inner.__index__()
+
+    def __enter__(self) -> Self:
+        return self.grant()
+
+    def __exit__(self, *exception: object) -> None:
+        finish(self._inner.__aexit__(*exception))
+
+    def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+        return _decorate(function, lambda: Lease(self._inner.again()))
+
+
+class _Claim(_Wrapper[AsyncClaim]):
+    """The common base of locks, leaderships and semaphores."""
+
+    lease = _Attribute(AsyncClaim.lease, Lease)
+    key = _Attribute[bytes](AsyncClaim.key)
+    revision = _Attribute[int](AsyncClaim.revision)
+    is_held = _Attribute[bool](AsyncClaim.is_held)
+    condition = _Attribute[Condition](AsyncClaim.condition)
+    acquire = _blocking(AsyncClaim.acquire)
+    take = _blocking(AsyncClaim.take)
+    release = _blocking(AsyncClaim.release)
+    wait_lost = _blocking(AsyncClaim.wait_lost)
+
+    def __enter__(self) -> Self:
+        finish(self._inner.__aenter__())
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        finish(self._inner.__aexit__(*exception))
+
+    def __call__(self, function: Callable[Arguments, Result]) -> Callable[Arguments, Result]:
+        return _decorate(function, lambda: type(self)(self._inner.again()))
+
+
+class _ExclusiveClaim(_Claim):
+    """A claim with one holder, whose value others can read."""
+
+    proclaim = change = _blocking(AsyncLock.proclaim)
+    resign = leave = _blocking(AsyncLock.release)
+    is_ours = _Attribute[bool](AsyncClaim.is_held)
+
+
+class Lock(_ExclusiveClaim):
+    __doc__ = AsyncLock.__doc__
+
+
+class Leadership(_ExclusiveClaim):
+    """The leadership of an election, created by `campaign()`. It works like a lock whose value observers can read."""
+
+
+class Semaphore(_Claim):
+    """One permit of a distributed semaphore, created by `semaphore()`. It is used like a lock."""
+
+
+class ReadWriteLock(_Wrapper[AsyncReadWriteLock]):
+    __doc__ = AsyncReadWriteLock.__doc__
+
+    __repr__ = object.__repr__
+    read = _wrapping(AsyncReadWriteLock.read, Lock)
+    write = _wrapping(AsyncReadWriteLock.write, Lock)
+
+
+class Users(_Wrapper[AsyncUsers]):
+    __doc__ = AsyncUsers.__doc__
+
+    __repr__ = object.__repr__
+    add = _blocking(AsyncUsers.add)
+    remove = _blocking(AsyncUsers.remove)
+    names = _blocking(AsyncUsers.names)
+    change_password = _blocking(AsyncUsers.change_password)
+    roles_of = _blocking(AsyncUsers.roles_of)
+    grant_role = give_role = _blocking(AsyncUsers.grant_role)
+    revoke_role = take_role = _blocking(AsyncUsers.revoke_role)
+    roles = _blocking(AsyncUsers.roles)
+    add_role = _blocking(AsyncUsers.add_role)
+    remove_role = _blocking(AsyncUsers.remove_role)
+    grant_permission = allow = _blocking(AsyncUsers.grant_permission)
+    revoke_permission = _blocking(AsyncUsers.revoke_permission)
+    permissions_of = _blocking(AsyncUsers.permissions_of)
+    enable = _blocking(AsyncUsers.enable)
+    disable = _blocking(AsyncUsers.disable)
+
+
+def _iterate(pages: Any) -> Iterator[KeyValue]:
+    async def following() -> KeyValue | None:
+        return await anext(pages, None)
+
+    while (one := finish(following())) is not None:
+        yield one
+
+
+class Client(_Wrapper[AsyncClient]):
+    """A blocking etcd client. Threads may share it, and a forked child may keep using it.
+
+    - `endpoints`: URLs or `host:port`, by default localhost:2379. The client uses one until it fails.
+    - `user`, `password`: the credentials, if authentication is enabled.
+    - `ca_file`, `cert_file`, `key_file`: PEM files for TLS. With any of them, `host:port` means https.
+    - `server_name`: the name to verify in the server's certificate. `insecure=True` skips verification.
+    - `timeout`: the seconds that a call may take, including connecting, logging in and retries. None is no limit. A
+      method's own `timeout` overrides it.
+    - `namespace`: a prefix that is added to every key, lock name and election name, and removed from results.
+    - `auto_sync_interval`: the seconds between background calls of `sync_endpoints`.
+    - `trace`: a function from a Call to a context manager, which is entered around each attempt.
+
+    Every method that contacts the cluster raises EtcdError on failure. A `with` block closes the client on exit, and
+    reopens a closed one on entry.
     """
 
     def __init__(
@@ -46,6 +337,8 @@ class Client(Keys, Coordination, Maintenance):
         server_name: str = "",
         insecure: bool = False,
         timeout: float | None = limits.CLIENT_CALL_SECONDS,
+        namespace: Text = "",
+        auto_sync_interval: float | None = None,
         trace: Trace | None = None,
     ) -> None:
         self._inner = AsyncClient(
@@ -58,6 +351,8 @@ class Client(Keys, Coordination, Maintenance):
             server_name=server_name,
             insecure=insecure,
             timeout=timeout,
+            namespace=namespace,
+            auto_sync_interval=auto_sync_interval,
             trace=trace,
             link=BlockingLink(),
         )
@@ -65,26 +360,73 @@ class Client(Keys, Coordination, Maintenance):
 
     @classmethod
     def from_env(cls, **options: Any) -> Self:
-        """A client of the cluster that etcdctl would ask, by its variables: ETCDCTL_ENDPOINTS, ETCDCTL_USER,
-        ETCDCTL_PASSWORD, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_COMMAND_TIMEOUT. Arguments beat them."""
         endpoints, found = options_of(os.environ, options)
         return cls(*endpoints, **found)
 
-    def __repr__(self) -> str:
-        return repr(self._inner).replace("Async", "")
-
-    def close(self) -> None:
-        """Ends watches and connections. What leases and locks hold ends with their time, unless it is given back
-        before."""
-        finish(self._inner.aclose())
+    cast(Any, from_env).__func__.__doc__ = AsyncClient.from_env.__doc__
 
     def __enter__(self) -> Self:
-        self._inner._open_again(BlockingLink)
+        self._inner._reopen(BlockingLink)
         return self
 
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def call(self, path: str, request: Any, response_class: Any, *, repeatable: bool = False) -> Any:
-        """Any unary method with messages of `dualmode.api`. `repeatable`: doing it twice is as good as once."""
-        return finish(self._inner.call(path, request, response_class, repeatable=repeatable))
+    def run_transaction(self, function: Callable[[STM], Result], *, timeout: float | None = None) -> Result:
+        async def attempt(stm: AsyncSTM) -> Result:
+            result = function(STM(stm))
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("Client.run_transaction cannot run a coroutine function; use AsyncClient")
+            return result
+
+        return finish(self._inner.run_transaction(attempt, timeout=timeout))
+
+    run_transaction.__doc__ = AsyncClient.run_transaction.__doc__
+
+    close = _blocking(AsyncClient.aclose)
+    call = _blocking(AsyncClient.call)
+
+    put = _blocking(AsyncClient.put)
+    put_if_missing = _blocking(AsyncClient.put_if_missing)
+    replace = _blocking(AsyncClient.replace)
+    get = _blocking(AsyncClient.get)
+    get_prefix = _blocking(AsyncClient.get_prefix)
+    get_range = _blocking(AsyncClient.get_range)
+    scan = _wrapping(AsyncClient.scan, _iterate)
+    count = _blocking(AsyncClient.count)
+    delete = _blocking(AsyncClient.delete)
+    delete_prefix = _blocking(AsyncClient.delete_prefix)
+    delete_range = _blocking(AsyncClient.delete_range)
+    transact = _blocking(AsyncClient.transact)
+    compact = _blocking(AsyncClient.compact)
+
+    watch = _wrapping(AsyncClient.watch, Watch)
+    mirror = _wrapping(AsyncClient.mirror, Mirror)
+
+    lease = _wrapping(AsyncClient.lease, Lease)
+    refresh_lease = _blocking(AsyncClient.refresh_lease)
+    revoke_lease = _blocking(AsyncClient.revoke_lease)
+    lease_info = _blocking(AsyncClient.lease_info)
+    leases = _blocking(AsyncClient.leases)
+
+    lock = _wrapping(AsyncClient.lock, Lock)
+    read_write_lock = _wrapping(AsyncClient.read_write_lock, ReadWriteLock)
+    semaphore = _wrapping(AsyncClient.semaphore, Semaphore)
+    campaign = _wrapping(AsyncClient.campaign, Leadership)
+    leader = _blocking(AsyncClient.leader)
+    observe = _wrapping(AsyncClient.observe, Observer)
+
+    endpoints = _Attribute[list[str]](AsyncClient.endpoints)
+    sync_endpoints = _blocking(AsyncClient.sync_endpoints)
+    members = _blocking(AsyncClient.members)
+    add_member = _blocking(AsyncClient.add_member)
+    promote_member = _blocking(AsyncClient.promote_member)
+    update_member = _blocking(AsyncClient.update_member)
+    remove_member = _blocking(AsyncClient.remove_member)
+    move_leader = _blocking(AsyncClient.move_leader)
+    status = _blocking(AsyncClient.status)
+    alarms = _blocking(AsyncClient.alarms)
+    disarm = _blocking(AsyncClient.disarm)
+    defragment = _blocking(AsyncClient.defragment)
+    snapshot = _blocking(AsyncClient.snapshot)

@@ -1,4 +1,4 @@
-"""Does: users, roles and what they may do."""
+"""The management of users, roles and permissions."""
 
 from __future__ import annotations
 
@@ -7,76 +7,102 @@ from typing import Any, Final
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.values import Text, as_bytes, prefix_interval
+from dualmode.client.values import Permission, Text, interval
 
-ACCESS: Final = {"read": "READ", "write": "WRITE", "readwrite": "READWRITE"}
+#: In the order of `authpb.Permission.Type`.
+_ACCESS: Final = ("read", "write", "readwrite")
+_READS: Final = frozenset({"UserList", "UserGet", "RoleList", "RoleGet"})
 
 
 class AsyncUsers:
-    """`etcd.users`: all calls raise `EtcdError`."""
+    """The users, roles and permissions of a cluster, available as `client.users`. Keys here are never namespaced."""
 
     def __init__(self, call: Callable[..., Awaitable[Any]]) -> None:
         self._call = call
 
-    async def _do(self, method: str, **fields: Any) -> Any:
-        request, response = _messages(method)
-        return await self._call(f"/etcdserverpb.Auth/{method}", request(**fields), response)
+    async def _do(self, method: str, timeout: float | None, **fields: Any) -> Any:
+        name = method if method.startswith("Auth") else f"Auth{method}"
+        request, response_class = getattr(pb, f"{name}Request")(**fields), getattr(pb, f"{name}Response")
+        path = f"/etcdserverpb.Auth/{method}"
+        return await self._call(path, request, response_class, repeatable=method in _READS, timeout=timeout)
 
-    async def add(self, name: str, password: str) -> None:
-        """A new user."""
-        await self._do("UserAdd", name=name, password=password)
+    async def add(self, name: str, password: str, *, timeout: float | None = None) -> None:
+        """Create the user `name`."""
+        await self._do("UserAdd", timeout, name=name, password=password)
 
-    async def remove(self, name: str) -> None:
-        """Deletes a user."""
-        await self._do("UserDelete", name=name)
+    async def remove(self, name: str, *, timeout: float | None = None) -> None:
+        """Delete the user `name`."""
+        await self._do("UserDelete", timeout, name=name)
 
-    async def names(self) -> list[str]:
-        """All users."""
-        return list((await self._do("UserList")).users)
+    async def names(self, *, timeout: float | None = None) -> list[str]:
+        """Return the names of all users."""
+        return list((await self._do("UserList", timeout)).users)
 
-    async def change_password(self, name: str, password: str) -> None:
-        """Gives a user another password."""
-        await self._do("UserChangePassword", name=name, password=password)
+    async def change_password(self, name: str, password: str, *, timeout: float | None = None) -> None:
+        """Set the password of the user `name`."""
+        await self._do("UserChangePassword", timeout, name=name, password=password)
 
-    async def roles_of(self, name: str) -> list[str]:
-        """The roles of a user."""
-        return list((await self._do("UserGet", name=name)).roles)
+    async def roles_of(self, name: str, *, timeout: float | None = None) -> list[str]:
+        """Return the roles of the user `name`."""
+        return list((await self._do("UserGet", timeout, name=name)).roles)
 
-    async def give_role(self, name: str, role: str) -> None:
-        """The user may do what the role may."""
-        await self._do("UserGrantRole", user=name, role=role)
+    async def grant_role(self, name: str, role: str, *, timeout: float | None = None) -> None:
+        """Grant `role` to the user `name`."""
+        await self._do("UserGrantRole", timeout, user=name, role=role)
 
-    async def take_role(self, name: str, role: str) -> None:
-        """No longer."""
-        await self._do("UserRevokeRole", name=name, role=role)
+    async def revoke_role(self, name: str, role: str, *, timeout: float | None = None) -> None:
+        """Revoke `role` from the user `name`."""
+        await self._do("UserRevokeRole", timeout, name=name, role=role)
 
-    async def roles(self) -> list[str]:
-        """All roles."""
-        return list((await self._do("RoleList")).roles)
+    async def roles(self, *, timeout: float | None = None) -> list[str]:
+        """Return the names of all roles."""
+        return list((await self._do("RoleList", timeout)).roles)
 
-    async def add_role(self, role: str) -> None:
-        """A new role, which may do nothing yet."""
-        await self._do("RoleAdd", name=role)
+    async def add_role(self, role: str, *, timeout: float | None = None) -> None:
+        """Create a role without permissions."""
+        await self._do("RoleAdd", timeout, name=role)
 
-    async def remove_role(self, role: str) -> None:
-        """Deletes a role."""
-        await self._do("RoleDelete", role=role)
+    async def remove_role(self, role: str, *, timeout: float | None = None) -> None:
+        """Delete a role."""
+        await self._do("RoleDelete", timeout, role=role)
 
-    async def allow(self, role: str, key: Text, *, access: str = "readwrite", prefix: bool = False) -> None:
-        """Lets a role read, write or do both (`access`) with a key, or with all that begin with it."""
-        first, end = prefix_interval(key) if prefix else (as_bytes(key), b"")
-        permission = authpb.Permission(permType=ACCESS[access], key=first, range_end=end)
-        await self._do("RoleGrantPermission", name=role, perm=permission)
+    async def grant_permission(
+        self,
+        role: str,
+        key: Text,
+        *,
+        access: str = "readwrite",
+        prefix: bool = False,
+        end: Text | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Give `role` "read", "write" or "readwrite" access to a key, a prefix, or the range up to `end`."""
+        first, range_end = interval(key, prefix, end)
+        if access not in _ACCESS:
+            raise ValueError(f"access must be one of {', '.join(_ACCESS)}, not {access!r}")
+        permission = authpb.Permission(permType=access.upper(), key=first, range_end=range_end)
+        await self._do("RoleGrantPermission", timeout, name=role, perm=permission)
 
-    async def enable(self) -> None:
-        """From now on every call needs a user. There must be a user `root` with the role `root`."""
-        await self._do("AuthEnable")
+    async def revoke_permission(
+        self, role: str, key: Text, *, prefix: bool = False, end: Text | None = None, timeout: float | None = None
+    ) -> None:
+        """Revoke the permission that `role` was granted for exactly this key, prefix or range."""
+        first, range_end = interval(key, prefix, end)
+        await self._do("RoleRevokePermission", timeout, role=role, key=first, range_end=range_end)
 
-    async def disable(self) -> None:
-        """Everybody may do everything again."""
-        await self._do("AuthDisable")
+    async def permissions_of(self, role: str, *, timeout: float | None = None) -> list[Permission]:
+        """Return the permissions of `role`."""
+        granted = (await self._do("RoleGet", timeout, role=role)).perm
+        return [Permission(_ACCESS[one.permType], one.key, one.range_end or None) for one in granted]
 
+    async def enable(self, *, timeout: float | None = None) -> None:
+        """Enable authentication. The user `root` must exist and have the role `root`."""
+        await self._do("AuthEnable", timeout)
 
-def _messages(method: str) -> tuple[Any, Any]:
-    name = method if method.startswith("Auth") else f"Auth{method}"
-    return getattr(pb, f"{name}Request"), getattr(pb, f"{name}Response")
+    async def disable(self, *, timeout: float | None = None) -> None:
+        """Disable authentication."""
+        await self._do("AuthDisable", timeout)
+
+    give_role = grant_role
+    take_role = revoke_role
+    allow = grant_permission

@@ -1,58 +1,165 @@
-"""Does: a lease that keeps itself alive, at whatever member answers, and knows how long it is good for.
+"""Leases that renew themselves and report their loss.
 
-What it knows errs on the safe side: the time counts from when a renewal was asked for, not from its answer. So a
-program that was frozen, or cut off, sees the end no later than the cluster does.
+The TTL is counted from when a renewal was sent, not from its response. A program that was suspended or partitioned
+therefore sees its lease expire no later than the cluster does.
 """
 
 from __future__ import annotations
 
+import functools
+import inspect
 import math
 import os
-import weakref
-from collections.abc import Awaitable, Callable
-from functools import partial
-from typing import Any, Final, Self
+import threading
+import time
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, suppress
+from typing import Any, Final, ParamSpec, Self, TypeVar
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
-from dualmode.client.core.link import GIVING_BACK_SECONDS, Flag, Job, Pause
+from dualmode.client.core.link import CLEANUP_SECONDS
 from dualmode.client.core.logger import LOGGER
-from dualmode.client.core.renewals import Renewals, now, renew
+from dualmode.client.core.renewals import Renewals, now, renewal
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 
-#: Renewals in the life of a lease.
-_RENEWALS: Final = 3
-#: Before another member is asked to renew.
-_RETRY_SECONDS: Final = 0.1
+#: A lease is renewed this many times per TTL.
+RENEWALS_PER_TTL: Final = 3
+#: The delay before a failed renewal is retried.
+RETRY_SECONDS: Final = 0.1
 
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
 OnLost = Callable[[], Awaitable[object] | object]
+#: Returns the client's cluster for the calling event loop. A decorator is created before any loop runs.
+GetCluster = Callable[[], Cluster]
+
+
+class Grant:
+    """One grant of a lease, from LeaseGrant until it is lost or released."""
+
+    def __init__(self, cluster: Cluster, on_lost: OnLost | None) -> None:
+        self.cluster = cluster
+        self.id = 0
+        self.pid = os.getpid()
+        self.expires_at = math.inf
+        #: A lock lowers this to the time until which it may rely on its key, and raises it with each confirmation.
+        self.confirmed_until = math.inf
+        self.is_granted = self.is_lost = self.is_revoked = False
+        #: Set when the lease is lost, revoked or no longer renewed.
+        self.ended = cluster.link.flag()
+        #: Set with `ended`, and when the client closes.
+        self.stop = cluster.link.flag()
+        self._on_lost = on_lost
+        #: Several jobs may notice the loss. The one that acquires this reports it.
+        self._reporting = threading.Lock()
+
+    @property
+    def remaining_seconds(self) -> float:
+        """The time for which the lease can be relied on. A forked child never learns of its parent's renewals."""
+        if not self.is_granted or self.is_revoked or self.pid != os.getpid():
+            return 0.0
+        return max(0.0, min(self.expires_at, self.confirmed_until) - now())
+
+    def end(self) -> None:
+        """Stop maintaining the lease. If it has already expired, it counts as lost."""
+        if not self.ended.is_set():
+            self.is_lost = self.is_granted and not self.remaining_seconds
+            self.ended.set()
+        self.stop.set()
+
+    async def lose(self, reason: str) -> None:
+        """Mark the lease as lost, unless it was released first, and call `on_lost` once."""
+        if not self.ended.is_set():
+            self.expires_at = -math.inf
+            self.end()
+        if not self.is_lost or not self._reporting.acquire(blocking=False):
+            return
+        LOGGER.warning("lease %x is lost: %s", self.id, reason)
+        try:
+            if self._on_lost is not None:
+                await call_back(self._on_lost)
+        except Exception:
+            LOGGER.exception("the on_lost callback of lease %x failed", self.id)
+
+    async def keep_alive(self, ttl_seconds: int) -> None:
+        """Renew the lease until it ends or the client closes."""
+        interval_seconds = ttl_seconds / RENEWALS_PER_TTL
+        renewals = Renewals(self.cluster, self.id, interval_seconds)
+        reason = "it could not be renewed or confirmed within its TTL"
+        due_at = self.expires_at - ttl_seconds + interval_seconds
+        try:
+            while not await self.stop.wait(min(due_at - now(), self.remaining_seconds)) and self.remaining_seconds:
+                try:
+                    expires_at = await renewals.renew(now() + self.remaining_seconds)
+                except Exception:
+                    LOGGER.exception("renewing lease %x failed unexpectedly; retrying", self.id)
+                    renewals.close()
+                    expires_at = None
+                if expires_at == 0:
+                    reason = "it expired or was revoked"
+                    break
+                if expires_at is None:
+                    due_at = now() + RETRY_SECONDS
+                elif self.remaining_seconds:  # a lease that the program has seen expire must not come back to life
+                    self.expires_at, due_at = expires_at, expires_at - ttl_seconds + interval_seconds
+        finally:
+            renewals.close()
+        if self.cluster.link.is_closed and not self.ended.is_set() and self.remaining_seconds:
+            self.watch_expiry()
+        else:
+            await self.lose(reason)
+
+    def watch_expiry(self) -> None:
+        """Call `on_lost` when a lease that is not renewed expires, even if the client is closed by then."""
+
+        async def wait() -> None:
+            while self.remaining_seconds and not await self.ended.wait(self.remaining_seconds):
+                pass
+            await self.lose("it expired")
+
+        if self._on_lost is not None:
+            self.cluster.link.start(wait)
+
+    async def revoke(self, timeout: float | None) -> None:
+        """End the grant and revoke the lease. Raises CallError."""
+        self.end()
+        self.is_revoked = True
+
+        async def call() -> None:
+            try:
+                await self.cluster.call(
+                    "/etcdserverpb.Lease/LeaseRevoke",
+                    pb.LeaseRevokeRequest(ID=self.id),
+                    pb.LeaseRevokeResponse,
+                    repeatable=True,
+                    timeout=timeout,
+                    needs_leader=True,
+                )
+            except CallError as error:
+                if error.code != Code.NOT_FOUND:
+                    raise
+
+        if self.id:
+            await self.cluster.link.run_shielded(call)
 
 
 class AsyncLease:
-    """A lease of ours. Given wherever a lease is asked for, it stands for its id.
+    """A lease, created by `lease()`. Pass it wherever a lease ID is expected.
 
-    As a context manager it is granted when the block begins and revoked at its end; else that is done by `grant` and
-    `revoke`.
+    A `with` block, or each call of a function that it decorates, grants the lease on entry and revokes it on exit.
     """
 
     def __init__(
-        self, cluster: Cluster, ttl_seconds: float, *, keep_alive: bool = True, on_lost: OnLost | None = None
+        self, get_cluster: GetCluster, ttl_seconds: float, *, keep_alive: bool = True, on_lost: OnLost | None = None
     ) -> None:
-        self.id = 0
-        #: How long the cluster keeps it without a renewal: whole seconds.
-        self.ttl_seconds = math.ceil(ttl_seconds)
-        self._cluster = cluster
+        self._get_cluster = get_cluster
+        self._ttl_seconds = math.ceil(ttl_seconds)
         self._keeps_alive = keep_alive
         self._on_lost = on_lost
-        self._owner = os.getpid()
-        self._good_until = 0.0
-        self._is_lost = self._is_revoked = False
-        #: Nothing renews it any more.
-        self._end = cluster.link.flag()
-        self._job: Job | None = None
-        _leases.add(self)
+        self._grant: Grant | None = None
 
     def __index__(self) -> int:
         if not self.id:
@@ -62,202 +169,160 @@ class AsyncLease:
     def __repr__(self) -> str:
         if self.is_alive:
             state = f"{self.remaining_seconds:.1f} s left"
-        elif not self._is_of_this_process:
-            state = f"of process {self._owner}"
+        elif self._grant is not None and self._grant.pid != os.getpid():
+            state = f"of process {self._grant.pid}"
         else:
             state = "ended" if self.id else "not granted"
         return f"<dualmode.{type(self).__name__} {self.id:x} of {self.ttl_seconds} s, {state}>"
 
     @property
+    def id(self) -> int:
+        """The lease ID, or 0 before the lease is granted."""
+        return 0 if self._grant is None else self._grant.id
+
+    @property
+    def ttl_seconds(self) -> int:
+        """The TTL in seconds. The cluster may grant more than was requested."""
+        return self._ttl_seconds
+
+    @property
     def remaining_seconds(self) -> float:
-        """How long it is good for, if nothing renews it. Never more than the cluster gives it."""
-        return 0.0 if self._is_revoked else max(0.0, self._good_until - now())
+        """The seconds until the lease expires without a renewal. The cluster never allows less."""
+        return 0.0 if self._grant is None else self._grant.remaining_seconds
 
     @property
     def is_alive(self) -> bool:
-        """Whether it is good still: False no later than the cluster ends it."""
+        """Whether the lease is valid. It turns False no later than the cluster expires the lease."""
         return self.remaining_seconds > 0
 
-    async def grant(self) -> Self:
-        """Asks for it, and keeps it alive from then on. Raises EtcdError."""
-        self._begin_anew()
-        asked_at = now()
-        # Chosen here, so that one whose answer is lost can be asked for again, or given back. Not by `random`, whose
-        # numbers a program may choose: two leases of one id would be one.
-        self.id = int.from_bytes(os.urandom(8), "big") >> 1 or 1
-        request = pb.LeaseGrantRequest(TTL=self.ttl_seconds, ID=self.id)
+    async def grant(self, *, timeout: float | None = None) -> Self:
+        """Create the lease in the cluster, start renewing it, and return this object."""
+        cluster, grant = self._get_cluster(), self._grant
+        if grant is None or grant.id or grant.ended.is_set() or (grant.cluster, grant.pid) != (cluster, os.getpid()):
+            self.let_go()
+            grant = self._grant = Grant(cluster, self._on_lost)
+        # The client chooses the ID, so that it can retry or revoke a grant whose response is lost. `random` would not
+        # do: two programs with the same seed would share a lease.
+        grant.id = int.from_bytes(os.urandom(8), "big") >> 1 or 1
+        sent_at = now()
         try:
-            answer: Any = await self._cluster.call(
-                "/etcdserverpb.Lease/LeaseGrant", request, pb.LeaseGrantResponse, repeatable=True
-            )
-            self.ttl_seconds = answer.TTL
-        except CallError as error:
-            if error.message != errors.LEASE_EXISTS.message:  # the first try has done it
-                self._end.set()
-                raise
+            self._ttl_seconds = await self._request(grant, timeout)
+        except CallError:
+            grant.end()
+            raise
         except BaseException:
             await self.give_up()
             raise
-        self._good_until = asked_at + self.ttl_seconds
+        grant.expires_at, grant.is_granted = sent_at + self._ttl_seconds, True
         if self._keeps_alive:
-            self._job = self._cluster.link.start(partial(self._keep_alive, self.id, self._end))
-        elif self._on_lost is not None:
-            self._job = self._cluster.link.start(partial(self._look_on, self.id))
+            cluster.link.start(functools.partial(grant.keep_alive, self._ttl_seconds), grant.stop)
+        else:
+            grant.watch_expiry()
         return self
 
-    def _begin_anew(self) -> None:
-        """It may be granted again. What has renewed it until then ends later, and tells that to who waits already."""
-        self.let_go()
-        if self.id or self._end.is_set() or not self._is_of_this_process:
-            self._owner = os.getpid()
-            self._is_lost = self._is_revoked = False
-            self._end = self._cluster.link.flag()
+    async def _request(self, grant: Grant, timeout: float | None) -> int:
+        request = pb.LeaseGrantRequest(TTL=self._ttl_seconds, ID=grant.id)
+        path = "/etcdserverpb.Lease/LeaseGrant"
+        try:
+            response: pb.LeaseGrantResponse = await grant.cluster.call(
+                path, request, pb.LeaseGrantResponse, repeatable=True, timeout=timeout, needs_leader=True
+            )
+        except CallError as error:
+            if error.message != errors.LEASE_EXISTS.message:
+                raise
+            return max(self._ttl_seconds, 1)  # an earlier attempt succeeded
+        return response.TTL
 
-    async def refresh(self) -> float:
-        """Renews it now; gives the seconds that it is good for. Raises EtcdError NOT_FOUND when it has ended."""
-        asked_at = now()
-        ttl = await renew(self._cluster, self.__index__())
-        self._good_until = asked_at + ttl
+    async def refresh(self, *, timeout: float | None = None) -> float:
+        """Renew the lease now and return `remaining_seconds`. Raises EtcdError (NOT_FOUND) if it no longer exists."""
+        lease_id, grant, sent_at = self.__index__(), self._current(), now()
+        response = await renewal(grant.cluster, lease_id, timeout)
+        if not (grant.is_lost and self._keeps_alive):
+            grant.expires_at = sent_at + response.TTL
         return self.remaining_seconds
 
-    async def revoke(self) -> None:
-        """Ends it, with all keys that hang on it. Raises EtcdError; one that has ended already is no error."""
-        self._check_owner()
-        self.let_go()
-        await self._cluster.link.to_its_end(self._revoke)
+    async def revoke(self, *, timeout: float | None = None) -> None:
+        """Revoke the lease, which deletes its keys. It is not an error if the lease has already expired."""
+        await self._owned().revoke(timeout)
 
     async def give_up(self) -> None:
-        """The same where nobody waits for how it ends: quick, and without errors."""
-        self.let_go()
-
-        async def revoke() -> None:
-            try:
-                await self._revoke(GIVING_BACK_SECONDS)
-            except CallError as error:
-                LOGGER.warning("lease %x could not be given back, it ends by itself: %s", self.id, error)
-
-        await self._cluster.link.to_its_end(revoke)
+        """Revoke the lease as `revoke` does, but wait at most one second and log errors instead of raising them."""
+        try:
+            await self._current().revoke(CLEANUP_SECONDS)
+        except CallError as error:
+            LOGGER.warning("could not revoke lease %x, which will expire with its TTL: %s", self.id, error)
 
     def let_go(self) -> None:
-        """Renews it no more."""
-        if self._job is not None:
-            self._job.stop()
-            self._job = None
+        """Stop renewing the lease and let it expire. `on_lost` is not called."""
+        if self._grant is not None and self._grant.pid == os.getpid():
+            with suppress(RuntimeError):  # its event loop has ended
+                self._grant.end()
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
-        """Waits until it is lost: True then. False when it is revoked before, or is good still after so many
-        seconds."""
-        self._check_owner()
-        if self._keeps_alive:
-            await self._end.wait(timeout)
-            return self._is_lost
-        left = self.remaining_seconds
-        await self._end.wait(left if timeout is None else min(left, timeout))
-        return self.id > 0 and not self.is_alive and not self._is_revoked
+        """Wait until the lease is lost and return True. Return False if it is revoked first or `timeout` passes."""
+        grant = self._owned()
+        deadline = math.inf if timeout is None else time.monotonic() + timeout
+        if not (self._keeps_alive or grant.is_granted):
+            return False
+        while not grant.ended.is_set():
+            if grant.is_granted and not grant.remaining_seconds:
+                return True
+            if (seconds := deadline - time.monotonic()) <= 0:
+                return False
+            await grant.ended.wait(min(seconds, grant.remaining_seconds) if grant.is_granted else seconds)
+        return grant.is_lost
 
-    @property
-    def _is_of_this_process(self) -> bool:
-        """A forked child knows the lease of its parent, and hears nothing of it."""
-        return self._owner == os.getpid()
+    def again(self) -> Self:
+        """Return a new, ungranted lease with the same settings."""
+        return type(self)(self._get_cluster, self._ttl_seconds, keep_alive=self._keeps_alive, on_lost=self._on_lost)
 
-    def _leave_to_parent(self) -> None:
-        """In a forked child, which does not hear when it is renewed or revoked."""
-        self._good_until = 0.0
-        self._job = None
+    def _current(self) -> Grant:
+        """Return the latest grant, or a placeholder that the first `grant()` will use."""
+        if self._grant is None:
+            self._grant = Grant(self._get_cluster(), self._on_lost)
+        return self._grant
 
-    def _check_owner(self) -> None:
-        if not self._is_of_this_process:
-            raise RuntimeError(f"the lease belongs to process {self._owner}, which this one was forked from")
-
-    @property
-    def _has_ended(self) -> bool:
-        """Whether it was lost or given back."""
-        return self._end.is_set()
-
-    async def _wait_end(self, timeout: float | None = None) -> bool:
-        """Waits until it is lost or given back; False when it is neither after so many seconds."""
-        return await self._end.wait(timeout)
+    def _owned(self) -> Grant:
+        grant = self._current()
+        if grant.pid != os.getpid():
+            raise RuntimeError(f"the lease belongs to process {grant.pid}, which this one was forked from")
+        return grant
 
     async def __aenter__(self) -> Self:
         return await self.grant()
 
     async def __aexit__(self, kind: object, *_: object) -> None:
-        if not self._is_of_this_process:
-            return  # a forked child that ends, ends every block of its parent
+        if self._current().pid != os.getpid():
+            return  # a forked child that exits unwinds its parent's blocks
         if kind is None:
             await self.revoke()
         else:
             await self.give_up()
 
-    async def _revoke(self, timeout: float | None = None) -> None:
-        self._good_until = 0.0
-        self._is_revoked = True
-        self._end.set()
-        request = pb.LeaseRevokeRequest(ID=self.id)
-        try:
-            await self._cluster.call(
-                "/etcdserverpb.Lease/LeaseRevoke", request, pb.LeaseRevokeResponse, repeatable=True, timeout=timeout
-            )
-        except CallError as error:
-            if error.code != Code.NOT_FOUND:
-                raise
-
-    async def _keep_alive(self, lease_id: int, end: Flag, pause: Pause) -> None:
-        """Until it is lost; stopped when it is given back. It may begin after that, and after the next grant."""
-        interval_seconds = wait_seconds = self.ttl_seconds / _RENEWALS
-        renewals = Renewals(self._cluster, lease_id, interval_seconds)
-        try:
-            while await pause(min(wait_seconds, self.remaining_seconds)):
-                good_until = await renewals.ask(self._good_until) if self.remaining_seconds > 0 else 0.0
-                if self.id != lease_id:
-                    return  # it was given back meanwhile, and granted again
-                if good_until is None:
-                    wait_seconds = min(interval_seconds, _RETRY_SECONDS)
-                elif good_until:
-                    self._good_until, wait_seconds = good_until, interval_seconds
-                else:
-                    await self._tell_lost(lease_id)
-                    return
-        finally:
-            end.set()
-            renewals.end()
-
-    async def _look_on(self, lease_id: int, pause: Pause) -> None:
-        """Of one that nobody renews but the program."""
-        while (left := self.remaining_seconds) > 0:
-            if not await pause(left):
-                return
-        await self._tell_lost(lease_id)
-
-    async def _tell_lost(self, lease_id: int) -> None:
-        if self._is_revoked or self.id != lease_id:
-            return
-        self._good_until = 0.0
-        self._is_lost = True
-        self._job = None  # or who gives something back in `on_lost` would stop itself
-        self._end.set()
-        LOGGER.warning("lease %x is lost, and all that hangs on it", self.id)
-        if self._on_lost is not None:
-            try:
-                await call_back(self._on_lost)
-            except Exception:
-                LOGGER.exception("on_lost of lease %x failed", self.id)
+    def __call__(
+        self, function: Callable[Arguments, Awaitable[Result]]
+    ) -> Callable[Arguments, Coroutine[Any, Any, Result]]:
+        return decorate(function, self.again)
 
 
-#: All there are.
-_leases: Final[weakref.WeakSet[AsyncLease]] = weakref.WeakSet()
+def decorate(
+    function: Callable[Arguments, Awaitable[Result]], context: Callable[[], AbstractAsyncContextManager[object]]
+) -> Callable[Arguments, Coroutine[Any, Any, Result]]:
+    """Return a coroutine function that awaits `function` inside a new `context()`."""
+    if inspect.isasyncgenfunction(function) or inspect.isgeneratorfunction(function):
+        raise TypeError(f"cannot decorate the generator {function.__name__}; use `async with` in its body")
+
+    @functools.wraps(function)
+    async def call(*arguments: Arguments.args, **named: Arguments.kwargs) -> Result:
+        async with context():
+            return await function(*arguments, **named)
+        raise AssertionError("the context suppressed an exception")
+
+    return call
 
 
-def _leave_all_to_parent() -> None:
-    for lease in list(_leases):
-        lease._leave_to_parent()
-
-
-os.register_at_fork(after_in_child=_leave_all_to_parent)
-
-
-async def call_back(on_lost: OnLost) -> None:
-    """It may be a function or a coroutine function."""
-    told = on_lost()
-    if isinstance(told, Awaitable):
-        await told
+async def call_back(callback: Callable[..., Awaitable[object] | object], *arguments: object) -> None:
+    """Call a program's callback, which may be a function or a coroutine function."""
+    result = callback(*arguments)
+    if isinstance(result, Awaitable):
+        await result

@@ -34,7 +34,7 @@ async def held(
     with trio.open_signal_receiver(*_SIGNALS) as signals:
         async with session.connected() as cluster:
             cluster.timeout = UNLIMITED_TIMEOUT_SECONDS
-            claim = AsyncClaim(cluster, name, value, ttl_seconds)
+            claim = AsyncClaim(lambda: cluster, name, value, ttl_seconds)
             await _acquire(session, claim, signals)
             try:
                 yield cluster, claim, signals

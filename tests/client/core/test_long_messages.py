@@ -8,14 +8,15 @@ from contextlib import AsyncExitStack
 import pytest
 
 import dualmode
-from dualmode.client import blocking_connection
-from tests.client.test_faces import LOOPS, Program
+from dualmode.client.core import session
+from tests.client.programs import LOOPS, Program
 from tests.interop.servers import Server
 
 
 def test_they_wait_for_no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
     """Room for more is told, and taken, as soon as there is some."""
-    monkeypatch.setattr(blocking_connection, "_SLICE_SECONDS", 3600.0)
+    monkeypatch.setattr(session, "_SHORTEST_SILENCE_SECONDS", 3600.0)
+    monkeypatch.setattr(session, "_LONGEST_SILENCE_SECONDS", 3600.0)
     with dualmode.Member() as member, member.client() as etcd:
         for number in range(4):
             etcd.put(f"long/{number}", "x" * 1_000_000)

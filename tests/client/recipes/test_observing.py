@@ -10,7 +10,7 @@ import pytest
 
 import dualmode
 from dualmode.client.recipes import observing
-from tests.client.test_what_programs_reach_for import Open, everywhere
+from tests.client.programs import Open, everywhere
 from tests.interop.servers import Server
 
 
@@ -21,7 +21,7 @@ def test_nothing_that_a_leader_has_said_is_passed_over(run, etcd: Server) -> Non
             for name in ("a", "b"):
                 async with client.campaign("talkative", f"{name}0") as leadership:
                     for number in range(1, 4):
-                        await leadership.change(f"{name}{number}")
+                        await leadership.proclaim(f"{name}{number}")
             seen = [(await leaders.next(30)).text for _ in range(8)]
             assert seen == ["a0", "a1", "a2", "a3", "b0", "b1", "b2", "b3"]
 

@@ -2,48 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import logging
 import pickle
 import warnings
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from contextlib import asynccontextmanager, contextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from traceback import format_exception
-from typing import Any
 
 import pytest
-import trio
 
 import dualmode
-from dualmode.client.core.link import finish
-from dualmode.client.drivers.blocking import BlockingLink
+from tests.client.programs import Open, everywhere, on_asyncio, on_trio
 from tests.interop.servers import Server
-
-Open = Callable[..., Any]
-
-
-@asynccontextmanager
-async def on_sockets(*endpoints: str, **options: Any) -> AsyncIterator[dualmode.AsyncClient]:
-    client = dualmode.AsyncClient(*endpoints, link=BlockingLink(), **options)
-    yield client
-    await client.aclose()
-
-
-def on_asyncio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
-    asyncio.run(program(dualmode.AsyncClient))
-
-
-def on_trio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
-    trio.run(program, dualmode.AsyncClient)
-
-
-def blocking(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
-    finish(program(on_sockets))
-
-
-everywhere = pytest.mark.parametrize("run", [on_asyncio, on_trio, blocking])
 
 
 @everywhere
@@ -136,7 +108,7 @@ def test_who_loses_a_lock_hears_of_it(run, etcd: Server, caplog: pytest.LogCaptu
             async with client.lock("losing", ttl=2, on_lost=lambda: lost.append("told")) as lock:
                 await client.revoke_lease(lock.lease)
                 assert await lock.wait_lost(30)
-                assert not lock.is_ours
+                assert not lock.is_held
                 async with client.lock("losing") as other:
                     assert not await other.wait_lost(0.01)
             assert not await other.wait_lost()  # it was given back
@@ -152,7 +124,7 @@ def test_an_election_is_observed(run, etcd: Server) -> None:
         async with open_client(etcd.target) as client, client.observe("observed") as leaders:
             async with client.campaign("observed", "first") as leadership:
                 assert (await leaders.next(30)).text == "first"
-                await leadership.change("still first")
+                await leadership.proclaim("still first")
                 assert (await leaders.next(30)).text == "still first"
             async with client.campaign("observed", "second"):
                 assert (await leaders.next(30)).text == "second"
@@ -363,7 +335,7 @@ def test_tries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
         member.start()
         client.put("a", "b")
         assert events.next(30).text == "b"
-    assert any("a watch was lost" in record.message for record in caplog.records)
+    assert any("a watch was interrupted" in record.message for record in caplog.records)
 
 
 def test_all_shows_what_it_is() -> None:
@@ -382,6 +354,6 @@ def test_all_shows_what_it_is() -> None:
     ]
     assert shown[0] == "<dualmode.Client of http://h:1>"
     assert shown[1] == f"<dualmode.Member 'default' at {member.url}, not running>"
-    assert shown[2:4] == ["<dualmode.Lock 'door', not ours>", "<dualmode.Lease 0 of 10 s, not granted>"]
+    assert shown[2:4] == ["<dualmode.Lock 'door', not held>", "<dualmode.Lease 0 of 10 s, not granted>"]
     assert all("a" in one for one in shown[4:])
     member.close()

@@ -2,31 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import socket
 import threading
-from collections.abc import Callable, Coroutine
-from typing import Any
+from collections.abc import Callable
 
 import pytest
-import trio
 
 import dualmode
 from dualmode import Delete, Get, Key, Put
+from tests.client.programs import LOOPS, Program
 from tests.interop.servers import Certificates, Server
-
-Program = Callable[[], Coroutine[Any, Any, None]]
-
-
-def on_asyncio(program: Program) -> None:
-    asyncio.run(program())
-
-
-def on_trio(program: Program) -> None:
-    trio.run(program)
-
-
-LOOPS = pytest.mark.parametrize("run", [on_asyncio, on_trio])
 
 
 def test_what_a_blocking_client_does(etcd: Server) -> None:
@@ -45,7 +30,7 @@ def test_what_a_blocking_client_does(etcd: Server) -> None:
             then=[Put("sync/a", "2", previous=True), Get("sync/", prefix=True), Delete("sync/b")],
         )
         assert done.succeeded
-        put, listed, deleted = done.answers
+        put, listed, deleted = done.responses
         assert isinstance(put, dualmode.client.values.PutResult)
         assert put.previous == found
         assert len(listed) == 2
@@ -66,24 +51,24 @@ def test_threads_share_a_client(etcd: Server) -> None:
 
         def work(name: str) -> None:
             for number in range(20):
-                client.put(f"threads/{name}/{number}", name)
+                client.put(f"shared-client/{name}/{number}", name)
 
         threads = [threading.Thread(target=work, args=(str(name),)) for name in range(8)]
         for thread in threads:
             thread.start()
         for thread in threads:
             thread.join()
-        assert client.count("threads/") == 160
+        assert client.count("shared-client/") == 160
 
 
 def test_a_lock_is_held_by_one(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         with client.lock("lock", ttl=5) as lock:
-            assert lock.is_ours
+            assert lock.is_held
             with pytest.raises(TimeoutError), client.lock("lock", timeout=0.1):
                 pass
             assert client.count("lock/") == 1  # who gave up is not in the line any more
-        assert not lock.is_ours
+        assert not lock.is_held
         with client.campaign("election", "me"):
             leader = client.leader("election")
             assert leader is not None

@@ -3,22 +3,14 @@
 from __future__ import annotations
 
 import time
-from typing import Any
 
 import pytest
 
 import dualmode
+from dualmode.api import etcdserverpb as pb
 from dualmode.client.recipes import leases
-from tests.client.test_what_programs_reach_for import Open, everywhere
+from tests.client.programs import Open, everywhere, until
 from tests.interop.servers import Server
-
-
-async def until(client: Any, done: list[str]) -> None:
-    """Something is done, or half a minute over. Waiting for a lease that stays is a pause in any kind of program."""
-    for _ in range(300):
-        if done:
-            break
-        await client.lease(60).wait_lost(0.1)
 
 
 @everywhere
@@ -37,7 +29,7 @@ def test_the_end_of_a_lease_is_told_however_it_is_kept(run, etcd: Server) -> Non
             await client.revoke_lease(twice)
             assert await twice.wait_lost(30)
             assert await unkept.wait_lost(30)
-            await client.lease(60).wait_lost(0.1)  # which is told beside us
+            await until(lambda: len(lost) == 2)
         assert sorted(lost) == ["twice", "unkept"]
 
     run(program)
@@ -57,7 +49,7 @@ def test_who_hears_that_a_lease_is_lost_may_give_it_back(run, etcd: Server) -> N
             assert await lock.acquire()
             await client.revoke_lease(lock.lease)
             assert await lock.wait_lost(30)
-            await until(client, done)
+            await until(lambda: done)
         assert done == ["given back"]
 
     run(program)
@@ -82,21 +74,21 @@ def test_a_lease_ends_while_the_machine_sleeps(etcd: Server, monkeypatch: pytest
     """Python's monotonic clock stands still then, and the cluster's goes on."""
     clock = time.clock_gettime
     with dualmode.Client(etcd.target) as client, client.lock("asleep", ttl=60) as lock:
-        assert lock.is_ours
+        assert lock.is_held
         slept = {time.CLOCK_BOOTTIME: 61}
         monkeypatch.setattr(time, "clock_gettime", lambda which: clock(which) + slept.get(which, 0))
-        assert not lock.is_ours
+        assert not lock.is_held
 
 
 def test_a_late_answer_does_not_revive_what_was_given_back(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     with dualmode.Client(etcd.target) as client:
         lease = client.lease(60).grant()
 
-        async def renew(*_: object) -> int:
+        async def renewal(*_: object) -> pb.LeaseKeepAliveResponse:
             lease.revoke()
-            return 60
+            return pb.LeaseKeepAliveResponse(TTL=60)
 
-        monkeypatch.setattr(leases, "renew", renew)
+        monkeypatch.setattr(leases, "renewal", renewal)
         assert lease.refresh() == 0
         assert not lease.is_alive
 
@@ -134,7 +126,7 @@ def test_who_hears_that_a_lease_is_lost_may_close_the_client(run, etcd: Server) 
             lease = client.lease(2, on_lost=stop)
             await lease.grant()
             await other.revoke_lease(lease)
-            await until(other, done)
+            await until(lambda: done)
         assert done == ["stopped"]
 
     run(program)

@@ -11,8 +11,7 @@ import pytest
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.test_watching import in_child
-from tests.client.test_what_programs_reach_for import Open, everywhere
+from tests.client.programs import Open, everywhere, in_child
 from tests.interop.servers import Server
 
 #: Of who holds it for a moment, so that others meet it.
@@ -65,7 +64,7 @@ def test_threads_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
             late.start()
             late.join(60)
             assert taken == [False]
-            assert lock.is_ours
+            assert lock.is_held
 
 
 def test_tasks_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
@@ -88,7 +87,7 @@ def test_tasks_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
                     await asyncio.sleep(HELD_SECONDS)
                     waiting.cancel()
                     await asyncio.wait({waiting})
-                    assert lock.is_ours
+                    assert lock.is_held
 
     asyncio.run(program())
 
@@ -107,7 +106,7 @@ def test_who_has_lost_a_lock_does_not_end_the_turn_of_another_thread(etcd: Serve
             other.start()
             client.revoke_lease(lock.lease)
             assert is_taken.wait(60)
-        assert lock.is_ours
+        assert lock.is_held
         assert client.count("shared/") == 1
         may_end.set()
         other.join(60)
@@ -131,7 +130,7 @@ def test_what_is_released_when_a_lock_is_lost_is_not_the_turn_of_another_thread(
             with lock:
                 is_taken.set()
                 assert is_released.wait(60)
-                assert lock.is_ours
+                assert lock.is_held
                 assert client.count("lost/") == 1
                 held.append(True)
 
@@ -151,7 +150,7 @@ def test_a_lock_may_be_given_back_by_another_thread(etcd: Server) -> None:
             other = threading.Thread(target=lock.release)
             other.start()
             other.join(60)
-            assert not lock.is_ours
+            assert not lock.is_held
             assert client.count("handed over/") == 0
 
 
@@ -191,7 +190,7 @@ def test_who_has_lost_its_place_in_the_line_does_not_wait_on(etcd: Server) -> No
         wait_until(lambda: client.count("displaced/") == 2, 10, "it waits")
         client.revoke_lease(lock.lease.id)
         thread.join(30)
-        assert told == ["the lease ended while waiting in line"]
+        assert told == ["the lease expired or the key was deleted while waiting in the queue"]
 
 
 def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
@@ -200,13 +199,13 @@ def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
         lock.acquire()
 
         def take() -> None:
-            assert (lock.is_ours, lock.lease.is_alive) == (False, False)
+            assert (lock.is_held, lock.lease.is_alive) == (False, False)
             with pytest.raises(RuntimeError, match="forked from"):
                 lock.lease.wait_lost()
             assert not lock.acquire(blocking=False)
             client.put("child", "waits")
             assert lock.acquire(timeout=30)
-            assert lock.is_ours
+            assert lock.is_held
             lock.release()
 
         def release() -> None:
@@ -217,4 +216,4 @@ def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
         parent.start()
         in_child(take)
         parent.join(30)
-        assert not lock.is_ours
+        assert not lock.is_held

@@ -12,8 +12,9 @@ from typing import Any
 import grpc
 import pytest
 
-from dualmode.client.core.link import Server, finish
-from dualmode.client.single_calls import SingleCalls
+from dualmode.client.core.endpoints import Server
+from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.urls import parse_address
@@ -42,7 +43,7 @@ def server() -> Iterator[Server]:
 
 def call(server: Server, message: bytes, token: str = "", timeout: float = 20.0) -> bytes:
     metadata = (("token", token),) if token else ()
-    return finish(SingleCalls().unary(server, "/test.Test/Echo", message, metadata, timeout))
+    return finish(BlockingLink().unary(server, "/test.Test/Echo", message, metadata, timeout, timeout, False))
 
 
 @pytest.mark.parametrize("size", [0, 1, 16_384, 65_535, 65_536, 5_000_000])
@@ -76,7 +77,9 @@ def test_whether_a_lost_call_may_have_been_carried_out() -> None:
         def hang_up() -> None:
             connection, _ = listener.accept()
             with connection:
-                connection.recv(65536)
+                connection.sendall(b"\0\0\0\4\0\0\0\0\0")  # the server's SETTINGS
+                while b"Echo" not in connection.recv(65536):
+                    pass
 
         thread = threading.Thread(target=hang_up)
         thread.start()
@@ -97,5 +100,5 @@ def test_a_server_that_hangs_up_without_a_word() -> None:
         sock = listener.accept()[0]
         sock.recv(100_000)
         sock.close()
-        with pytest.raises(CallError, match="Does it want https://"):
+        with pytest.raises(CallError, match="it may require https://"):
             called.result(20)

@@ -14,7 +14,7 @@ import trio
 
 import dualmode
 from dualmode.embed.member import wait_until
-from tests.client.test_faces import LOOPS, Program
+from tests.client.programs import LOOPS, Program
 
 #: Longer than any test runs: who waits for its end has failed.
 TTL = 60
@@ -35,7 +35,7 @@ def etcd(member: dualmode.Member) -> Iterator[dualmode.Client]:
 
 async def give_up(work: Callable[[], Awaitable[object]], when: Callable[[], bool]) -> None:
     """Cancels work, on whichever loop runs, as soon as the condition holds."""
-    if dualmode.client.public.asynchronous._runs_on_trio():
+    if trio.lowlevel.in_trio_run():
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(work)
@@ -154,14 +154,11 @@ def test_a_watch_that_is_left_with_break_ends(
 
 
 def _open_calls(client: dualmode.AsyncClient) -> int:
-    link = client._link
-    if hasattr(link, "_channels"):
-        return sum(channel._connection.open_streams for channels in link._channels.values() for channel in channels)
-    return sum(len(connection.session._calls) for connection in link._connections._open)
+    return sum(one.session.call_count for pool in client.cluster.link._shared.values() for one in pool)
 
 
 def test_a_lock_leaves_no_thread_and_no_memory(etcd: dualmode.Client) -> None:
     for _ in range(20):
         with etcd.lock("a"):
             pass
-    wait_until(lambda: not etcd._inner._link._jobs, 10, "their threads ended")
+    wait_until(lambda: not etcd._inner.cluster.link._jobs, 10, "their threads ended")

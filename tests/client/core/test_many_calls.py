@@ -11,8 +11,7 @@ import pytest
 import trio
 
 import dualmode
-from dualmode.client.drivers.on_asyncio import AsyncioLink
-from tests.client.test_faces import LOOPS, Program
+from tests.client.programs import LOOPS, Program
 
 CALLS = 10
 
@@ -21,7 +20,7 @@ class Tasks:
     """A nursery or a task group: gives what starts a task in it."""
 
     async def __aenter__(self) -> Callable[..., object]:
-        if dualmode.client.public.asynchronous._runs_on_trio():
+        if trio.lowlevel.in_trio_run():
             self._group = trio.open_nursery()
             return (await self._group.__aenter__()).start_soon
         self._group = asyncio.TaskGroup()
@@ -71,5 +70,4 @@ def test_watches_leave_room_for_calls(run: Callable[[Program], None], member: du
 
 
 def _open_connections(client: dualmode.AsyncClient) -> int:
-    link = client._link
-    return len(link._connections._open) if isinstance(link, AsyncioLink) else sum(map(len, link._channels.values()))
+    return sum(map(len, client.cluster.link._shared.values()))

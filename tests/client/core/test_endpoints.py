@@ -2,8 +2,7 @@
 
 import pytest
 
-from dualmode.client.core.endpoints import servers_of
-from dualmode.client.endpoint_url import endpoint_url
+from dualmode.client.core.endpoints import endpoint_url, servers_of
 
 NOTHING = ("", "", "")
 AUTHORITY = ("ca.pem", "", "")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import socket
 import threading
 import time
@@ -17,7 +16,7 @@ import trio
 
 import dualmode
 from dualmode.client.core import watching
-from tests.client.test_faces import LOOPS, Program
+from tests.client.programs import LOOPS, Program, in_child
 from tests.interop.servers import Server
 
 #: What a message is under way on the long wire.
@@ -168,25 +167,13 @@ def test_what_a_signal_handler_raises_takes_no_events_with_it(etcd: Server, monk
             raise interruption
         return event_of(message)
 
-    event_of = watching._event
-    monkeypatch.setattr(watching, "_event", read)
+    event_of = watching.event_of
+    monkeypatch.setattr(watching, "event_of", read)
     with dualmode.Client(etcd.target) as client, client.watch("signal/", prefix=True) as events:
         client.transact(then=[dualmode.Put(name, "x") for name in names])
         with pytest.raises(KeyboardInterrupt):
             events.next(timeout=30)
         assert [events.next(timeout=30).name for _ in names] == names
-
-
-def in_child(work: Callable[[], object]) -> None:
-    """Runs it in a forked child, which has to come to its end."""
-    child = os.fork()
-    if not child:
-        try:
-            work()
-            os._exit(0)
-        finally:
-            os._exit(1)
-    assert os.waitpid(child, 0)[1] == 0
 
 
 def test_a_forked_child_takes_no_events_from_its_parent(etcd: Server) -> None:
@@ -242,7 +229,7 @@ def test_a_forked_child_hears_that_it_needs_a_client_of_its_own(run: Callable[[P
 
             async def use() -> None:
                 for call in (client.get("a"), events.next(timeout=30)):
-                    with pytest.raises(dualmode.EtcdError, match="make one here"):
+                    with pytest.raises(dualmode.EtcdError, match="create a new one here"):
                         await call
                 events.close()
 

@@ -1,0 +1,95 @@
+"""The queue of keys behind locks, elections and semaphores, compatible with etcd's own locks and elections.
+
+Each contender creates the key `name/LEASE`, attached to its lease. The keys' create revisions order the queue.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from dualmode.api import concurrency, mvccpb
+from dualmode.api import etcdserverpb as pb
+from dualmode.api.key_range import prefix_end
+from dualmode.client.core.cluster import Cluster
+from dualmode.client.status import CallError
+from dualmode.client.values import KeyValue
+from dualmode.errors import Code
+
+Filter = Callable[[mvccpb.KeyValue], bool]
+
+
+def is_in_queue(key: bytes, prefix: bytes) -> bool:
+    """Return whether a key under `prefix` is in its queue. `jobs/1/LEASE` is in the queue `jobs/1/`, not `jobs/`."""
+    return b"/" not in key[len(prefix) :]
+
+
+async def join(cluster: Cluster, key: bytes, value: bytes, lease_id: int, timeout: float) -> int:
+    """Create a contender's key and return its create revision. Repeating this has no further effect."""
+    request = concurrency.enter(key, value, lease_id)
+    return concurrency.create_revision_of(await _transact(cluster, request, timeout))
+
+
+async def ahead(
+    cluster: Cluster,
+    prefix: bytes,
+    key: bytes,
+    joined_at: int,
+    count: int,
+    matches: Filter,
+    keys_only: bool,
+    timeout: float,
+) -> tuple[list[mvccpb.KeyValue], int]:
+    """Return the nearest `count` matching keys ahead of `key`, and the revision at which they were read.
+
+    Raises CallError (NOT_FOUND) if `key` is no longer in the queue.
+    """
+    limit = count
+    while True:
+        earlier = pb.RangeRequest(
+            key=prefix,
+            range_end=prefix_end(prefix),
+            limit=limit,
+            keys_only=keys_only,
+            sort_order="DESCEND",
+            sort_target="CREATE",
+            max_create_revision=joined_at - 1,
+        )
+        request = pb.TxnRequest(
+            compare=[concurrency.has_create_revision(key, joined_at)], success=[pb.RequestOp(request_range=earlier)]
+        )
+        response = await _transact(cluster, request, timeout)
+        if not response.succeeded:
+            raise left_queue()
+        page = response.responses[0].response_range
+        found = [kv for kv in page.kvs if is_in_queue(kv.key, prefix) and matches(kv)]
+        if len(found) >= count or not page.more:
+            return found[:count], response.header.revision
+        limit = 0
+
+
+async def first(
+    cluster: Cluster, prefix: bytes, revision: int = 0, timeout: float | None = None
+) -> tuple[KeyValue | None, int]:
+    """Return the key at the head of the queue at `revision` (0 is the latest), and the cluster's revision."""
+    request = concurrency.oldest(prefix)
+    request.revision = revision
+    while True:
+        response: pb.RangeResponse = await cluster.call(
+            "/etcdserverpb.KV/Range", request, pb.RangeResponse, repeatable=True, timeout=timeout, needs_leader=True
+        )
+        found = next((KeyValue.of(kv) for kv in response.kvs if is_in_queue(kv.key, prefix)), None)
+        if found is not None or not response.more:
+            return found, response.header.revision
+        request.limit = 0
+
+
+def left_queue() -> CallError:
+    """Return the error of a contender whose key disappeared while it was waiting."""
+    return CallError(Code.NOT_FOUND, "the lease expired or the key was deleted while waiting in the queue")
+
+
+async def _transact(cluster: Cluster, request: pb.TxnRequest, timeout: float) -> pb.TxnResponse:
+    response: pb.TxnResponse = await cluster.call(
+        "/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True, timeout=timeout, needs_leader=True
+    )
+    return response

@@ -1,0 +1,93 @@
+"""Helpers that run one test program on each driver: blocking, asyncio and trio."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+import trio
+
+import dualmode
+from dualmode.client.core.link import finish
+from dualmode.client.drivers.blocking import BlockingLink
+
+#: Takes the arguments of a client and returns an async context manager for it.
+Open = Callable[..., Any]
+Program = Callable[[], Coroutine[Any, Any, None]]
+
+
+@asynccontextmanager
+async def open_blocking(*endpoints: str, **options: Any) -> AsyncIterator[dualmode.AsyncClient]:
+    """Open the client that `dualmode.Client` wraps, whose coroutines block instead of suspending."""
+    client = dualmode.AsyncClient(*endpoints, link=BlockingLink(), **options)
+    try:
+        yield client
+    finally:
+        await client.aclose()
+
+
+def on_asyncio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+    asyncio.run(program(dualmode.AsyncClient))
+
+
+def on_trio(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+    trio.run(program, dualmode.AsyncClient)
+
+
+def blocking(program: Callable[[Open], Coroutine[Any, Any, None]]) -> None:
+    finish(program(open_blocking))
+
+
+#: `run(program)` calls `program(open_client)` on each of the three drivers.
+everywhere = pytest.mark.parametrize("run", [on_asyncio, on_trio, blocking])
+#: `run(program)` calls `program()` on each of the two event loops.
+LOOPS = pytest.mark.parametrize("run", [lambda program: asyncio.run(program()), trio.run], ids=["asyncio", "trio"])
+
+
+async def sleep(seconds: float) -> None:
+    """Sleep on whichever driver is running."""
+    if trio.lowlevel.in_trio_run():
+        await trio.sleep(seconds)
+    elif asyncio._get_running_loop() is not None:
+        await asyncio.sleep(seconds)
+    else:
+        time.sleep(seconds)  # noqa: ASYNC251
+
+
+async def until(is_true: Callable[[], object], timeout_seconds: float = 60) -> None:
+    """Poll a condition, which may be a coroutine function, until it is true."""
+    deadline = time.monotonic() + timeout_seconds
+    while not (await result if isinstance(result := is_true(), Awaitable) else result):
+        assert time.monotonic() < deadline, "the condition did not become true"
+        await sleep(0.01)
+
+
+async def together(*programs: Program) -> None:
+    """Run programs concurrently, as tasks or, on the blocking driver, as threads."""
+    if trio.lowlevel.in_trio_run():
+        async with trio.open_nursery() as nursery:
+            for program in programs:
+                nursery.start_soon(program)
+    elif asyncio._get_running_loop() is not None:
+        await asyncio.gather(*(program() for program in programs))
+    else:
+        with ThreadPoolExecutor(len(programs)) as pool:
+            list(pool.map(lambda program: finish(program()), programs))
+
+
+def in_child(work: Callable[[], object]) -> None:
+    """Run `work` in a forked child and check that it succeeds."""
+    child = os.fork()
+    if not child:
+        try:
+            work()
+            os._exit(0)
+        finally:
+            os._exit(1)
+    assert os.waitpid(child, 0)[1] == 0

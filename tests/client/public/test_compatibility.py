@@ -1,0 +1,142 @@
+"""Programs written against a released commit keep working, and the manual covers the public API."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import dualmode
+from tests.client.programs import LOOPS, Open, everywhere
+from tests.interop.servers import Server
+from tools import public_api
+from tools.api_page import page
+
+DOCS = Path(__file__).parents[3] / "docs"
+RELEASED = Path(__file__).with_name("released")
+
+
+@pytest.mark.parametrize("commit", ["3a877e5", "ac9d0b2"])  # 98760eb had no Python API
+def test_released_names_and_signatures_still_work(commit: str) -> None:
+    released = public_api.loads((RELEASED / f"{commit}.txt").read_text(encoding="utf-8"))
+    assert "Client.put" in released
+    assert list(public_api.breaks(released, public_api.record())) == []
+
+
+@pytest.mark.parametrize(
+    ("current", "problem"),
+    [
+        ({}, "f was removed"),
+        ({"f": None}, "no longer called"),
+        ({"f": [True, ["a", "positional", None], ["b", "keyword", "1"]]}, "no longer called"),
+        ({"f": [False, ["a", "positional", None]]}, "b was removed"),
+        ({"f": [False, ["a", "keyword", None], ["b", "keyword", "1"]]}, "a has moved"),
+        ({"f": [False, ["a", "positional", None], ["b", "keyword", "2"]]}, "default of b"),
+        ({"f": [False, ["a", "positional", None], ["b", "keyword", "1"], ["c", "keyword", None]]}, "c is new"),
+    ],
+)
+def test_the_check_finds_each_kind_of_break(current: dict[str, Any], problem: str) -> None:
+    (found,) = public_api.breaks({"f": [False, ["a", "positional", None], ["b", "keyword", "1"]]}, current)
+    assert problem in found
+
+
+@everywhere
+def test_none_stands_for_the_default(run, etcd: Server) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(etcd.target) as client:
+            async with client.watch("none", from_revision=None, without=None) as events:
+                await client.put("none", "1", lease=None)
+                assert (await events.next(30)).text == "1"
+            assert (await client.get("none", revision=None)).text == "1"
+            assert [one.text for one in await client.get_prefix("none", revision=None, limit=None)] == ["1"]
+            assert [one.text async for one in client.scan("none", revision=None)] == ["1"]
+            await client.delete("none")
+
+    run(program)
+
+
+@LOOPS
+def test_locks_and_leases_decorate_coroutine_functions_before_a_loop_runs(run, etcd: Server) -> None:
+    client = dualmode.AsyncClient(etcd.target)
+
+    @client.lock("decorated-lock")
+    @client.campaign("decorated-election", "me")
+    @client.lease(77)
+    async def held(extra: int) -> tuple[int, bool]:
+        ttls = [info.ttl_seconds for lease in await client.leases() if (info := await client.lease_info(lease))]
+        return await client.count("decorated-") + extra, 77 in ttls
+
+    async def program() -> None:
+        assert [await held(0), await held(1)] == [(2, True), (3, True)]
+        assert await client.count("decorated-") == 0
+
+    run(program)
+    run(program)
+
+
+def test_a_blocking_lock_never_lets_a_decorated_body_run_unlocked(etcd: Server) -> None:
+    async def coroutine() -> None:
+        await asyncio.sleep(0)
+
+    with dualmode.Client(etcd.target) as client:
+        with pytest.raises(TypeError, match="use AsyncClient"):
+            client.lock("body")(coroutine)
+        with pytest.raises(TypeError, match="use AsyncClient"):
+            client.lock("body")(lambda: coroutine())()
+
+        @client.lock("body")
+        def generator() -> Iterator[int]:
+            yield client.count("body/")
+
+        assert list(generator()) == [1]
+        assert client.count("body/") == 0
+
+
+def test_the_old_names_of_renamed_methods_work(etcd: Server) -> None:
+    with dualmode.Client(etcd.target) as client:
+        leadership = client.campaign("old-names", "a")
+        leadership.take()
+        leadership.change("b")
+        assert leadership.is_ours
+        assert client.transact(then=[dualmode.Get(leadership.key)]).answers[0][0].text == "b"
+        leadership.leave()
+        assert client.leader("old-names") is None
+    users = type(client.users)
+    assert (users.give_role, users.take_role) == (users.grant_role, users.revoke_role)
+    assert users.allow is users.grant_permission
+
+
+def test_the_manual_names_every_public_name() -> None:
+    named = set(re.findall(r"`(\w+)`", (DOCS / "python-api.md").read_text(encoding="utf-8")))
+    assert named >= set(dualmode.__all__)
+
+
+def test_the_api_reference_is_generated_from_the_docstrings() -> None:
+    assert (DOCS / "python-api.md").read_text(encoding="utf-8") == page(), (
+        "python -m tools.api_page > docs/python-api.md"
+    )
+
+
+#: Methods that only the blocking or only the asynchronous class has.
+UNPAIRED = {"close", "aclose", "cluster", "again", "give_up", "start"}
+
+
+@pytest.mark.parametrize("name", [name for name in dualmode.__all__ if f"Async{name}" in dualmode.__all__])
+def test_blocking_and_asynchronous_classes_have_the_same_methods(name: str) -> None:
+    classes = getattr(dualmode, name), getattr(dualmode, f"Async{name}")
+    blocking, asynchronous = ({one for one in dir(kind) if not one.startswith("_")} - UNPAIRED for kind in classes)
+    assert blocking == asynchronous
+    for method in asynchronous:
+        ours, theirs = (getattr(kind, method) for kind in classes)
+        assert ours.__doc__ == theirs.__doc__, method
+        if callable(ours):
+            assert _parameters(ours) == _parameters(theirs), method
+
+
+def _parameters(function: Any) -> list[tuple[str, object]]:
+    return [(one.name, one.default) for one in inspect.signature(function).parameters.values()]
