@@ -1,0 +1,41 @@
+"""Corruption on one of three members with mutual TLS and authentication stops that member and no other."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+
+import grpc
+import pytest
+
+from tests.interop.clusters.cluster import eventually
+from tests.interop.processes import ServerFailedError
+from tests.interop.secure_cluster import secure_cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.interop]
+
+
+def test_a_follower_with_a_flipped_bit_exits_and_the_cluster_continues(tmp_path: Path) -> None:
+    value = Random(1).randbytes(20_000)
+    with secure_cluster(tmp_path, lambda name: []) as cluster:
+        follower = cluster.nodes["follower"]
+        on_follower = cluster.connect(follower).log_in("root", "r")
+        revision = on_follower("etcdserverpb.KV/Put", key=b"large", value=value).header.revision
+        on_follower("etcdserverpb.KV/Put", key=b"large")  # past revisions are read from disk
+        on_follower("etcdserverpb.Maintenance/Defragment")
+        (blob,) = (tmp_path / follower.process.name).glob("member/store/*.blob")
+        content = bytearray(blob.read_bytes())
+        content[len(content) // 2] ^= 1
+        blob.write_bytes(content)
+
+        with pytest.raises(grpc.RpcError):
+            on_follower("etcdserverpb.KV/Range", key=b"large", revision=revision)
+        eventually(lambda: not follower.process.is_alive, "the follower exits")
+        assert follower.process.stop() == 1
+        assert cluster.log_of(follower)[-1]["msg"].startswith(f"data corruption in {blob.parent}")
+        with pytest.raises(ServerFailedError, match="data corruption in"):
+            follower.process.start()
+
+        on_leader = cluster.connect(cluster.nodes["leader"]).log_in("root", "r")
+        on_leader("etcdserverpb.KV/Put", key=b"after")
+        assert on_leader("etcdserverpb.KV/Range", key=b"large", revision=revision).kvs[0].value == value
