@@ -1,7 +1,7 @@
 """Does: `dualmode certs`: makes certificates for development in a directory, and shows what is in one.
 
 What is there is kept, so that a second call adds a user and breaks nobody, but for what its authority has not signed,
-or what lacks a host that is asked for; `--force` makes everything anew.
+or what lacks a host that is invocation for; `--force` makes everything anew.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from dualmode.ctl.certificates import (
     load_pair,
     make_ca,
 )
-from dualmode.ctl.command_line.commands import Asked, Command
-from dualmode.ctl.command_line.flags import Flag, UsageError, number, switch, text
+from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, number, text
 from dualmode.ctl.command_line.help import help_of
 from dualmode.edge.tls.compatibility import find_problems
 
@@ -42,16 +42,16 @@ _COMMON_NAME: Final = re.compile(r"[A-Za-z0-9_@+.-]{1,64}")
 
 def main(arguments: Sequence[str]) -> int:
     """Runs `dualmode certs ...` and gives the exit code."""
-    asked = Asked("dualmode certs", CERTS, arguments)
+    invocation = Invocation("dualmode certs", CERTS, arguments)
     try:
-        asked.find()
-        parsed = asked.flags.parse(asked.rest)
-        if parsed.given.pop("help", False) or asked.command.run is None:
-            print(help_of(asked))
+        invocation.find()
+        parsed = invocation.flags.parse(invocation.rest)
+        if parsed.given.pop("help", False) or invocation.command.run is None:
+            print(help_of(invocation))
         else:
-            asked.command.run(parsed.words, **asked.values(parsed))
+            invocation.command.run(parsed.words, **invocation.values(parsed))
     except UsageError as error:
-        print(f"Error: {error}\nRun '{asked.path} --help' for usage.", file=sys.stderr)
+        print(f"Error: {error}\nRun '{invocation.path} --help' for usage.", file=sys.stderr)
         return 2
     except (OSError, ValueError) as error:
         print(f"Error: {_told(error)}", file=sys.stderr)
@@ -186,7 +186,7 @@ CERTS: Final = Command(
                 text("hosts", "Comma-separated host names and addresses of the server.", _HOSTS),
                 text("client-cn", "User to create a client certificate for. Can be repeated.", "root", is_list=True),
                 number("days", "Validity of the certificates in days.", 365, 1, _MOST_DAYS),
-                switch("force", "Regenerate all files, including the CA."),
+                boolean("force", "Regenerate all files, including the CA."),
             ],
         ),
         Command(

@@ -24,11 +24,11 @@ class Exit(IntEnum):
 class CommandError(DualmodeError):
     """A failure that ends the command with `Error: ...` on standard error and the exit code `code`."""
 
-    def __init__(self, message: str, code: int = Exit.ERROR, *, is_of_usage: bool = False) -> None:
+    def __init__(self, message: str, code: int = Exit.ERROR, *, is_usage_error: bool = False) -> None:
         super().__init__(message)
         self.code = code
         #: Whether the failure was caused by the command's arguments.
-        self.is_of_usage = is_of_usage or code in (Exit.INVALID_INPUT, Exit.BAD_FEATURE, Exit.BAD_ARGUMENTS)
+        self.is_usage_error = is_usage_error or code in (Exit.INVALID_INPUT, Exit.BAD_FEATURE, Exit.BAD_ARGUMENTS)
 
 
 def bad_arguments(message: str) -> CommandError:
@@ -42,18 +42,18 @@ def check_count(words: Sequence[str], count: int, message: str) -> None:
         raise bad_arguments(message)
 
 
-def ending_of(error: DualmodeError) -> CommandError:
+def as_command_error(error: DualmodeError) -> CommandError:
     """Convert any error into a CommandError with etcdctl's message and exit code."""
     if isinstance(error, CommandError):
         return error
     if isinstance(error, RpcError):
-        return CommandError(error.message, Exit.BAD_CONNECTION if is_unknown_caller(error) else Exit.ERROR)
+        return CommandError(error.message, Exit.BAD_CONNECTION if is_login_failure(error) else Exit.ERROR)
     if isinstance(error, StartError):
         return CommandError(str(error), Exit.BAD_ARGUMENTS)
     return CommandError(str(error))
 
 
-def is_unknown_caller(error: RpcError) -> bool:
+def is_login_failure(error: RpcError) -> bool:
     """Return whether `error` is a failed login, which etcdctl reports as a connection failure."""
     return error.message in (AUTH_FAILED.message, NO_PASSWORD_USER.message)
 

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from dualmode.config.wrapping import unwrap
-from dualmode.ctl.command_line.flags import Flag, UsageError, duration, number, switch, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, number, text
 from dualmode.ctl.faults import CommandError, Exit
 
 FORMS: Final = ("fields", "json", "protobuf", "simple", "table")
@@ -102,7 +102,7 @@ _MORE: Final[dict[str, dict[str, Any]]] = {
 def _flag(variable: str, help_text: str) -> Flag:
     name, default = variable.replace("_", "-"), getattr(GlobalOptions, variable)
     if isinstance(default, bool):
-        flag = switch(name, help_text, default=default)
+        flag = boolean(name, help_text, default=default)
     elif isinstance(default, str):
         flag = text(name, help_text, default, **_MORE.get(variable, {}))
     else:

@@ -8,7 +8,7 @@ from typing import Any
 
 from dualmode.ctl.call import Call
 from dualmode.ctl.faults import CommandError
-from dualmode.ctl.termination import cleared_away
+from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import StartError
 
 
@@ -20,7 +20,7 @@ def offline(function: Callable[..., None]) -> Callable[..., None]:
     """
 
     @functools.wraps(function)
-    @cleared_away()
+    @clean_up_on_signal()
     def run(call: Call, *words: Any, **flags: Any) -> None:
         try:
             function(call.load_data_dirs(), *words, **flags)

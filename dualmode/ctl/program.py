@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from dualmode.ctl.call import Call
-from dualmode.ctl.command_line.commands import Asked, Command
+from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.faults import Exit, ending_of
+from dualmode.ctl.faults import Exit, as_command_error
 from dualmode.ctl.global_flags import options_of
 from dualmode.errors import DualmodeError
 
@@ -33,16 +33,16 @@ def main(
     arguments: Sequence[str], load_data_dirs: LoadDataDirs, program_name: str, usage_code: int | None = None
 ) -> int:
     """Run one command and return etcdctl's exit code for it. `usage_code`, if given, replaces that of usage errors."""
-    asked = Asked(program_name, commands_of(program_name), arguments)
+    invocation = Invocation(program_name, commands_of(program_name), arguments)
     try:
-        return _run(asked, program_name, load_data_dirs)
+        return _run(invocation, program_name, load_data_dirs)
     except UsageError as error:
-        _print_error(f"Error: {error}\nRun '{asked.path} --help' for usage.")
+        _print_error(f"Error: {error}\nRun '{invocation.path} --help' for usage.")
         return usage_code or Exit.ERROR
     except DualmodeError as error:
-        failure = ending_of(error)
+        failure = as_command_error(error)
         _print_error(f"Error: {failure}")
-        return usage_code if usage_code and failure.is_of_usage else failure.code
+        return usage_code if usage_code and failure.is_usage_error else failure.code
     except UnicodeEncodeError as error:
         _print_error(f"Error: {error.object!r} is not valid UTF-8; only keys and values may contain arbitrary bytes")
         return Exit.BAD_ARGUMENTS
@@ -53,16 +53,16 @@ def main(
         return Exit.IO
 
 
-def _run(asked: Asked, program: str, load_data_dirs: LoadDataDirs) -> int:
-    root = asked.command
-    asked.find()
-    command, parsed = asked.command, asked.flags.parse(asked.rest)
-    if parsed.given.pop("help", False) or asked.is_for_help or command.run is None:
+def _run(invocation: Invocation, program: str, load_data_dirs: LoadDataDirs) -> int:
+    root = invocation.command
+    invocation.find()
+    command, parsed = invocation.command, invocation.flags.parse(invocation.rest)
+    if parsed.given.pop("help", False) or invocation.is_for_help or command.run is None:
         from dualmode.ctl.command_line.help import help_of
 
-        print(help_of(asked))
+        print(help_of(invocation))
         return Exit.OK
-    flags = asked.values(parsed)
+    flags = invocation.values(parsed)
     options = options_of(parsed.given, {} if program == "etcdutl" else os.environ)
     call = Call(program, root, options, parsed.before_dash, load_data_dirs)
     return command.run(call, tuple(parsed.words), **flags) or Exit.OK

@@ -21,7 +21,7 @@ def lines() -> Iterator[str]:
         yield line.decode("utf-8", "surrogateescape")
 
 
-def lines_apart() -> Iterator[str]:
+def unbuffered_lines() -> Iterator[str]:
     """Yield lines like `lines`, but bypass Python's buffer, for use in a background thread.
 
     The interpreter cannot exit while a thread is blocked on the buffer. Nothing else may read standard input.

@@ -23,7 +23,7 @@ class _Termination:
 
 
 @contextmanager
-def cleared_away() -> Iterator[None]:
+def clean_up_on_signal() -> Iterator[None]:
     """Turn SIGTERM and SIGHUP into an exception inside the block, and re-raise the signal afterwards.
 
     This lets a command remove decrypted files or a partial data directory. A signal that is ignored, as under `nohup`,

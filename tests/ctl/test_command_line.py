@@ -4,22 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.ctl.command_line.commands import Asked, Command
-from dualmode.ctl.command_line.flags import Flags, UsageError, duration, number, switch, text
+from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.flags import Flags, UsageError, boolean, duration, number, text
 from dualmode.ctl.command_line.numbers import parse_int, parse_uint
 from dualmode.ctl.command_line.words import split
 
-GET = Command("get", help="", flags=[switch("prefix", ""), number("limit", ""), text("order", "")])
+GET = Command("get", help="", flags=[boolean("prefix", ""), number("limit", ""), text("order", "")])
 ROOT = Command(
     "root",
     help="",
-    shared_flags=[text("write-out", "", "simple", short="w"), switch("hex", ""), duration("wait", "")],
+    shared_flags=[text("write-out", "", "simple", short="w"), boolean("hex", ""), duration("wait", "")],
     commands=[GET, Command("lease", help="", commands=[Command("grant", help="")])],
 )
 
 
 def read(line: str) -> tuple[str, list[str], dict[str, object]]:
-    asked = Asked("root", ROOT, line.split())
+    asked = Invocation("root", ROOT, line.split())
     asked.find()
     parsed = asked.flags.parse(asked.rest)
     return asked.path, parsed.words, parsed.given

@@ -9,13 +9,13 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.output import accounts, leases, members
 from dualmode.ctl.output.endpoints import hashes, statuses
-from dualmode.ctl.output.go_strings import in_words
+from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.snapshots import summary
 from dualmode.storage.bbolt.summary import Summary
 
 
 def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
-    lines = summary(Summary(0x1F, 12_345_678_901, 1, 0), with_later=False).written("table").decode().splitlines()
+    lines = summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False).written("table").decode().splitlines()
     assert lines[1] == "| HASH |  REVISION   | TOTAL KEYS | TOTAL SIZE |"
     assert lines[3] == "|   1f | 12345678901 |          1 |        0 B |"
 
@@ -29,7 +29,7 @@ def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
     ],
 )  # fmt: skip
 def test_sizes_in_words(size: int, words: str) -> None:
-    assert in_words(size) == words
+    assert format_size(size) == words
 
 
 @pytest.mark.parametrize(
@@ -66,10 +66,10 @@ STATUS = pb.StatusResponse(
 
 def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
     answers = [("http://a:1", STATUS)]
-    assert statuses(answers, with_later=False).written("simple").decode() == (
+    assert statuses(answers, with_new_columns=False).written("simple").decode() == (
         "http://a:1, ab, 3.6.1, 40 kB, true, false, 2, 7, 6, one, two\n"
     )
-    later = statuses(answers, with_later=True)
+    later = statuses(answers, with_new_columns=True)
     assert later.written("simple").decode() == (
         "http://a:1, ab, 3.6.1, 3.6.0, 40 kB, 10 kB, 75%, 2.0 GB, true, false, 2, 7, 6, one, two, 3.5.0, true\n"
     )
@@ -85,8 +85,8 @@ def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
 
 def test_a_hash_says_of_which_revision_it_is() -> None:
     answers = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
-    assert hashes(answers, with_later=False).written("simple") == b"a:1, 5\n"
-    assert hashes(answers, with_later=True).written("simple") == b"a:1, 5, 9\n"
+    assert hashes(answers, with_new_columns=False).written("simple") == b"a:1, 5\n"
+    assert hashes(answers, with_new_columns=True).written("simple") == b"a:1, 5, 9\n"
 
 
 def test_ids_in_hexadecimal_digits() -> None:

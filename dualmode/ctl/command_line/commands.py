@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from dualmode.ctl.command_line.flags import Flag, Flags, Parsed, UsageError, switch
+from dualmode.ctl.command_line.flags import Flag, Flags, Parsed, UsageError, boolean
 
-HELP: Final = switch("help", "Print help and exit.", "h")
+HELP: Final = boolean("help", "Print help and exit.", "h")
 
 
 class Command:
@@ -53,7 +53,7 @@ class Command:
         return self.commands[begun[0]] if len(begun) == 1 else None
 
 
-class Asked:
+class Invocation:
     """The command that a command line selects, and the flags that it accepts. Call `find` to resolve it."""
 
     def __init__(self, program: str, root: Command, line: Sequence[str]) -> None:

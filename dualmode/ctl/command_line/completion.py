@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from dualmode.ctl.command_line.commands import Asked, Command
+from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
 
 #: The candidate that asks the shell to complete file names itself.
@@ -53,29 +53,31 @@ def _rejoined(words: Sequence[str]) -> list[str]:
 
 def candidates(root: Command, words: Sequence[str], under_cursor: str) -> Iterator[tuple[str, str]]:
     """Yield each completion of `under_cursor` with its description, or FILES for file names."""
-    asked = Asked("", root, words)
+    invocation = Invocation("", root, words)
     try:
-        asked.find()
+        invocation.find()
     except UsageError:
         return
     name, equals, value = under_cursor.partition("=")
     before = words[-1] if words else ""
     if under_cursor.startswith("-") and equals:
-        yield from _values(asked, name, value, f"{name}=")
-    elif before.startswith("-") and before != "--" and asked.flags.takes_next_word(before):
-        yield from _values(asked, before, under_cursor)
+        yield from _values(invocation, name, value, f"{name}=")
+    elif before.startswith("-") and before != "--" and invocation.flags.takes_next_word(before):
+        yield from _values(invocation, before, under_cursor)
     elif under_cursor.startswith("-"):
-        flags = ((f"--{flag.name}", flag.help) for flag in asked.flags.all if not flag.is_hidden)
+        flags = ((f"--{flag.name}", flag.help) for flag in invocation.flags.all if not flag.is_hidden)
         yield from _beginning(flags, under_cursor)
-    elif asked.command.commands:
-        inner = ((name, it.help.partition("\n")[0]) for name, it in asked.command.commands.items() if not it.is_hidden)
+    elif invocation.command.commands:
+        inner = (
+            (name, it.help.partition("\n")[0]) for name, it in invocation.command.commands.items() if not it.is_hidden
+        )
         yield from _beginning(inner, under_cursor)
     else:
         yield FILES, ""
 
 
-def _values(asked: Asked, name: str, value: str, prefix: str = "") -> Iterator[tuple[str, str]]:
-    flag = asked.flags.find(name)
+def _values(invocation: Invocation, name: str, value: str, prefix: str = "") -> Iterator[tuple[str, str]]:
+    flag = invocation.flags.find(name)
     if flag is None or not flag.choices:
         yield FILES, ""
     else:

@@ -77,7 +77,7 @@ class Flag:
             raise UsageError(f'invalid argument {given} for "{self.label}" flag: {error}') from None
 
 
-def switch(name: str, help: str, short: str = "", *, default: bool = False) -> Flag:  # noqa: A002
+def boolean(name: str, help: str, short: str = "", *, default: bool = False) -> Flag:  # noqa: A002
     """Define a boolean flag, written `--prefix` or `--prefix=false`."""
     return Flag(name, _truth, default, help, short, alone=True)
 

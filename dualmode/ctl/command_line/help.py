@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from dualmode.config.durations import SECOND, format_duration
-from dualmode.ctl.command_line.commands import HELP, Asked
+from dualmode.ctl.command_line.commands import HELP, Invocation
 from dualmode.ctl.command_line.flags import Flag
 
 _COLUMNS: Final = 110
@@ -15,15 +15,15 @@ _COLUMNS: Final = 110
 _NAME_COLUMNS: Final = 34
 
 
-def help_of(asked: Asked) -> str:
+def help_of(invocation: Invocation) -> str:
     """Return the help of the selected command: usage, description, subcommands, and flags with their defaults."""
-    command = asked.command
+    command = invocation.command
     arguments = "COMMAND" if command.commands else command.usage
-    lines = [f"Usage: {asked.path} [FLAGS] {arguments}".rstrip(), "", *_paragraphs(command.help)]
+    lines = [f"Usage: {invocation.path} [FLAGS] {arguments}".rstrip(), "", *_paragraphs(command.help)]
     within = [(name, inner.help) for name, inner in sorted(command.commands.items()) if not inner.is_hidden]
     lines += _table("Commands", [(name, description.partition("\n")[0]) for name, description in within])
-    lines += _table("Flags", _flag_rows((*asked.own_flags, HELP)))
-    lines += _table("Global flags", _flag_rows(asked.global_flags))
+    lines += _table("Flags", _flag_rows((*invocation.own_flags, HELP)))
+    lines += _table("Global flags", _flag_rows(invocation.global_flags))
     return "\n".join(lines)
 
 

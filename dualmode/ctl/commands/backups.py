@@ -26,16 +26,16 @@ from dualmode.ctl.backups.verification import (
 )
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, UsageError, duration, path, switch, text
+from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, path, text
 from dualmode.ctl.commands.data_dirs import copy_command
 from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments
-from dualmode.ctl.output.go_strings import in_words
+from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.table import table
 from dualmode.ctl.progress import tell
 from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save
-from dualmode.ctl.termination import cleared_away
+from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import DualmodeError, StorageError
 
 #: The delay before a failed backup is retried, unless the next one is due sooner.
@@ -51,7 +51,7 @@ def _directory(words: Sequence[str]) -> Path:
     return Path(words[0])
 
 
-@cleared_away()
+@clean_up_on_signal()
 def _take(call: Call, words: tuple[str, ...], to_command: str, every: float, keep: KeepRule, encrypt_for: str) -> None:
     directory = _directory(words) if words else None
     if directory is None and not to_command:
@@ -125,7 +125,7 @@ def _report(taken: Taken, directory: Path | None) -> CommandError | None:
 
 def _print_taken(taken: Taken, directory: Path | None) -> None:
     took = format_duration(round(taken.took_seconds * 100) * SECOND // 100)
-    print(f"{taken.name}: revision {taken.revision}, {in_words(taken.size_bytes)}, verified, in {took}", flush=True)
+    print(f"{taken.name}: revision {taken.revision}, {format_size(taken.size_bytes)}, verified, in {took}", flush=True)
 
 
 def _write_metrics(taken: Taken, directory: Path | None) -> None:
@@ -141,7 +141,7 @@ def _list(call: Call, words: tuple[str, ...]) -> None:
     if not backups:
         print(f"{directory} has no backups.")
         return
-    rows = [[it.path.name, str(it.revision), in_words(it.size_bytes), _age(it)] for it in backups]
+    rows = [[it.path.name, str(it.revision), format_size(it.size_bytes), _age(it)] for it in backups]
     print(table(("NAME", "REVISION", "SIZE", "AGE"), rows))
 
 
@@ -149,7 +149,7 @@ def _age(backup: Backup) -> str:
     return format_duration(max(0, int(time.time() - backup.taken_at)) * SECOND)
 
 
-@cleared_away()
+@clean_up_on_signal()
 def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, identity: Path | None) -> None:
     directory = _directory(words)
     backups = listed(directory) if directory.is_dir() else []
@@ -171,7 +171,7 @@ def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, i
     print(f"{backups[0].path.name} is {_age(backups[0])} old")
 
 
-@cleared_away()
+@clean_up_on_signal()
 def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags: Any) -> None:
     if len(words) != 1:
         raise UsageError("backup restore takes one argument: a backup directory or a backup file")
@@ -266,7 +266,7 @@ BACKUP: Final = Command(
             help="Fail if the newest backup in DIRECTORY is missing, too old or truncated. Intended for monitoring.",
             flags=[
                 duration("max-age", "Maximum age of the newest backup.", 26 * 3600.0),
-                switch("read-all", "Read the newest backup completely and verify its hash."),
+                boolean("read-all", "Read the newest backup completely and verify its hash."),
                 path("identity", "File with the age secret key, needed by --read-all for an encrypted backup."),
             ],
         ),

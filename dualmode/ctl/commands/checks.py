@@ -16,7 +16,7 @@ import trio
 from dualmode.api.key_range import prefix_end
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, switch, text
+from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.maintenance import defragment
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
@@ -183,8 +183,8 @@ def _flags(loads: dict[str, Load], prefix: str) -> list[Flag]:
     return [
         text("load", "Size of the workload.", "s", choices=tuple(loads)),
         text("prefix", "Prefix for the test keys, which are deleted afterwards.", prefix),
-        switch("auto-compact", "Compact the key history after the test."),
-        switch("auto-defrag", "Defragment the endpoints after the test."),
+        boolean("auto-compact", "Compact the key history after the test."),
+        boolean("auto-defrag", "Defragment the endpoints after the test."),
     ]
 
 

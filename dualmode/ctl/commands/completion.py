@@ -7,7 +7,7 @@ from typing import Final
 
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import switch
+from dualmode.ctl.command_line.flags import boolean
 
 _BASH: Final = """\
 _NAME_complete() {
@@ -66,7 +66,7 @@ COMPLETION: Final = Command(
             shell,
             partial(_print, script),
             help=f"Print the completion script for {shell}. Load it with: {how.format('dualmode ctl')}",
-            flags=[switch("no-descriptions", "Ignored; accepted for compatibility with etcdctl.")],
+            flags=[boolean("no-descriptions", "Ignored; accepted for compatibility with etcdctl.")],
         )
         for shell, (script, how) in _SHELLS.items()
     ],

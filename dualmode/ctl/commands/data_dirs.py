@@ -8,11 +8,11 @@ from typing import Final
 
 from dualmode import datadir
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import path, switch, text
+from dualmode.ctl.command_line.flags import boolean, path, text
 from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.faults import CommandError, bad_arguments
 from dualmode.ctl.offline_commands import offline
-from dualmode.ctl.output.go_strings import in_words, quoted
+from dualmode.ctl.output.go_strings import format_size, quoted
 from dualmode.ctl.progress import Progress, tell
 
 _OLDEST_TARGET: Final = (3, 5)
@@ -22,7 +22,7 @@ _OLDEST_TARGET: Final = (3, 5)
 def defragment_data_dir(data_dirs: DataDirs, data_dir: Path) -> None:
     """Defragment a data directory. The result goes to standard error, because etcdutl prints nothing."""
     before_bytes, after_bytes = data_dirs.defragment(data_dir)
-    tell(f"defragmented {data_dir}: {in_words(before_bytes)} before, {in_words(after_bytes)} now")
+    tell(f"defragmented {data_dir}: {format_size(before_bytes)} before, {format_size(after_bytes)} now")
 
 
 @offline
@@ -54,7 +54,7 @@ def copy_command(name: str) -> Command:
             path("backup-dir", "Data dir to create.", is_required=True),
             path("wal-dir", "The member's WAL directory, if it is not in the data dir."),
             path("backup-wal-dir", "WAL directory to create, if it should not be in the new data dir."),
-            switch("with-v3", "Accepted for compatibility with etcdutl; must be true.", default=True),
+            boolean("with-v3", "Accepted for compatibility with etcdutl; must be true.", default=True),
         ],
         help="Copy the data dir of a stopped member. The copy starts as a new single-member cluster.",
     )
@@ -92,7 +92,7 @@ MIGRATE: Final = Command(
     flags=[
         path("data-dir", "Data dir of the stopped member.", is_required=True),
         text("target-version", "The etcd version to migrate to, such as 3.5.", is_required=True),
-        switch("force", "Accepted for compatibility with etcdutl; has no effect."),
+        boolean("force", "Accepted for compatibility with etcdutl; has no effect."),
     ],
     help="Accepted for compatibility with etcdutl. A dualmode data dir never needs migrating and is left unchanged.",
 )

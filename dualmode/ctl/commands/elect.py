@@ -10,7 +10,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import switch
+from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS, held, until_signal
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
@@ -74,5 +74,5 @@ ELECT: Final = Command(
     elect,
     "NAME [PROPOSAL]",
     help="Campaign in the election NAME with the value PROPOSAL, and remain leader until interrupted.",
-    flags=[switch("listen", "Observe the election's leader instead of campaigning.", "l")],
+    flags=[boolean("listen", "Observe the election's leader instead of campaigning.", "l")],
 )

@@ -11,9 +11,9 @@ from dualmode.client.core.link import finish
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, number, switch
+from dualmode.ctl.command_line.flags import Flag, boolean, number
 from dualmode.ctl.commands.alarms import raised_alarms
-from dualmode.ctl.faults import CommandError, Exit, ending_of
+from dualmode.ctl.faults import CommandError, Exit, as_command_error
 from dualmode.ctl.output import endpoints as output
 from dualmode.ctl.output.alarms import ALARMS
 from dualmode.ctl.output.endpoints import Health
@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 def whole_cluster() -> Flag:
     """Define the `--cluster` flag of commands that address each member."""
-    return switch("cluster", "Use the endpoints of all cluster members instead of --endpoints.")
+    return boolean("cluster", "Use the endpoints of all cluster members instead of --endpoints.")
 
 
 async def endpoints_of(session: Session, cluster: bool) -> list[str]:
@@ -46,7 +46,7 @@ async def _query_each(
             async with session.client(endpoint) as etcd:
                 responses.append((endpoint, await ask(etcd)))
         except CallError as error:
-            code = ending_of(error).code
+            code = as_command_error(error).code
             session.warn(f"Failed to get the {what} of endpoint {endpoint} ({error.message})")
     return responses, code
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import number, switch, text
+from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands import light_ranges
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments
@@ -78,8 +78,8 @@ GET: Final = Command(
     "KEY [RANGE_END]",
     help="Print a key, the keys from KEY up to but excluding RANGE_END, or all keys with a prefix.",
     flags=[
-        switch("prefix", "Select all keys that start with KEY."),
-        switch("from-key", "Select all keys that are greater than or equal to KEY."),
+        boolean("prefix", "Select all keys that start with KEY."),
+        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
         number("limit", "Maximum number of keys to return (default 0, no limit)."),
         number("rev", "Revision to read at (default 0, the current one)."),
         text("order", "Sort order: ASCEND or DESCEND."),
@@ -89,9 +89,9 @@ GET: Final = Command(
         number("max-mod-rev", "Return only keys last modified at or before this revision."),
         number("min-create-rev", "Return only keys created at or after this revision."),
         number("max-create-rev", "Return only keys created at or before this revision."),
-        switch("keys-only", "Return the keys without their values."),
-        switch("count-only", "Return only the number of keys. Requires -w fields."),
-        switch("print-value-only", "Print the values without their keys. Requires -w simple."),
-        switch("stream", "Ignored: ordinary reads support large responses.").hidden(),
+        boolean("keys-only", "Return the keys without their values."),
+        boolean("count-only", "Return only the number of keys. Requires -w fields."),
+        boolean("print-value-only", "Print the values without their keys. Requires -w simple."),
+        boolean("stream", "Ignored: ordinary reads support large responses.").hidden(),
     ],
 )

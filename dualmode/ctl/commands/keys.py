@@ -12,7 +12,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.core.cluster import Cluster
 from dualmode.ctl import standard_input
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import switch, text
+from dualmode.ctl.command_line.flags import boolean, text
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
 from dualmode.ctl.faults import bad_arguments
@@ -72,9 +72,9 @@ PUT: Final = Command(
     "put -- before it.",
     flags=[
         text("lease", "Hexadecimal ID of the lease to attach the key to; 0 means none.", "0"),
-        switch("prev-kv", "Print the previous keys and values."),
-        switch("ignore-value", "Keep the key's current value."),
-        switch("ignore-lease", "Keep the key's current lease."),
+        boolean("prev-kv", "Print the previous keys and values."),
+        boolean("ignore-value", "Keep the key's current value."),
+        boolean("ignore-lease", "Keep the key's current lease."),
     ],
 )
 
@@ -104,9 +104,9 @@ DELETE: Final = Command(
     "KEY [RANGE_END]",
     help="Delete a key, the keys from KEY up to but excluding RANGE_END, or a prefix, and print their number.",
     flags=[
-        switch("prefix", "Select all keys that start with KEY."),
-        switch("from-key", "Select all keys that are greater than or equal to KEY."),
-        switch("prev-kv", "Print the previous keys and values."),
-        switch("range", "Ignored: RANGE_END needs no confirmation. Accepted for compatibility with etcdctl."),
+        boolean("prefix", "Select all keys that start with KEY."),
+        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
+        boolean("prev-kv", "Print the previous keys and values."),
+        boolean("range", "Ignored: RANGE_END needs no confirmation. Accepted for compatibility with etcdctl."),
     ],
 )

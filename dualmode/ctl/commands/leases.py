@@ -11,7 +11,7 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.renewals import renewal
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import switch
+from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.keys import lease_id
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count
@@ -118,7 +118,7 @@ LEASE: Final = Command(
             time_to_live,
             "ID",
             help="Print a lease's remaining TTL.",
-            flags=[switch("keys", "Also print the keys attached to the lease.")],
+            flags=[boolean("keys", "Also print the keys attached to the lease.")],
         ),
         Command("list", list_all, help="List all leases."),
         Command(
@@ -126,7 +126,7 @@ LEASE: Final = Command(
             keep_alive,
             "ID",
             help="Keep renewing a lease until interrupted.",
-            flags=[switch("once", "Renew the lease once and exit.")],
+            flags=[boolean("once", "Renew the lease once and exit.")],
         ),
     ],
 )

@@ -9,10 +9,10 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.status import CallError
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import path, switch
+from dualmode.ctl.command_line.flags import boolean, path
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.endpoints import endpoints_of, whole_cluster
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count, ending_of
+from dualmode.ctl.faults import CommandError, Exit, as_command_error, bad_arguments, check_count
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.session import Session, command
 
@@ -35,7 +35,7 @@ COMPACTION: Final = Command(
     compact,
     "REVISION",
     help="Discard the key history before REVISION.",
-    flags=[switch("physical", "Wait until the old revisions have been removed from the store.")],
+    flags=[boolean("physical", "Wait until the old revisions have been removed from the store.")],
 )
 
 
@@ -55,7 +55,7 @@ async def _defragment_running(session: Session, cluster: bool) -> int:
             await defragment(session, endpoint)
             session.write(line(f"Finished defragmenting etcd member[{endpoint}]")())
         except CallError as error:
-            code = ending_of(error).code
+            code = as_command_error(error).code
             session.warn(f"Failed to defragment etcd member[{endpoint}] ({error.message})")
     return code
 

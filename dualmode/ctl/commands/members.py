@@ -6,7 +6,7 @@ from typing import Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, switch, text
+from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.command_line.numbers import parse_uint
 from dualmode.ctl.faults import CommandError, bad_arguments, check_count
 from dualmode.ctl.output import members as output
@@ -121,7 +121,7 @@ MEMBER: Final = Command(
             "add",
             add,
             "NAME",
-            flags=[_urls(), switch("learner", "Add the member as a non-voting learner.")],
+            flags=[_urls(), boolean("learner", "Add the member as a non-voting learner.")],
             help="Add a member and print the settings to start it with.",
         ),
         Command("remove", remove, "ID", help="Remove a member from the cluster."),

@@ -14,7 +14,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import number, switch, text
+from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
@@ -146,7 +146,7 @@ MAKE_MIRROR: Final = Command(
     flags=[
         text("prefix", "Mirror only keys with this prefix."),
         text("dest-prefix", "Prefix that replaces --prefix at the destination."),
-        switch("no-dest-prefix", "Remove --prefix from the keys at the destination."),
+        boolean("no-dest-prefix", "Remove --prefix from the keys at the destination."),
         number("rev", "Skip the initial copy and mirror changes from this revision on."),
         number(
             "max-txn-ops", "Maximum number of operations per transaction at the destination.", _MAX_OPERATIONS, lowest=1
@@ -154,7 +154,7 @@ MAKE_MIRROR: Final = Command(
         text("dest-cert", "Path to the client certificate for the destination."),
         text("dest-key", "Path to the private key for --dest-cert."),
         text("dest-cacert", "Path to the CA bundle that verifies the destination."),
-        switch(
+        boolean(
             "dest-insecure-transport", "Use plain HTTP for a destination without a scheme or TLS files.", default=True
         ),
         text("dest-user", "User for the destination, as NAME or NAME:PASSWORD."),

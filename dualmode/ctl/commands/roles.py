@@ -6,7 +6,7 @@ from typing import Final
 
 from dualmode.api import authpb
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, switch
+from dualmode.ctl.command_line.flags import Flag, boolean
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.faults import bad_arguments, check_count
@@ -87,8 +87,8 @@ def _revoked(role: str, key: bytes, range_end: bytes) -> str:
 
 def _range_flags() -> list[Flag]:
     return [
-        switch("prefix", "Select all keys that start with KEY."),
-        switch("from-key", "Select all keys that are greater than or equal to KEY."),
+        boolean("prefix", "Select all keys that start with KEY."),
+        boolean("from-key", "Select all keys that are greater than or equal to KEY."),
     ]
 
 

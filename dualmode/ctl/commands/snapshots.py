@@ -13,7 +13,7 @@ from typing import Any, Final
 from dualmode.config.urls import parse_initial_cluster, parse_urls
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import UsageError, number, path, switch, text
+from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
 from dualmode.ctl.data_dirs import DataDirs
 from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.offline_commands import offline
@@ -42,7 +42,7 @@ def _save(call: Call, words: tuple[str, ...]) -> None:
     endpoints = Session(call.options).endpoints
     if len(endpoints) != 1:
         told = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
-        raise CommandError(told, Exit.INTERRUPTED, is_of_usage=True)
+        raise CommandError(told, Exit.INTERRUPTED, is_usage_error=True)
     try:
         size = save(call.options, Path(words[0]), endpoints[0])
     except StorageError as error:
@@ -175,7 +175,7 @@ def restore_command(needs_data_dir: bool = False) -> Command:
             text(
                 "initial-advertise-peer-urls", "Peer URLs at which the other members reach the restored member.", urls
             ),
-            switch("skip-hash-check", "Do not verify the SHA-256. Required for a file copied from an etcd data dir."),
+            boolean("skip-hash-check", "Do not verify the SHA-256. Required for a file copied from an etcd data dir."),
             number(
                 "bump-revision",
                 "Increase the latest revision by this amount. Requires --mark-compacted.",
@@ -183,7 +183,7 @@ def restore_command(needs_data_dir: bool = False) -> Command:
                 0,
                 _HIGHEST_BUMP,
             ),
-            switch("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
+            boolean("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
             number("initial-memory-map-size", "Accepted for compatibility with etcdutl; has no effect."),
         ],
         help="Create the data dir of a new cluster's member from FILE. Run this once for each member.",

@@ -15,7 +15,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.faults import Exit, server_reason
-from dualmode.ctl.output.go_strings import in_words
+from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.screen import Screen
 
 _COLUMNS: Final = ("ENDPOINT", "NAME", "ROLE", "VERSION", "DB SIZE", "IN USE", "REVISION", "CHANGES/S", "BEHIND")
@@ -51,7 +51,7 @@ def rows(responses: dict[str, pb.StatusResponse | str], seen: Seen, now: float) 
         before, revision = seen.revisions.get(endpoint, (now, status.header.revision))
         rate = (status.header.revision - revision) / (now - before) if now > before else 0.0
         seen.revisions[endpoint] = (now, status.header.revision)
-        sizes = (in_words(status.dbSize), in_words(status.dbSizeInUse))
+        sizes = (format_size(status.dbSize), format_size(status.dbSizeInUse))
         counts = (str(status.header.revision), f"{rate:.0f}", str(newest - status.raftAppliedIndex))
         name = seen.names.get(member, f"{member:x}")
         made.append((endpoint, name, role, status.version, *sizes, *counts, ", ".join(status.errors)))

@@ -8,8 +8,8 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.ctl import standard_input
-from dualmode.ctl.command_line.commands import Asked, Command
-from dualmode.ctl.command_line.flags import UsageError, switch
+from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.flags import UsageError, boolean
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.command_line.words import go_string, split
 from dualmode.ctl.commands import get, keys
@@ -65,22 +65,22 @@ def comparison(text: str) -> pb.Compare:
 def operation(text: str) -> pb.RequestOp:
     """Parse one `get`, `put` or `del` line, which has that command's syntax. Raises CommandError if it is invalid."""
     try:
-        asked = Asked("txn", _OPERATIONS, split(text))
+        invocation = Invocation("txn", _OPERATIONS, split(text))
         try:
-            asked.find()
+            invocation.find()
         except UsageError:
             raise _refused("invalid txn request", text) from None
-        parsed = asked.flags.parse(asked.rest)
-        flags = asked.values(parsed)
+        parsed = invocation.flags.parse(invocation.rest)
+        flags = invocation.values(parsed)
     except (ValueError, UsageError) as error:
         raise _refused("invalid txn request", text, error) from None
     if parsed.given.get("help"):
         raise _refused("invalid txn request", text, "see `txn --help`")
-    if asked.command is get.GET:
+    if invocation.command is get.GET:
         return pb.RequestOp(request_range=pb.RangeRequest(**get.range_fields(parsed.words, **flags)))
-    if asked.command is keys.PUT:
+    if invocation.command is keys.PUT:
         return pb.RequestOp(request_put=keys.put_request(parsed.words, **flags))
-    if asked.command is keys.DELETE:
+    if invocation.command is keys.DELETE:
         return pb.RequestOp(request_delete_range=keys.delete_request(parsed.words, **flags))
     raise _refused("invalid txn request", text)
 
@@ -127,5 +127,5 @@ The input has three sections, each ending with an empty line:
   put key value          operations to run if all comparisons succeed (get, put, del)
   get key                operations to run otherwise
 Double-quoted values may contain escapes such as \\n. Unquoted values are taken literally.""",
-    flags=[switch("interactive", "Prompt for each section.", "i")],
+    flags=[boolean("interactive", "Prompt for each section.", "i")],
 )

@@ -7,7 +7,7 @@ from typing import Final
 from dualmode.api import authpb
 from dualmode.ctl import passwords
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.command_line.flags import Flag, switch, text
+from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.faults import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
@@ -95,7 +95,7 @@ async def revoke_role(session: Session, words: tuple[str, ...]) -> None:
 
 
 def _interactive() -> Flag:
-    return switch("interactive", "Prompt for the password. If false, read it from standard input.", default=True)
+    return boolean("interactive", "Prompt for the password. If false, read it from standard input.", default=True)
 
 
 USER: Final = Command(
@@ -109,7 +109,7 @@ USER: Final = Command(
             flags=[
                 _interactive(),
                 text("new-user-password", "Password of the new user."),
-                switch("no-password", "Create a user that can authenticate only by certificate."),
+                boolean("no-password", "Create a user that can authenticate only by certificate."),
             ],
             help="Create a user.",
         ),
@@ -118,7 +118,7 @@ USER: Final = Command(
             "get",
             get_user,
             "NAME",
-            flags=[switch("detail", "Also print the permissions of the user's roles.")],
+            flags=[boolean("detail", "Also print the permissions of the user's roles.")],
             help="Print a user's roles.",
         ),
         Command("list", list_users, help="List all users."),

@@ -16,12 +16,12 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.core.watching import Responses
 from dualmode.client.status import CallError, CompactedError
 from dualmode.ctl import standard_input
-from dualmode.ctl.command_line.commands import Asked, Command
-from dualmode.ctl.command_line.flags import UsageError, number, switch
+from dualmode.ctl.command_line.commands import Command, Invocation
+from dualmode.ctl.command_line.flags import UsageError, boolean, number
 from dualmode.ctl.command_line.words import split
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments, is_unknown_caller
+from dualmode.ctl.faults import CommandError, Exit, bad_arguments, is_login_failure
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.errors import Code
@@ -93,7 +93,7 @@ async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -
             elif wanted.wants_report():
                 session.write(f"progress notify: {response.header.revision}\n".encode())
     except CallError as error:
-        if is_unknown_caller(error):
+        if is_login_failure(error):
             raise
         session.warn(f"watch was canceled ({error.message if isinstance(error, CompactedError) else error})")
         if error.response is not None:
@@ -134,7 +134,7 @@ def _run(words: Sequence[str], response: pb.WatchResponse, event: mvccpb.Event) 
 
 async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None:
     """Run `watch ...` and `progress` lines from standard input. Raises CommandError at the end of the input."""
-    lines = standard_input.lines_apart()
+    lines = standard_input.unbuffered_lines()
     begun: list[Watch] = []
     async with trio.open_nursery() as nursery:
         while text := await trio.to_thread.run_sync(next, lines, "", abandon_on_cancel=True):
@@ -154,9 +154,9 @@ async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None
 
 
 def _asked(words: Sequence[str]) -> Watch:
-    asked = Asked("watch", WATCH, words)
-    parsed = asked.flags.parse(words)
-    flags = asked.values(parsed)
+    invocation = Invocation("watch", WATCH, words)
+    parsed = invocation.flags.parse(words)
+    flags = invocation.values(parsed)
     del flags["interactive"]
     return Watch(parsed.words, parsed.before_dash, **flags)
 
@@ -170,10 +170,10 @@ WATCH: Final = Command(
 COMMAND is run for each event, with ETCD_WATCH_EVENT_TYPE, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
 ETCD_WATCH_REVISION in its environment. The watch stops if COMMAND fails.""",
     flags=[
-        switch("interactive", "Read `watch KEY` and `progress` commands from standard input.", "i"),
-        switch("prefix", "Select all keys that start with KEY."),
+        boolean("interactive", "Read `watch KEY` and `progress` commands from standard input.", "i"),
+        boolean("prefix", "Select all keys that start with KEY."),
         number("rev", "Revision to start from (default 0, only new changes)."),
-        switch("prev-kv", "Also print each key's previous value."),
-        switch("progress-notify", "Print periodic progress notifications from the server."),
+        boolean("prev-kv", "Also print each key's previous value."),
+        boolean("progress-notify", "Print periodic progress notifications from the server."),
     ],
 )

@@ -13,7 +13,7 @@ from dualmode.api import dualmodepb
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.output.go_json import as_struct
-from dualmode.ctl.output.go_strings import in_words, quoted
+from dualmode.ctl.output.go_strings import format_size, quoted
 from dualmode.ctl.output.reply import Fields, Reply, format_bool, header_fields
 
 #: Each column's heading, and whether etcdctl 3.5 has that column.
@@ -51,9 +51,9 @@ class Health(NamedTuple):
         return format_duration(round(self.took_seconds * SECOND))
 
 
-def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_later: bool) -> Reply:
-    """Format each endpoint's status. `with_later` includes the columns added after etcdctl 3.5."""
-    wanted = [with_later or is_early for is_early in _STATUS_COLUMNS.values()]
+def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_columns: bool) -> Reply:
+    """Format each endpoint's status. `with_new_columns` includes the columns added after etcdctl 3.5."""
+    wanted = [with_new_columns or is_early for is_early in _STATUS_COLUMNS.values()]
 
     def chosen(row: Sequence[str]) -> list[str]:
         return [cell for cell, is_wanted in zip(row, wanted, strict=True) if is_wanted]
@@ -61,7 +61,7 @@ def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_later: boo
     rows = [chosen(_status_row(endpoint, status)) for endpoint, status in responses]
 
     def fields() -> Fields:
-        return [field for entry in responses for field in _status_fields(*entry, with_later)]
+        return [field for entry in responses for field in _status_fields(*entry, with_new_columns)]
 
     return Reply(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
@@ -79,10 +79,10 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
         f"{status.header.member_id:x}",
         status.version,
         status.storageVersion,
-        in_words(status.dbSize),
-        in_words(status.dbSizeInUse),
+        format_size(status.dbSize),
+        format_size(status.dbSizeInUse),
         f"{unused}%",
-        in_words(status.dbSizeQuota % _UINT64),
+        format_size(status.dbSizeQuota % _UINT64),
         format_bool(status.leader == status.header.member_id),
         format_bool(status.isLearner),
         str(status.raftTerm),
@@ -94,7 +94,7 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
     ]
 
 
-def _status_fields(endpoint: str, status: pb.StatusResponse, with_later: bool) -> Fields:
+def _status_fields(endpoint: str, status: pb.StatusResponse, with_new_columns: bool) -> Fields:
     later: dict[str, Fields] = {
         "Version": [("StorageVersion", quoted(status.storageVersion.encode()))],
         "DBSize": [("DBSizeInUse", status.dbSizeInUse), ("DBSizeQuota", status.dbSizeQuota)],
@@ -116,21 +116,21 @@ def _status_fields(endpoint: str, status: pb.StatusResponse, with_later: bool) -
     ]
     lines = header_fields(status.header)
     for field in early:
-        lines += [field, *(later.get(field[0], ()) if with_later else ())]
+        lines += [field, *(later.get(field[0], ()) if with_new_columns else ())]
     return [*lines, ("", "")]
 
 
-def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_later: bool) -> Reply:
-    """Format each endpoint's hash. `with_later` includes the revision, which etcdctl 3.5 omits."""
-    headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_later]
-    rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_later] for endpoint, it in responses]
+def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns: bool) -> Reply:
+    """Format each endpoint's hash. `with_new_columns` includes the revision, which etcdctl 3.5 omits."""
+    headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_new_columns]
+    rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_new_columns] for endpoint, it in responses]
 
     def fields() -> Fields:
         lines: list[tuple[str, object]] = []
         for endpoint, response in responses:
             lines += header_fields(response.header)
             lines += [("Endpoint", quoted(endpoint.encode())), ("Hash", response.hash)]
-            lines += [("HashRevision", response.hash_revision)] if with_later else []
+            lines += [("HashRevision", response.hash_revision)] if with_new_columns else []
             lines.append(("", ""))
         return lines
 

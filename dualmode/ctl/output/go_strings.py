@@ -69,7 +69,7 @@ def as_hex(data: bytes) -> bytes:
     return b"".join(b"\\x%02x" % byte for byte in data)
 
 
-def in_words(size: int) -> str:
+def format_size(size: int) -> str:
     """Format a size in decimal units, with one decimal place below 10: "20 kB", "1.5 MB"."""
     if size < 10:
         return f"{size} B"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode.ctl.output.go_strings import in_words
+from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.storage.bbolt.history_hash import HistoryHash
 from dualmode.storage.bbolt.summary import Summary
@@ -15,10 +15,10 @@ _FIELDS: Final = ("Hash", "Revision", "Keys", "Size", "Version")
 _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 
 
-def summary(found: Summary, with_later: bool) -> Reply:
-    """Format a snapshot's summary. `with_later` includes its storage version."""
-    values = (found.hash, found.revision, found.total_keys, found.total_bytes, found.version)[: 4 + with_later]
-    row = [f"{found.hash:x}", *map(str, values[1:3]), in_words(found.total_bytes), *values[4:]]
+def summary(found: Summary, with_new_columns: bool) -> Reply:
+    """Format a snapshot's summary. `with_new_columns` includes its storage version."""
+    values = (found.hash, found.revision, found.total_keys, found.total_bytes, found.version)[: 4 + with_new_columns]
+    row = [f"{found.hash:x}", *map(str, values[1:3]), format_size(found.total_bytes), *values[4:]]
     return Reply(
         line(", ".join(map(str, row))),
         None,
