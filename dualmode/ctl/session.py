@@ -1,7 +1,7 @@
-"""Does: what a command of `ctl` needs of the world: calls to the first member that answers, and the output.
+"""The session of a `ctl` command: its connection to the cluster, and its output.
 
-Most commands make one call after the other, on sockets that block: to import trio takes longer than they run. Those
-that do several things at once have a `concurrent_session`.
+Most commands make sequential calls on blocking sockets, because importing trio would take longer than they run.
+Commands that need concurrency use `concurrent_session`.
 """
 
 from __future__ import annotations
@@ -29,82 +29,88 @@ if TYPE_CHECKING:
     from dualmode.ctl.global_flags import GlobalOptions
     from dualmode.ctl.output.reply import Reply
 
-#: The longest that gRPC can say: for calls that take as long as they take.
-_WITHOUT_END_SECONDS: Final = 99_999_999
+#: The largest gRPC timeout in seconds, used for calls that have no time limit.
+_UNLIMITED_SECONDS: Final = 99_999_999
 _TLS_FILES: Final = ("cacert", "cert", "key")
 BLOCKING_LINK: Final = BlockingLink()
 
 
 class Session:
-    """One run of a command."""
+    """The endpoints, credentials and output of one command invocation."""
 
     def __init__(self, options: GlobalOptions, before_dash: int | None = None) -> None:
         self.options = options
         for name in _TLS_FILES:
             if path := getattr(options, name):
                 setattr(options, name, rereadable(path))
-        #: How many words stood before `--`; None without one.
+        #: The number of positional arguments before `--`, or None if there is no `--`.
         self.before_dash = before_dash
-        #: As they were named, or as DNS has them.
+        #: From --endpoints, or from DNS with --discovery-srv.
         self.endpoints = [one.strip() for one in options.endpoints.split(",") if one.strip()]
         if options.discovery_srv:
             self.endpoints = _discovered(options)
 
     def show(self, reply: Reply) -> None:
-        """Prints an answer in the form that was asked for."""
+        """Print `reply` in the selected output format."""
         self.write(reply.written(self.options.form, self.options.hex and self.options.prints_as_3_7))
 
     def write(self, data: bytes) -> None:
-        """Prints bytes as they are: keys and values are not always text."""
+        """Write raw bytes to standard output, since keys and values need not be text."""
         rest = memoryview(data)
-        while rest:  # without a buffer (PYTHONUNBUFFERED) a write may take a part only
+        while rest:  # an unbuffered stream (PYTHONUNBUFFERED) may accept only part of a write
             rest = rest[sys.stdout.buffer.write(rest) :]
         sys.stdout.buffer.flush()
 
     def warn(self, text: str) -> None:
-        """To the standard error."""
+        """Print a line to standard error."""
         print(text, file=sys.stderr, flush=True)
 
     @asynccontextmanager
     async def client(self, *endpoints: str) -> AsyncIterator[EtcdClient]:
-        """Calls to `endpoints`, or to those that were named; signed in where a user is given."""
+        """Yield a client for `endpoints`, or for the session's endpoints, that logs in if a user is given."""
         yield self.client_of(self.cluster(BLOCKING_LINK, *endpoints))
 
     @asynccontextmanager
-    async def patient_client(self, *endpoints: str) -> AsyncIterator[EtcdClient]:
-        """For calls that take as long as they take. That nobody answers at all is found out before."""
+    async def client_without_timeout(self, *endpoints: str) -> AsyncIterator[EtcdClient]:
+        """Yield a client without a timeout, after checking within the normal timeout that an endpoint responds."""
         async with self.client(*endpoints) as etcd:
             await etcd.status()
             etcd.timeout = None
             yield etcd
 
     def client_of(self, cluster: Cluster) -> EtcdClient:
-        """The calls of a cluster by name."""
+        """Return a client that makes its calls through `cluster`, with the command timeout."""
         from dualmode.client.etcd import EtcdClient
 
         return EtcdClient(ClusterCalls(cluster), timeout=self.options.command_timeout)
 
     def cluster(self, link: Link, *endpoints: str) -> Cluster:
-        """Raises StartError for files that do not do for TLS."""
+        """Return a Cluster for `endpoints`, or for the session's endpoints.
+
+        Raises StartError for unusable TLS files.
+        """
         options = self.options
         urls = [self.url_of(one) for one in endpoints or self.endpoints]
         if not urls:
-            raise bad_arguments("no endpoint is given (--endpoints)")
+            raise bad_arguments("no endpoint given; set --endpoints")
         if options.debug:
-            self.warn(f"asking {', '.join(urls)}")
+            self.warn(f"using endpoints {', '.join(urls)}")
         tls = (options.cacert, options.cert, options.key, "", options.insecure_skip_tls_verify)
         servers = servers_of(tuple(urls), *tls)
         if (options.cacert or options.cert or options.key) and all(server.tls is None for server in servers):
             _check_files(options)
-        return Cluster(link, servers, *self.as_whom(), options.command_timeout, options.auth_jwt_token)
+        return Cluster(link, servers, *self.credentials(), options.command_timeout, options.auth_jwt_token)
 
     def url_of(self, endpoint: str) -> str:
-        """How an endpoint is spoken to that may be named without a scheme."""
+        """Return the URL of `endpoint`, choosing a scheme from the TLS options if it has none."""
         options = self.options
         return endpoint_url(endpoint, (options.cacert, options.cert, options.key), options.insecure_transport)
 
-    def as_whom(self) -> tuple[str, str]:
-        """Name and password. One that is missing is asked for, once; where it is given apart, a colon is the name's."""
+    def credentials(self) -> tuple[str, str]:
+        """Return the user name and password, prompting once if the password is missing.
+
+        If --password is given, a colon in --user is part of the name.
+        """
         options = self.options
         if options.password:
             return options.user, options.password
@@ -117,17 +123,17 @@ class Session:
 
 
 class ClusterCalls:
-    """The calls of an EtcdClient, made by a Cluster: at the next endpoint where one cannot be reached."""
+    """An EtcdClient transport that sends calls through a Cluster, which fails over between endpoints."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
 
     async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
-        allowed = _WITHOUT_END_SECONDS if timeout is None else timeout
+        allowed = _UNLIMITED_SECONDS if timeout is None else timeout
         try:
             return await self._cluster.call_raw(path, message, timeout=allowed)
         except CallError as error:
-            # One that has reached nobody was tried again all the time.
+            # Retry once if an idempotent call was cut off. The Cluster has already retried calls that were never sent.
             if error.code != Code.UNAVAILABLE or not error.may_have_left or not _may_repeat(path):
                 raise
         return await self._cluster.call_raw(path, message, repeatable=True, timeout=allowed)
@@ -137,14 +143,14 @@ class ClusterCalls:
 
 
 def _check_files(options: GlobalOptions) -> None:
-    """Who names files for TLS relies on them, though no endpoint has it. Raises StartError."""
+    """Validate the TLS files although no endpoint uses TLS, as the user expects them to work. Raises StartError."""
     from dualmode.edge.tls import ClientTls, ClientTlsOptions
 
     ClientTls(ClientTlsOptions(options.cacert, options.cert, options.key))
 
 
 def _may_repeat(path: str) -> bool:
-    from dualmode.api.methods import REPEATABLE  # where a member is lost
+    from dualmode.api.methods import REPEATABLE  # deferred: needed only after a failure
 
     return path.encode() in REPEATABLE
 
@@ -164,13 +170,12 @@ def _discovered(options: GlobalOptions) -> list[str]:
                 continue
             found += [f"{scheme}://{host}:{port}" for host, port in places]
     if not found:
-        raise CommandError(f"no SRV records of {options.discovery_srv} name a member")
+        raise CommandError(f"no etcd client SRV records found for {options.discovery_srv}")
     return found
 
 
 def command(function: Callable[..., Coroutine[Any, Any, int | None]]) -> Callable[..., int | None]:
-    """Makes what a command does, written as a coroutine that takes a Session, a function for `Command`. A code that it
-    gives is the command's."""
+    """Adapt a coroutine function that takes a Session for use as `Command.run`. Its result is the exit code."""
 
     @functools.wraps(function)
     def run(call: Call, *words: Any, **flags: Any) -> int | None:

@@ -1,4 +1,4 @@
-"""The tree of commands, without a server."""
+"""The command tree, help and error handling of `ctl`, without a server."""
 
 from __future__ import annotations
 
@@ -115,7 +115,7 @@ def test_what_may_take_long_still_finds_out_that_nobody_answers(words, capsys):
 
 
 def test_a_small_command_loads_little():
-    """Scripts call it by the thousand: what is imported is most of what it costs."""
+    """Scripts call `get` in loops, and imports dominate its cost."""
     script = (
         "import sys\nfrom dualmode.main import main\n"
         "main(['ctl', '--endpoints=127.0.0.1:1', '--command-timeout=10ms', 'get', 'a'], {})\n"

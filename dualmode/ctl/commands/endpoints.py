@@ -89,7 +89,7 @@ async def health(session: Session, words: tuple[str, ...], cluster: bool) -> Non
     from concurrent.futures import ThreadPoolExecutor
 
     endpoints = await endpoints_of(session, cluster)
-    session.as_whom()  # prompt for the password once, before the threads start
+    session.credentials()  # prompt for the password once, before the threads start
     with ThreadPoolExecutor(max(1, len(endpoints))) as threads:
         responses = list(threads.map(lambda endpoint: finish(_health(session, endpoint)), endpoints))
     session.show(output.health(responses))

@@ -25,7 +25,7 @@ async def compact(session: Session, words: tuple[str, ...], physical: bool) -> N
         revision = parse_int(words[0])
     except ValueError as error:
         raise CommandError(str(error)) from None
-    async with session.patient_client() if physical else session.client() as etcd:
+    async with session.client_without_timeout() if physical else session.client() as etcd:
         await etcd.compact(revision, physical)
     session.write(line(f"compacted revision {revision}")())
 
@@ -62,7 +62,7 @@ async def _defragment_running(session: Session, cluster: bool) -> int:
 
 async def defragment(session: Session, endpoint: str) -> None:
     """Defragment the member at `endpoint`, without a timeout."""
-    async with session.patient_client(endpoint) as etcd:
+    async with session.client_without_timeout(endpoint) as etcd:
         await etcd.call("/etcdserverpb.Maintenance/Defragment", pb.DefragmentRequest(), pb.DefragmentResponse)
 
 
