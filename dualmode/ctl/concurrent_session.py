@@ -11,7 +11,7 @@ import trio
 
 from dualmode.client.core.cluster import Cluster
 from dualmode.client.drivers.on_trio import TrioLink
-from dualmode.ctl.faults import innermost
+from dualmode.ctl.errors import innermost
 from dualmode.ctl.session import Session
 from dualmode.edge.tls import ClientTlsOptions
 

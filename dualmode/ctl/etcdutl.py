@@ -11,7 +11,7 @@ from dualmode.ctl.commands.completion import COMPLETION
 from dualmode.ctl.commands.data_dirs import CHECK_DATA_DIR, DEFRAG_DATA_DIR, MIGRATE, copy_command
 from dualmode.ctl.commands.snapshots import HASH_KV, STATUS, restore_command
 from dualmode.ctl.commands.version import ETCDUTL_VERSION
-from dualmode.ctl.faults import bad_arguments
+from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.global_flags import GLOBAL_FLAGS
 
 

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from dualmode.config.wrapping import unwrap
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, number, text
-from dualmode.ctl.faults import CommandError, Exit
+from dualmode.ctl.errors import CommandError, Exit
 
 FORMS: Final = ("fields", "json", "protobuf", "simple", "table")
 #: The etcdctl releases whose output can be reproduced.

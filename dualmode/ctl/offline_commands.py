@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Any
 
 from dualmode.ctl.call import Call
-from dualmode.ctl.faults import CommandError
+from dualmode.ctl.errors import CommandError
 from dualmode.ctl.termination import clean_up_on_signal
 from dualmode.errors import StartError
 

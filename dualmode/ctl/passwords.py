@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 
 from dualmode.ctl import standard_input
-from dualmode.ctl.faults import bad_arguments
+from dualmode.ctl.errors import bad_arguments
 
 
 def ask(prompt: str) -> str:

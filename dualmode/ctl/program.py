@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command, Invocation
 from dualmode.ctl.command_line.flags import UsageError
-from dualmode.ctl.faults import Exit, as_command_error
+from dualmode.ctl.errors import Exit, as_command_error
 from dualmode.ctl.global_flags import options_of
 from dualmode.errors import DualmodeError
 

@@ -17,7 +17,7 @@ from dualmode.client.core.endpoints import endpoint_url, servers_of
 from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
-from dualmode.ctl.faults import CommandError, bad_arguments
+from dualmode.ctl.errors import CommandError, bad_arguments
 from dualmode.ctl.piped_files import rereadable
 from dualmode.errors import Code
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.ctl.commands.checks import DATASCALE, PERF, Load, evaluate, load_of
-from dualmode.ctl.faults import CommandError
+from dualmode.ctl.errors import CommandError
 
 
 def test_a_fit_cluster_passes():

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode.ctl.commands.transactions import comparison, operation, read_section
-from dualmode.ctl.faults import CommandError
+from dualmode.ctl.errors import CommandError
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from typing import Final
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.faults import check_count
+from dualmode.ctl.errors import check_count
 from dualmode.ctl.output import alarms as output
 from dualmode.ctl.session import Session, command
 

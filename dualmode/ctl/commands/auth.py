@@ -8,7 +8,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
-from dualmode.ctl.faults import check_count
+from dualmode.ctl.errors import check_count
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import Session, command

@@ -29,7 +29,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, UsageError, boolean, duration, path, text
 from dualmode.ctl.commands.data_dirs import copy_command
 from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.table import table
 from dualmode.ctl.progress import tell

@@ -20,7 +20,7 @@ from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.maintenance import defragment
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.faults import CommandError, Exit
+from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.progress import PROGRESS_SECONDS, tell
 from dualmode.edge.tls import ClientTls
 

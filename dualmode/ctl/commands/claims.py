@@ -13,7 +13,7 @@ from dualmode.client.core.cluster import Cluster
 from dualmode.client.recipes.locks import AsyncClaim
 from dualmode.client.status import CallError
 from dualmode.ctl.concurrent_session import ConcurrentSession
-from dualmode.ctl.faults import CommandError
+from dualmode.ctl.errors import CommandError
 
 #: Terminating signals that can be caught, so that the claim is released first.
 _SIGNALS: Final = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2)

@@ -13,7 +13,7 @@ from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, number
 from dualmode.ctl.commands.alarms import raised_alarms
-from dualmode.ctl.faults import CommandError, Exit, as_command_error
+from dualmode.ctl.errors import CommandError, Exit, as_command_error
 from dualmode.ctl.output import endpoints as output
 from dualmode.ctl.output.alarms import ALARMS
 from dualmode.ctl.output.endpoints import Health

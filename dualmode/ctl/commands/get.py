@@ -12,7 +12,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
 from dualmode.ctl.commands import light_ranges
 from dualmode.ctl.commands.key_ranges import interval
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 
 _RANGE: Final = "/etcdserverpb.KV/Range"

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from dualmode.api.key_range import prefix_end
-from dualmode.ctl.faults import bad_arguments
+from dualmode.ctl.errors import bad_arguments
 
 _EVERYTHING: Final = b"\0"
 

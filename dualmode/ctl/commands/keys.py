@@ -15,7 +15,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, text
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.key_ranges import as_bytes, interval
-from dualmode.ctl.faults import bad_arguments
+from dualmode.ctl.errors import bad_arguments
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
 

@@ -14,7 +14,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.keys import lease_id
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.output import leases as output
 from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import BLOCKING_LINK, Session, command

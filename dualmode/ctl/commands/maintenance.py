@@ -12,7 +12,7 @@ from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.endpoints import endpoints_of, whole_cluster
-from dualmode.ctl.faults import CommandError, Exit, as_command_error, bad_arguments, check_count
+from dualmode.ctl.errors import CommandError, Exit, as_command_error, bad_arguments, check_count
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.session import Session, command
 

@@ -8,7 +8,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.command_line.numbers import parse_uint
-from dualmode.ctl.faults import CommandError, bad_arguments, check_count
+from dualmode.ctl.errors import CommandError, bad_arguments, check_count
 from dualmode.ctl.output import members as output
 from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import Session, command

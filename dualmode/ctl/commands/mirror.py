@@ -19,7 +19,7 @@ from dualmode.ctl.commands.claims import UNLIMITED_TIMEOUT_SECONDS
 from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.keys import range_of
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.faults import bad_arguments, check_count
+from dualmode.ctl.errors import bad_arguments, check_count
 
 #: Keys per page of the initial copy.
 _PAGE_KEYS: Final = 1000

@@ -15,7 +15,7 @@ from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
 from dualmode.ctl.data_dirs import DataDirs
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments, check_count
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.offline_commands import offline
 from dualmode.ctl.output import snapshots as output
 from dualmode.ctl.progress import Progress, tell

@@ -14,7 +14,7 @@ from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.faults import Exit, server_reason
+from dualmode.ctl.errors import Exit, server_reason
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.screen import Screen
 

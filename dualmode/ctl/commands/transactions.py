@@ -14,7 +14,7 @@ from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.command_line.words import go_string, split
 from dualmode.ctl.commands import get, keys
 from dualmode.ctl.commands.key_ranges import as_bytes
-from dualmode.ctl.faults import CommandError, Exit, check_count
+from dualmode.ctl.errors import CommandError, Exit, check_count
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.session import Session, command
 

@@ -9,7 +9,7 @@ from dualmode.ctl import passwords
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.auth import call
-from dualmode.ctl.faults import bad_arguments, check_count
+from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import header_only, line
 from dualmode.ctl.session import Session, command

@@ -21,7 +21,7 @@ from dualmode.ctl.command_line.flags import UsageError, boolean, number
 from dualmode.ctl.command_line.words import split
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
-from dualmode.ctl.faults import CommandError, Exit, bad_arguments, is_login_failure
+from dualmode.ctl.errors import CommandError, Exit, bad_arguments, is_login_failure
 from dualmode.ctl.output import keys as output
 from dualmode.ctl.output.go_strings import quoted
 from dualmode.errors import Code

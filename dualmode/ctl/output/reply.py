@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dualmode.ctl.faults import CommandError, Exit
+from dualmode.ctl.errors import CommandError, Exit
 
 if TYPE_CHECKING:
     from dualmode.api import etcdserverpb as pb
