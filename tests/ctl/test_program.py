@@ -36,7 +36,7 @@ def test_variables_keep_the_quotes_of_their_file(capsys, monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1"')
     assert run("get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "--debug") == 1
     told = capsys.readouterr().err
-    assert told.startswith("asking http://127.0.0.1:1\n")
+    assert told.startswith("using endpoints http://127.0.0.1:1\n")
     assert '"127' not in told, "the quotes belong to the file"
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1')
     assert run("get", "a") == 1
