@@ -43,7 +43,9 @@ class Caller:
         request, call = self._prepare(method, self._channel.unary_unary)
         return call(request(**fields))
 
-    def stream(self, method: str, *requests: dict[str, Any], keep_open: bool = True) -> Any:
+    def stream(
+        self, method: str, *requests: dict[str, Any], keep_open: bool = True, timeout_seconds: float = TIMEOUT_SECONDS
+    ) -> Any:
         """Open a stream, send `requests`, and return the iterator of responses."""
         request, call = self._prepare(method, self._channel.stream_stream)
         feed = RequestFeed()
@@ -51,7 +53,7 @@ class Caller:
             feed.send(request(**fields))
         if not keep_open:
             feed.close()
-        responses = call(feed)
+        responses = call(feed, timeout=timeout_seconds)
         responses.add_callback(feed.close)
         return responses
 
@@ -83,7 +85,7 @@ class SecureCluster:
         self.revoke()
         self._nameless = self.issue("")
         self.http = stack.enter_context(httpx.Client(verify=self.context(), timeout=TIMEOUT_SECONDS))
-        members = self._start_members()
+        members = self.members = self._start_members()
         self.root = self.connect(members[0])
         self.root("etcdserverpb.Auth/UserAdd", name="root", password="r")
         self.root("etcdserverpb.Auth/UserGrantRole", user="root", role="root")
@@ -92,10 +94,15 @@ class SecureCluster:
         self.root.log_in("root", "r")
         leader = [status.header.member_id for status in statuses].index(statuses[0].leader)
         follower = members[2 if leader == 1 else 1]
-        toward_members = f"--cacert={self.tls.ca}", f"--cert={self._nameless[0]}", f"--key={self._nameless[1]}"
-        proxy = self._launch("proxy", "proxy", f"--endpoints=https://127.0.0.1:{follower.port}", *toward_members)
+        proxy = self.launch_proxy("proxy", follower)
         proxy.process.wait_ready()
         self.nodes = {"leader": members[leader], "follower": follower, "proxy": proxy}
+
+    def launch_proxy(self, name: str, *members: Node) -> Node:
+        """Start a proxy in front of `members` without waiting until it is ready."""
+        endpoints = ",".join(f"https://127.0.0.1:{member.port}" for member in members)
+        toward_members = f"--cacert={self.tls.ca}", f"--cert={self._nameless[0]}", f"--key={self._nameless[1]}"
+        return self._launch("proxy", name, f"--endpoints={endpoints}", *toward_members)
 
     def _start_members(self) -> list[Node]:
         urls = {f"m{number}": f"https://127.0.0.1:{free_port()}" for number in range(3)}
