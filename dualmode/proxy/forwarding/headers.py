@@ -25,6 +25,8 @@ HOP_BY_HOP: Final = frozenset(
     }
 )
 _TE: Final = (b"te", b"trailers")
+_TIMEOUT_DIGITS: Final = 8
+_NEXT_UNIT: Final = {b"n": b"u", b"u": b"m", b"m": b"S"}
 
 
 def end_to_end(fields: Pairs) -> Pairs:
@@ -36,15 +38,15 @@ def end_to_end(fields: Pairs) -> Pairs:
 
 
 class ForwardedHead:
-    """What the head of a gRPC call comes to, made once for equal ones."""
+    """The upstream form of a gRPC request head."""
 
     __slots__ = ("fields", "path", "timeout_seconds")
 
     def __init__(self, head: RequestHead, scheme: bytes) -> None:
         self.path = head.path
-        #: What the member gets.
+        #: The header fields to send to the member.
         self.fields = grpc_request(head, scheme)
-        #: How long the client waits; None: for ever.
+        #: The client's exact timeout, or None if it has none.
         self.timeout_seconds = timeout_of(head)
 
 
@@ -66,15 +68,35 @@ def timeout_of(head: RequestHead) -> float | None:
 
 
 def grpc_request(head: RequestHead, scheme: bytes) -> Fields:
-    """The head of a forwarded gRPC call: everything as the client sent it."""
-    return Fields(
-        (b":method", head.method),
-        (b":scheme", scheme),
-        (b":path", head.path),
-        (b":authority", head.authority),
-        _TE,
-        *end_to_end(head.fields),
-    )
+    """Return the head of a forwarded gRPC call: the client's fields, with `grpc-timeout` rounded up.
+
+    gRPC clients send the remaining time, which differs in every call. Rounding makes consecutive heads equal, so the
+    proxy encodes each only once and the member decodes it only once. The proxy enforces the exact deadline itself.
+    """
+    fields = [(name, rounded_up(value)) if name == b"grpc-timeout" else (name, value) for name, value in head.fields]
+    return _grpc_request(head.method, scheme, head.path, head.authority, tuple(fields))
+
+
+def rounded_up(timeout: bytes) -> bytes:
+    """Round a `grpc-timeout` value up to two significant digits. A malformed value is left for the member to refuse."""
+    digits = timeout[:-1]
+    if not 2 < len(digits) <= _TIMEOUT_DIGITS or not digits.isdigit() or digits.startswith(b"0"):
+        return timeout
+    step: int = 10 ** (len(digits) - 2)
+    rounded = b"%d" % ((int(digits) + step - 1) // step * step)
+    return rounded + timeout[-1:] if len(rounded) <= _TIMEOUT_DIGITS else _in_next_unit(rounded, timeout)
+
+
+def _in_next_unit(digits: bytes, timeout: bytes) -> bytes:
+    """Express a timeout that has grown to nine digits in the next larger unit, or return the original."""
+    unit = _NEXT_UNIT.get(timeout[-1:])
+    return timeout if unit is None else digits[:-3] + unit
+
+
+@lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
+def _grpc_request(method: bytes, scheme: bytes, path: bytes, authority: bytes, fields: Pairs) -> Fields:
+    pseudo = ((b":method", method), (b":scheme", scheme), (b":path", path), (b":authority", authority))
+    return Fields(*pseudo, _TE, *end_to_end(fields))
 
 
 @lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)

@@ -12,6 +12,7 @@ from dualmode.proxy.forwarding.headers import (
     http_request,
     http_response,
     metadata,
+    rounded_up,
 )
 
 
@@ -119,3 +120,22 @@ def test_metadata_of_a_call_made_anew(fields: Pairs, is_gateway: bool, kept: tup
 def test_a_gateway_marks_its_calls_once() -> None:
     mark = (b"grpcgateway-accept", b"text/html")
     assert metadata((mark,), is_gateway=True) == (mark,)
+
+
+@pytest.mark.parametrize(
+    ("sent", "forwarded"),
+    [
+        (b"14999871u", b"15000000u"),
+        (b"1001m", b"1100m"),
+        (b"5000m", b"5000m"),
+        (b"99999712n", b"100000u"),
+        (b"99999999H", b"99999999H"),
+        (b"15S", b"15S"),
+        (b"00000001S", b"00000001S"),
+        (b"1x3S", b"1x3S"),
+        (b"123456789S", b"123456789S"),
+        (b"", b""),
+    ],
+)
+def test_a_timeout_is_rounded_up_and_never_shortened(sent: bytes, forwarded: bytes) -> None:
+    assert rounded_up(sent) == forwarded
