@@ -12,13 +12,13 @@ from typing import Final
 from dualmode.config.resolve import member_peer_urls, proxy_discovery_url
 from dualmode.config.values import Values
 
-_CALLS: Final = "calls pass through unread"
-_TLS: Final = "TLS passes through to the members, which check their clients themselves"
-_NO_ANSWERS: Final = "the gateway answers nothing itself"
+_CALLS: Final = "the gateway does not inspect requests"
+_TLS: Final = "the gateway does not terminate TLS; the members verify their clients"
+_NO_ANSWERS: Final = "the gateway serves no HTTP on its client port"
 
 #: Options that cannot be kept, with the reason. Their default is fine.
 REFUSED: Final = {
-    "proxy": "changes could not be told from reads, and would not be refused",
+    "proxy": "the gateway cannot tell writes from reads",
     "namespace": _CALLS,
     "audit-log": _CALLS,
     "resolver-prefix": _CALLS,
@@ -56,13 +56,13 @@ def errors(values: Values) -> Iterator[str]:
     for name, reason in REFUSED.items():
         if _asks_for_it(name, values):
             shown = "--proxy readonly" if name == "proxy" else f"--{name}"
-            yield f"{shown} does not go with --mode tcp: {reason}"
+            yield f"{shown} cannot be used with --mode tcp: {reason}"
     for name in ("listen-client-urls", "listen-metrics-urls"):
         for url in values[name]:
             if url.is_tls:
-                yield f"--{name} {url} does not go with --mode tcp, where TLS is not ours: write http://{url.address}"
+                yield f"--{name} {url} cannot be used with --mode tcp, which does not terminate TLS: write http://{url.address}"
     if member_peer_urls(values) or proxy_discovery_url(values):
-        yield "--mode tcp needs --endpoints or --discovery-srv: it asks no member for the others"
+        yield "--mode tcp needs --endpoints or --discovery-srv: it cannot discover members through peers"
 
 
 def _asks_for_it(name: str, values: Values) -> bool:

@@ -60,12 +60,12 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
     for path, page in pages.items():
         builder.path(path, page)
         monitoring.path(path, page)
-    builder.path(b"/", _first_page(settings, forward_http))
+    builder.path(b"/", _root_page(settings, forward_http))
     stages = pipeline.client_stages(settings, parts, txn, _receive_limit_bytes(settings))
     return pipeline.build(builder, stages), pipeline.build(monitoring, pipeline.monitoring_stages(parts))
 
 
-def _first_page(settings: ProxySettings, forward_http: Route) -> Route:
+def _root_page(settings: ProxySettings, forward_http: Route) -> Route:
     """Where the page for browsers is not wanted, a member's is not shown either."""
     if not settings.serving.has_status_page:
         return NOT_FOUND

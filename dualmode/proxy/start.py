@@ -116,13 +116,15 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     connector.on_cluster = discovery.remember
     try:
         await until_cancelled(
-            lambda stopping: _live(settings, serving, upstreams, discovery, connector, worker, ready, stopping)
+            lambda stopping: _serve_until_stopped(
+                settings, serving, upstreams, discovery, connector, worker, ready, stopping
+            )
         )
     finally:
         await peers.close()
 
 
-async def _live(
+async def _serve_until_stopped(
     settings: ProxySettings,
     serving: Serving,
     upstreams: Upstreams,

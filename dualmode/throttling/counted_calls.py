@@ -22,26 +22,26 @@ _FREE: Final = tuple(
 )
 _FREE_CALLS: Final = frozenset(f"/{row.name}".encode() for row in _FREE)
 #: Behind any of the gateway's prefixes, as `resolved` writes them.
-_FREE_PLACES: Final = frozenset(path.partition("/v3")[2].lower().encode() for row in _FREE for path in row.json_paths)
+_FREE_PATHS: Final = frozenset(path.partition("/v3")[2].lower().encode() for row in _FREE for path in row.json_paths)
 #: What these bring is what others have written: a client that is sent it has not asked for more.
 _EVENTS: Final = frozenset((b"/etcdserverpb.Watch/Watch", b"/v3electionpb.Election/Observe"))
-_EVENT_PLACES: Final = frozenset((b"/watch", b"/election/observe"))
+_EVENT_PATHS: Final = frozenset((b"/watch", b"/election/observe"))
 
 
 def is_counted(head: RequestHead) -> bool:
     """Whether a request takes from its client's share; pages and what a browser asks beforehand do not."""
     if is_grpc(head):
         return head.path not in _FREE_CALLS
-    place = _place(head)
-    return place is not None and head.method != b"OPTIONS" and place not in _FREE_PLACES
+    path_suffix = _gateway_path(head)
+    return path_suffix is not None and head.method != b"OPTIONS" and path_suffix not in _FREE_PATHS
 
 
 def brings_events(head: RequestHead) -> bool:
     """Whether the bytes of its answer do not count."""
-    return head.path in _EVENTS if is_grpc(head) else _place(head) in _EVENT_PLACES
+    return head.path in _EVENTS if is_grpc(head) else _gateway_path(head) in _EVENT_PATHS
 
 
-def _place(head: RequestHead) -> bytes | None:
+def _gateway_path(head: RequestHead) -> bytes | None:
     path = resolved(head.path)
     for prefix in GATEWAY_PREFIXES:
         if path.startswith(prefix):

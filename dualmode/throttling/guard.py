@@ -34,7 +34,7 @@ class ClientLimits:
         self.buckets = TokenBuckets(rates.requests_per_second, rates.bytes_per_second)
         self.name_of = name_of
         self.now = now
-        self._met = RefusalLog("a client has met its limit", now)
+        self._refusal_log = RefusalLog("a client has reached its rate limit", now)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         """The route itself for what does not count."""
@@ -44,7 +44,7 @@ class ClientLimits:
         """Takes one request of a client, or says why not."""
         refusal = self.buckets.take(name, self.now())
         if refusal is not None:
-            self._met.tell(refusal.option, client=name)
+            self._refusal_log.tell(refusal.option, client=name)
         return refusal
 
 

@@ -11,7 +11,7 @@ from dualmode.edge.log_limiter import LogLimiter
 from dualmode.runtime import log
 
 #: Of whom it is known how often they had no line. Who was refused longest ago goes first.
-_REMEMBERED: Final = 1000
+_MAX_CLIENTS: Final = 1000
 
 _log = log.get("limits")
 
@@ -23,14 +23,14 @@ class RefusalLog:
         self._text = text
         self._now = now
         self._refusals = LogLimiter()
-        self._untold: Counter[str] = Counter()
+        self._suppressed: Counter[str] = Counter()
 
     def tell(self, option: str, **whose: str) -> None:
         """Somebody was refused because of this option's limit. `whose` it is stands in the line, if that is known."""
         name = " ".join(whose.values())
         if self._refusals.take(self._now(), name) is None:
-            self._untold[name] = self._untold.pop(name, 0) + 1
-            if len(self._untold) > _REMEMBERED:
-                del self._untold[next(iter(self._untold))]
+            self._suppressed[name] = self._suppressed.pop(name, 0) + 1
+            if len(self._suppressed) > _MAX_CLIENTS:
+                del self._suppressed[next(iter(self._suppressed))]
             return
-        _log.warning(self._text, **whose, limit=f"--{option}", untold=self._untold.pop(name, 0))
+        _log.warning(self._text, **whose, limit=f"--{option}", untold=self._suppressed.pop(name, 0))

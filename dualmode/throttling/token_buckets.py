@@ -82,11 +82,11 @@ class TokenBuckets:
         client = self._clients.pop(name, None)
         if client is None:
             client = _Client()
-            self._make_room(now)
+            self._evict(now)
         self._clients[name] = client
         return client
 
-    def _make_room(self, now: float) -> None:
+    def _evict(self, now: float) -> None:
         """Whose buckets are full again is as good as one who has never been here."""
         while self._clients:
             name = next(iter(self._clients))

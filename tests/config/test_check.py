@@ -130,7 +130,7 @@ def test_faults_of_a_member(line: str, fault: str) -> None:
     ("line", "fault"),
     [
         ("--endpoints=", "--endpoints must name at least one member"),
-        ("--endpoints=127.0.0.1:23790", "endpoint http://127.0.0.1:23790 is where this proxy itself listens"),
+        ("--endpoints=127.0.0.1:23790", "endpoint http://127.0.0.1:23790 is this proxy's own listen address"),
         ("--client-cert-allowed-cn=a", "allowed names require --client-cert-auth"),
         ("--proxy-user=somebody", "--proxy-user must be NAME:PASSWORD"),
         ("--cert=a", "--cert and --key must both be present, --key is missing"),

@@ -21,19 +21,22 @@ def faults_of(*flags: str, command: str = "proxy", environ: dict[str, str] | Non
 @pytest.mark.parametrize(
     ("flag", "told"),
     [
-        ("--proxy=readonly", "--proxy readonly does not go with --mode tcp: changes could not be told from reads"),
-        ("--namespace=/a/", "--namespace does not go with --mode tcp: calls pass through unread"),
-        ("--host-whitelist=example.org", "--host-whitelist does not go with --mode tcp"),
-        ("--cors=http://a", "--cors does not go with --mode tcp"),
-        ("--auto-tls", "--auto-tls does not go with --mode tcp: TLS passes through to the members"),
-        ("--client-cert-auth", "--client-cert-auth does not go with --mode tcp"),
-        ("--client-crl-file=f", "--client-crl-file does not go with --mode tcp"),
-        ("--client-cert-allowed-cn=a", "--client-cert-allowed-cn does not go with --mode tcp"),
-        ("--client-cert-allowed-hostname=a", "--client-cert-allowed-hostname does not go with --mode tcp"),
-        ("--listen-client-http-urls=http://127.0.0.1:1", "--listen-client-http-urls does not go with --mode tcp"),
+        (
+            "--proxy=readonly",
+            "--proxy readonly cannot be used with --mode tcp: the gateway cannot tell writes from reads",
+        ),
+        ("--namespace=/a/", "--namespace cannot be used with --mode tcp: the gateway does not inspect requests"),
+        ("--host-whitelist=example.org", "--host-whitelist cannot be used with --mode tcp"),
+        ("--cors=http://a", "--cors cannot be used with --mode tcp"),
+        ("--auto-tls", "--auto-tls cannot be used with --mode tcp: the gateway does not terminate TLS"),
+        ("--client-cert-auth", "--client-cert-auth cannot be used with --mode tcp"),
+        ("--client-crl-file=f", "--client-crl-file cannot be used with --mode tcp"),
+        ("--client-cert-allowed-cn=a", "--client-cert-allowed-cn cannot be used with --mode tcp"),
+        ("--client-cert-allowed-hostname=a", "--client-cert-allowed-hostname cannot be used with --mode tcp"),
+        ("--listen-client-http-urls=http://127.0.0.1:1", "--listen-client-http-urls cannot be used with --mode tcp"),
         ("--initial-cluster=a=http://b:1", "--mode tcp needs --endpoints or --discovery-srv"),
-        ("--retry-delay=0", "--retry-delay must be more than 0"),
-        ("--retry-delay=-1s", "--retry-delay must be more than 0"),
+        ("--retry-delay=0", "--retry-delay must be greater than 0"),
+        ("--retry-delay=-1s", "--retry-delay must be greater than 0"),
     ],
 )
 def test_what_cannot_be_kept_is_refused(flag: str, told: str) -> None:
@@ -44,7 +47,7 @@ def test_what_cannot_be_kept_is_refused(flag: str, told: str) -> None:
 def test_tls_is_not_ours() -> None:
     errors = faults_of("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
     assert len(errors) == 3
-    assert "where TLS is not ours: write http://127.0.0.1:1" in errors[-1]
+    assert "which does not terminate TLS: write http://127.0.0.1:1" in errors[-1]
 
 
 def test_a_promise_of_the_environment_is_refused_as_well() -> None:

@@ -99,9 +99,9 @@ with dualmode.Member() as member:
             os._exit(7 if "forked" in str(error) else 1)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
     assert member.is_running
-    print("it runs")
+    print("run() has started")
 """
-    assert run_program(program, tmp_path) == ["it runs"]
+    assert run_program(program, tmp_path) == ["run() has started"]
 
 
 def test_workers_of_a_pool_share_what_the_program_has(tmp_path: Path) -> None:

@@ -86,7 +86,7 @@ def test_members_that_know_users_are_followed(tmp_path: Path, has_own_user: bool
         with Proxy(tmp_path, f"--endpoints={cluster.members['d0'].target}", *flags) as proxy:
             client = Client(proxy.target)
             if not has_own_user:
-                eventually(lambda: proxy.has_said("cannot follow the members"), "the log says that it cannot")
+                eventually(lambda: proxy.has_said("cannot list the members"), "the log says that it cannot")
                 assert client.Authenticate(name="root", password="r").token
             eventually(lambda: proxy.has_said("endpoints found"), "the other members are known")
             cluster.kill("d0")

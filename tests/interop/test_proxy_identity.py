@@ -137,7 +137,7 @@ def test_a_proxy_with_a_user_of_its_own_announces_itself(tmp_path: Path, member:
     for name, prefix, is_announced in (("may", "a", True), ("may-not", "b", False)):
         announced = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
         with start_proxy(tmp_path, member.url, name=name, flags=(f"--proxy-user={CN}:p w", *announced)) as proxy:
-            told = "registered session with lease" if is_announced else "cannot announce this proxy"
+            told = "registered session with lease" if is_announced else "cannot register this proxy"
             eventually(lambda proxy=proxy, told=told: told in proxy.process.log_tail(), told)
 
 

@@ -61,7 +61,7 @@ class FakeUpstreams:
     scheme = b"http"
     cluster_generation = 0
     degradation = ""
-    fault = "nobody is there"
+    problem = "nobody is there"
     reason = "connection reset"
     target = Url("http", "127.0.0.1", 2379)
 

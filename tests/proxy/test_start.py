@@ -51,10 +51,10 @@ async def test_an_endpoint_that_is_the_proxy_itself(endpoint: str, listener: str
         return
     with pytest.raises(StartError) as raised:
         await refuse_loops(*urls, resolve)
-    assert str(raised.value) == f"endpoint {endpoint} is where this proxy itself listens ({listener})"
+    assert str(raised.value) == f"endpoint {endpoint} is this proxy's own listen address ({listener})"
 
 
 async def test_a_loop_is_refused_before_anything_is_bound() -> None:
     settings = settings_of("--listen-client-urls=http://127.0.0.1:23790", "--endpoints=http://localhost:23790")
-    with pytest.raises(StartError, match="endpoint http://localhost:23790 is where this proxy itself listens"):
+    with pytest.raises(StartError, match="endpoint http://localhost:23790 is this proxy's own listen address"):
         await run(settings, ready=lambda: None)

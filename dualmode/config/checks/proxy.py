@@ -35,15 +35,15 @@ def _no_loop(values: Values) -> Errors:
     own = {url.address for url in values["listen-client-urls"]}
     for url in values["endpoints"]:
         if url.address in own:
-            yield f"endpoint {url} is where this proxy itself listens"
+            yield f"endpoint {url} is this proxy's own listen address"
 
 
 @_checks("cache-bytes", "share-watches", "namespace", modes=PROXY)
 def _cache_needs_watches(values: Values) -> Errors:
     if values["cache-bytes"] and not values["share-watches"]:
-        yield "--cache-bytes needs --share-watches, which tells it what has changed"
+        yield "--cache-bytes requires --share-watches, which invalidates cached responses"
     if values["cache-bytes"] and values["namespace"]:
-        yield "--cache-bytes does not go with --namespace"
+        yield "--cache-bytes cannot be used with --namespace"
 
 
 @_checks("proxy-user", modes=PROXY)
@@ -106,4 +106,4 @@ def _workers(values: Values) -> Errors:
 @_checks("retry-delay", modes=PROXY)
 def _retry_delay(values: Values) -> Errors:
     if values["retry-delay"] <= 0:
-        yield "--retry-delay must be more than 0"
+        yield "--retry-delay must be greater than 0"

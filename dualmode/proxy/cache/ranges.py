@@ -49,7 +49,7 @@ class RangeCache:
         #: The greatest answer that is worth keeping.
         self.answer_limit_bytes = min(size_limit_bytes, PROXY_CACHED_ANSWER_BYTES)
         self._on_drop = on_drop
-        self._kept: OrderedDict[tuple[Identity, bytes], CacheEntry] = OrderedDict()
+        self._entries: OrderedDict[tuple[Identity, bytes], CacheEntry] = OrderedDict()
         self._by_watch: dict[tuple[Identity, int], CacheEntry] = {}
         self._next_watch_id = 1
         self.size_bytes = 0
@@ -57,56 +57,56 @@ class RangeCache:
         self.hits = self.misses = 0
 
     def __len__(self) -> int:
-        return len(self._kept)
+        return len(self._entries)
 
     def get(self, identity: Identity, request: bytes, now: float) -> bytes | None:
         """The answer to this request, if there is one."""
         key = identity, request
-        kept = self._kept.get(key)
-        if kept is not None and now >= kept.expires_at:
-            self._drop(kept)
-            kept = None
-        if kept is None:
+        entry = self._entries.get(key)
+        if entry is not None and now >= entry.expires_at:
+            self._drop(entry)
+            entry = None
+        if entry is None:
             self.misses += 1
             return None
         self.hits += 1
-        self._kept.move_to_end(key)
-        return kept.answer
+        self._entries.move_to_end(key)
+        return entry.answer
 
     def put(
         self, identity: Identity, request: bytes, answer: bytes, now: float, keep_seconds: float
     ) -> CacheEntry | None:
         """Keeps an answer; the caller makes the watch of the number in it. None when it is not worth it."""
         key = identity, request
-        kept = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
-        if kept.size_bytes > self.answer_limit_bytes:
+        entry = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
+        if entry.size_bytes > self.answer_limit_bytes:
             return None
         self._next_watch_id += 1
-        before = self._kept.get(key)
+        before = self._entries.get(key)
         if before is not None:
             self._drop(before)
-        self._kept[key] = self._by_watch[identity, kept.watch_id] = kept
-        self.size_bytes += kept.size_bytes
-        while self.size_bytes > self._size_limit_bytes or len(self._kept) > PROXY_CACHED_ANSWERS:
-            self._drop(next(iter(self._kept.values())))
-        return kept
+        self._entries[key] = self._by_watch[identity, entry.watch_id] = entry
+        self.size_bytes += entry.size_bytes
+        while self.size_bytes > self._size_limit_bytes or len(self._entries) > PROXY_CACHED_ANSWERS:
+            self._drop(next(iter(self._entries.values())))
+        return entry
 
     def end(self, identity: Identity, watch_id: int) -> None:
         """The watch of an answer has heard something, or is over."""
-        kept = self._by_watch.get((identity, watch_id))
-        if kept is not None:
-            self._drop(kept)
+        entry = self._by_watch.get((identity, watch_id))
+        if entry is not None:
+            self._drop(entry)
 
     def end_all(self, identity: Identity) -> None:
         """Nothing is heard for this identity any more."""
-        for kept in [kept for key, kept in self._kept.items() if key[0] == identity]:
-            self._drop(kept)
+        for entry in [entry for key, entry in self._entries.items() if key[0] == identity]:
+            self._drop(entry)
 
-    def _drop(self, kept: CacheEntry) -> None:
-        del self._kept[kept.key]
-        del self._by_watch[kept.key[0], kept.watch_id]
-        self.size_bytes -= kept.size_bytes
-        self._on_drop(kept)
+    def _drop(self, entry: CacheEntry) -> None:
+        del self._entries[entry.key]
+        del self._by_watch[entry.key[0], entry.watch_id]
+        self.size_bytes -= entry.size_bytes
+        self._on_drop(entry)
 
 
 def is_cacheable(request: Any) -> bool:

@@ -82,9 +82,9 @@ class CachedRangeRoute:
             listener = self._listen_for(identity)
             if listener is None:
                 return
-        kept = self.cache.put(identity, body, framed, trio.current_time(), PROXY_CACHE_SECONDS)
-        if kept is not None:
-            listener.listen(watch_of(request, answer, kept.watch_id))
+        entry = self.cache.put(identity, body, framed, trio.current_time(), PROXY_CACHE_SECONDS)
+        if entry is not None:
+            listener.listen(watch_of(request, answer, entry.watch_id))
 
     def _listen_for(self, identity: Identity) -> _Listener | None:
         """None while there are too many callers, or no endpoint that could tell of changes."""
@@ -100,11 +100,11 @@ class CachedRangeRoute:
         listener = self._listeners[identity] = _Listener(self, identity, shared)
         return listener
 
-    def _on_drop(self, kept: CacheEntry) -> None:
-        identity: Any = kept.key[0]
+    def _on_drop(self, entry: CacheEntry) -> None:
+        identity: Any = entry.key[0]
         listener = self._listeners.get(identity)
         if listener is not None:
-            listener.leave(kept.watch_id)
+            listener.leave(entry.watch_id)
 
     def lose(self, identity: Identity) -> None:
         """The stream of the watches is over."""
@@ -182,13 +182,13 @@ class ResponseCapturingLink(LinkAround):
     """The link of one call. `show` is called with the body of an answer whose status is OK, unless it is greater than
     `limit_bytes`; no more than that is held."""
 
-    __slots__ = ("_limit_bytes", "_pieces", "_show", "_size_bytes")
+    __slots__ = ("_chunks", "_limit_bytes", "_show", "_size_bytes")
 
     def __init__(self, link: Link, limit_bytes: int, show: Callable[[bytes], None]) -> None:
         super().__init__(link)
         self._limit_bytes = limit_bytes
         self._show = show
-        self._pieces: list[bytes] = []
+        self._chunks: list[bytes] = []
         self._size_bytes = 0
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
@@ -207,10 +207,10 @@ class ResponseCapturingLink(LinkAround):
     def _note(self, data: bytes) -> None:
         self._size_bytes += len(data)
         if self._size_bytes <= self._limit_bytes:
-            self._pieces.append(data)
+            self._chunks.append(data)
         else:
-            self._pieces.clear()
+            self._chunks.clear()
 
     def _finish(self, trailers: Fields | None) -> None:
         if self._size_bytes <= self._limit_bytes and trailers is not None and trailers.get(b"grpc-status") == b"0":
-            self._show(b"".join(self._pieces))
+            self._show(b"".join(self._chunks))

@@ -33,7 +33,7 @@ class EndpointInfo:
     #: 0: it did not say.
     cluster_id: int = 0
     #: Why it cannot serve as others may; empty when it can.
-    fault: str = ""
+    problem: str = ""
     is_silent: bool = False
     is_leader: bool = False
     #: Another proxy stands there.
@@ -82,7 +82,7 @@ class EndpointRule:
         if info.is_loop:
             return "it leads back to this proxy"
         if not info.cluster_id:
-            return "" if target in self.named or not self.cluster_id else "it does not say which cluster it belongs to"
+            return "" if target in self.named or not self.cluster_id else "it does not report its cluster ID"
         if self.cluster_id and info.cluster_id != self.cluster_id:
             if target in self.named:
                 self._other_clusters[target] = info.cluster_id

@@ -54,7 +54,7 @@ class ClusterFile:
         except FileNotFoundError:
             return KnownCluster()
         except (OSError, ValueError, AttributeError, TypeError, RecursionError) as error:
-            raise StartError(f"{self.path} does not tell where the members are: {error}; remove it") from None
+            raise StartError(f"{self.path} is not a valid cluster file: {error}; remove it") from None
         self._written = known
         return known
 

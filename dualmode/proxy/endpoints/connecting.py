@@ -33,7 +33,7 @@ from dualmode.runtime import log
 from dualmode.urls import Url
 
 #: In the time of one timeout.
-_LOOKS: Final = 4
+_CHECKS_PER_TIMEOUT: Final = 4
 
 
 #: Idle HTTP/1.1 connections kept per endpoint for plain requests.
@@ -64,11 +64,11 @@ async def end_stalls(connection: UpstreamConnection, timeout_seconds: float) -> 
     """The task of one connection, until that is over."""
     stall = Stall()
     while not connection.ended.is_set():
-        with trio.move_on_after(timeout_seconds / _LOOKS):
+        with trio.move_on_after(timeout_seconds / _CHECKS_PER_TIMEOUT):
             await connection.ended.wait()
         lasts_seconds = stall.lasts_seconds(trio.current_time(), connection.waiting_bytes, connection.heard_at)
         if lasts_seconds >= timeout_seconds:
-            connection.cut(f"it has taken nothing for {timeout_seconds:g} s")
+            connection.cut(f"it has accepted no data for {timeout_seconds:g} s")
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,13 +127,13 @@ class EndpointConnector:
         if refusal:
             if self._refused.get(target) != refusal:
                 self._refused[target] = refusal
-                _log.error("an endpoint is not used", endpoint=str(target), reason=refusal)
+                _log.error("refusing to use an endpoint", endpoint=str(target), reason=refusal)
             raise PeerError(f"{target}: {refusal}")
         self._refused.pop(target, None)
         if self.rule.accept(info):
             self.on_cluster()
-        if not info.fault and await is_draining(connection):
-            return replace(info, fault=DRAINING)
+        if not info.problem and await is_draining(connection):
+            return replace(info, problem=DRAINING)
         return info
 
     def adopt_new_cluster(self) -> bool:

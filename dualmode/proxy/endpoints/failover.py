@@ -74,7 +74,7 @@ class Upstreams:
         #: Plain counts for the metrics.
         self.lost = self.rounds_failed = self.calls = self.repeated = 0
         #: Why the last round found nobody.
-        self.fault = "no endpoint was tried yet"
+        self.problem = "no endpoint was tried yet"
 
     @property
     def ready(self) -> UpstreamConnection | None:
@@ -159,7 +159,7 @@ class Upstreams:
                     self.cluster_generation += 1
                     self._current = await self._round()
                 self._update_balancer()
-                self._tell()
+                self._notify()
                 self.on_change()
                 if self._current is not None:
                     await self._current.leaving.wait()
@@ -170,7 +170,7 @@ class Upstreams:
                 with trio.move_on_after(limits.PROXY_RETRY_SECONDS):
                     await self._wanted.wait()
 
-    async def find_another(self, left: UpstreamConnection, fault: str, *, is_silent: bool) -> None:
+    async def fail_over(self, left: UpstreamConnection, problem: str, *, is_silent: bool) -> None:
         """Leaves the endpoint in use for a fit one, if there is any. From a silent one calls are taken away; who can
         still answer may finish. A silent one may be reached anew, where its address has moved."""
         others = [target for target in self._order.to_try(trio.current_time()) if target != left.target]
@@ -178,13 +178,13 @@ class Upstreams:
             try:
                 opened = await self._connect(target)
             except PeerError as error:
-                _log.debug("no way to leave an endpoint", endpoint=str(target), error=str(error))
+                _log.debug("cannot fail over to an endpoint", endpoint=str(target), error=str(error))
                 continue
-            if opened.info.fault or left is not self._current or self._next is not None:
+            if opened.info.problem or left is not self._current or self._next is not None:
                 opened.connection.close()
                 continue
-            _log.warning("leaving an endpoint", endpoint=str(left.target), reason=fault, to=str(target))
-            self._order.note(left.target, fault)
+            _log.warning("failing over to another endpoint", endpoint=str(left.target), reason=problem, to=str(target))
+            self._order.note(left.target, problem)
             self._next = opened.connection
             self.leave(left, is_silent=is_silent)
             return
@@ -194,7 +194,7 @@ class Upstreams:
         try:
             opened = await self._connect(target)
         except PeerError as error:
-            return EndpointInfo(fault=str(error), is_silent=True)
+            return EndpointInfo(problem=str(error), is_silent=True)
         opened.connection.close()
         return opened.info
 
@@ -210,9 +210,11 @@ class Upstreams:
         self.lost += 1
         self._order.failed(connection.target, connection.reason, trio.current_time())
         _log.warning(
-            "lost the endpoint, looking for another", endpoint=str(connection.target), reason=connection.reason
+            "lost the connection to the endpoint; failing over",
+            endpoint=str(connection.target),
+            reason=connection.reason,
         )
-        self._order.pass_over(connection.target)
+        self._order.move_past(connection.target)
         if self._next is not None:
             self._order.put_first(self._next.target)
 
@@ -222,30 +224,32 @@ class Upstreams:
             self.balancer.keep(self.order(), used, self._nursery, self._connect)
 
     async def _connect(self, target: Url) -> Opened:
-        assert self._nursery is not None, "it runs"
+        assert self._nursery is not None, "run() has started"
         try:
             opened = await self._open(target, self._nursery.start_soon)
         except PeerError as error:
             self._order.failed(target, str(error), trio.current_time())
             raise
-        self._order.note(target, opened.info.fault)
+        self._order.note(target, opened.info.problem)
         return opened
 
     def _connect_again(self, target: Url, then: Callable[[UpstreamConnection | None], None]) -> None:
-        assert self._nursery is not None, "it runs"
+        assert self._nursery is not None, "run() has started"
 
         async def connect() -> None:
             try:
                 then((await self._connect(target)).connection)
             except PeerError as error:
-                _log.warning("no further connection to an endpoint", endpoint=str(target), error=str(error))
+                _log.warning(
+                    "cannot open an additional connection to an endpoint", endpoint=str(target), error=str(error)
+                )
                 then(None)
 
         self._nursery.start_soon(connect)
 
     async def _round(self) -> UpstreamConnection | None:
         """Tries every endpoint once. The one that is taken comes first from now on."""
-        faults = []
+        problems = []
         unfit: Opened | None = None
         for target in self._order.to_try(trio.current_time()):
             if target not in self._order:
@@ -253,9 +257,9 @@ class Upstreams:
             try:
                 opened = await self._connect(target)
             except PeerError as error:
-                faults.append(str(error))
+                problems.append(str(error))
             else:
-                if not opened.info.fault:
+                if not opened.info.problem:
                     if unfit is not None:
                         unfit.connection.close()
                     return self._found(opened)
@@ -265,23 +269,25 @@ class Upstreams:
                     opened.connection.close()
         if unfit is not None and unfit.connection.is_open:
             return self._found(unfit)
-        fault = "; ".join(faults) or "no endpoint is known"
-        if fault != self.fault:
-            _log.warning("no endpoint can be reached, trying again", fault=fault)
-            self.fault = fault
+        problem = "; ".join(problems) or "no endpoint is known"
+        if problem != self.problem:
+            _log.warning("no endpoint is reachable; retrying", fault=problem)
+            self.problem = problem
         return None
 
     def _found(self, opened: Opened) -> UpstreamConnection:
         self._order.put_first(opened.connection.target)
-        target, fault = str(opened.connection.target), opened.info.fault
-        if fault:
-            _log.warning("connected to an endpoint, for want of a better one", endpoint=target, fault=fault)
+        target, problem = str(opened.connection.target), opened.info.problem
+        if problem:
+            _log.warning(
+                "connected to an unhealthy endpoint because no healthy one is reachable", endpoint=target, fault=problem
+            )
         else:
             _log.info("connected to an endpoint", endpoint=target)
-        self.fault, self.degradation = "", fault
+        self.problem, self.degradation = "", problem
         return opened.connection
 
-    def _tell(self) -> None:
+    def _notify(self) -> None:
         waiting, self._waiting = self._waiting, []
         with self._flusher:
             for call in waiting:

@@ -54,9 +54,9 @@ class HealthChecker:
             await trio.sleep(PROXY_HEALTH_SECONDS)
             async with trio.open_nursery() as nursery:
                 for connection in self._upstreams.connections():
-                    nursery.start_soon(self._look, connection)
+                    nursery.start_soon(self._check, connection)
 
-    async def _look(self, connection: UpstreamConnection) -> None:
+    async def _check(self, connection: UpstreamConnection) -> None:
         upstreams = self._upstreams
         # Over another connection where this one has no room for a question.
         asked = connection if connection.can_open_stream else upstreams.with_room(connection)
@@ -65,16 +65,16 @@ class HealthChecker:
         except PeerError:
             upstreams.leave(connection, is_silent=True)
             return
-        fault = info.fault
+        problem = info.problem
         if upstreams.balancer is not None:
-            upstreams.balancer.judge(connection, fault, info.is_leader)
+            upstreams.balancer.judge(connection, problem, info.is_leader)
             if info.is_silent and connection is not upstreams.ready:
                 connection.cut()
         if connection is upstreams.ready:
-            upstreams.degradation = fault
-            if fault:
-                await upstreams.find_another(connection, fault, is_silent=info.is_silent)
+            upstreams.degradation = problem
+            if problem:
+                await upstreams.fail_over(connection, problem, is_silent=info.is_silent)
         if info.is_silent and asked is not None and connection is upstreams.ready:
             silence_seconds = trio.current_time() - asked.heard_at
             if silence_seconds >= SILENCE_SECONDS:
-                upstreams.leave(connection, is_silent=True, reason=f"it has said nothing for {silence_seconds:.0f} s")
+                upstreams.leave(connection, is_silent=True, reason=f"it has not responded for {silence_seconds:.0f} s")

@@ -73,4 +73,4 @@ async def _found(upstreams: Upstreams) -> None:
     upstreams.when_ready(tell)
     await found.wait()
     if outcome[0] is None:
-        raise CallError(Code.UNAVAILABLE, f"no endpoint is available: {upstreams.fault}", may_have_left=False)
+        raise CallError(Code.UNAVAILABLE, f"no endpoint is available: {upstreams.problem}", may_have_left=False)

@@ -118,10 +118,10 @@ class LoadBalancer:
         """All that are kept, for the health watch."""
         return list(self._connections.values())
 
-    def judge(self, connection: UpstreamConnection, fault: str, is_leader: bool) -> None:
+    def judge(self, connection: UpstreamConnection, problem: str, is_leader: bool) -> None:
         """What the health watch has found."""
         target = connection.target
-        if fault:
+        if problem:
             self._unfit.add(target)
         else:
             self._unfit.discard(target)
@@ -151,17 +151,21 @@ class LoadBalancer:
                 try:
                     opened = await connect(target)
                 except PeerError as error:
-                    _log.debug("an endpoint cannot be reached", endpoint=str(target), error=str(error))
+                    _log.debug("an endpoint is unreachable", endpoint=str(target), error=str(error))
                 else:
                     pause_seconds = limits.PROXY_RETRY_SECONDS
                     connection = opened.connection
-                    self.judge(connection, opened.info.fault, opened.info.is_leader)
+                    self.judge(connection, opened.info.problem, opened.info.is_leader)
                     self._connections[target] = connection
                     await connection.leaving.wait()
                     if self._connections.get(target) is connection:
                         del self._connections[target]
                     self.lost += 1
-                    _log.warning("lost an endpoint, the others go on", endpoint=str(target), reason=connection.reason)
+                    _log.warning(
+                        "lost the connection to an endpoint; using the others",
+                        endpoint=str(target),
+                        reason=connection.reason,
+                    )
                 spread_seconds = pause_seconds * random.uniform(0.5, 1.0)  # noqa: S311 - so that a fleet does not knock at once
                 await trio.sleep(self._failure_wait_seconds + spread_seconds)
                 pause_seconds = min(2 * pause_seconds, PROXY_LONGEST_RETRY_SECONDS)

@@ -60,7 +60,7 @@ class PeerDiscovery:
         self._named = settings.member_peer_urls
         self.urls: tuple[Url, ...] = ()
         #: Of peers that did not answer when they were asked last.
-        self._faults: dict[Url, str] = {}
+        self._problems: dict[Url, str] = {}
 
     async def look_up(self) -> None:
         """Asks the discovery URL, if there is one. Raises StartError."""
@@ -71,7 +71,7 @@ class PeerDiscovery:
         try:
             self._named = tuple(await self._ask_registry(self._discovery_url))
         except PeerError as error:
-            raise StartError(f"cannot ask the discovery URL {self._discovery_url}: {error}") from None
+            raise StartError(f"cannot query the discovery URL {self._discovery_url}: {error}") from None
 
     async def members(self) -> list[Member]:
         """As the first peer knows them that answers, and may be believed; nobody when there is none."""
@@ -79,15 +79,15 @@ class PeerDiscovery:
             try:
                 cluster_id, members = await self._client.members(str(url))
             except PeerError as error:
-                if self._faults.get(url) != str(error):  # said once: this is asked every second while nobody serves
+                if self._problems.get(url) != str(error):  # said once: this is asked every second while nobody serves
                     _log.warning("could not get cluster response", url=str(url), error=str(error))
-                self._faults[url] = str(error)
+                self._problems[url] = str(error)
                 continue
-            self._faults.pop(url, None)
+            self._problems.pop(url, None)
             info = EndpointInfo(cluster_id)
             refusal = self._rule.refuses(url, info)
             if refusal:
-                _log.error("a peer is not asked", url=str(url), reason=refusal)
+                _log.error("ignoring a peer's member list", url=str(url), reason=refusal)
                 continue
             self._rule.accept(info)
             return members
@@ -127,23 +127,23 @@ class MemberDiscovery:
         says_peers = bool(known.peer_urls or settings.member_peer_urls or settings.discovery_url)
         if settings.srv_domain:
             try:
-                await self._ask_records()
+                await self._look_up_srv()
             except StartError as error:
                 if not known.client_urls:
                     raise
-                _log.warning("the cluster file says where the members are, for want of records", error=str(error))
+                _log.warning("the SRV lookup failed; using the endpoints in the cluster file", error=str(error))
         elif settings.has_named_endpoints or not (known.client_urls or says_peers):
             rule.name(_shuffled(parse_address(str(url)) for url in settings.endpoints))
         rule.cluster_id = known.cluster_id
         if not rule.named:
             rule.learn(_shuffled(known.client_urls))
             if known != KnownCluster():
-                _log.info("the cluster file says where the members are", peer_urls=[*map(str, known.peer_urls)])
+                _log.info("using the members listed in the cluster file", peer_urls=[*map(str, known.peer_urls)])
             if not (rule.learned or says_peers):
                 raise StartError("--endpoints must name at least one member")
             if known == KnownCluster():
                 await self._peers.look_up()
-            await self._ask_peers()
+            await self._query_peers()
         return rule.addresses()
 
     def _remembered(self) -> KnownCluster:
@@ -153,11 +153,11 @@ class MemberDiscovery:
         except StartError as error:
             if not self._source:
                 raise
-            _log.warning("the cluster file is not used", error=str(error))
+            _log.warning("ignoring the invalid cluster file", error=str(error))
             return KnownCluster()
         return known if not self._source or known.named == self._source else KnownCluster()
 
-    async def _ask_records(self) -> None:
+    async def _look_up_srv(self) -> None:
         self.rule.name(in_order(await by_records(self._settings, self._lookup), random.randrange))
 
     # --- From then on ----------------------------------------------------------------------------------------
@@ -183,7 +183,8 @@ class MemberDiscovery:
             self._file.write(known)
         except StorageError as error:
             _log.warning(
-                "cannot write the cluster file: the next start knows only what --endpoints names", error=str(error)
+                "cannot write the cluster file; discovered members will be forgotten at the next start",
+                error=str(error),
             )
 
     async def run(self, upstreams: Upstreams, itself: Asker) -> None:
@@ -192,12 +193,12 @@ class MemberDiscovery:
         while True:
             with trio.move_on_after(interval if self.rule.addresses() else limits.PROXY_RETRY_SECONDS):
                 await self._wake.wait()
-            await self._look(upstreams, itself)
+            await self._check(upstreams, itself)
 
-    async def _look(self, upstreams: Upstreams, itself: Asker) -> None:
+    async def _check(self, upstreams: Upstreams, itself: Asker) -> None:
         before = self.rule.addresses()
         if upstreams.ready is not None:
-            await self._ask_endpoint(upstreams, itself)
+            await self._query_endpoint(upstreams, itself)
         else:
             await self._rediscover()
         targets = self.rule.addresses()
@@ -209,19 +210,19 @@ class MemberDiscovery:
         """No endpoint can be reached: whoever said where they are may know better by now."""
         try:
             if self._settings.srv_domain:
-                await self._ask_records()
+                await self._look_up_srv()
             await self._peers.look_up()
         except StartError as error:
-            _log.warning("nobody says where the members are now", error=str(error))
+            _log.warning("no endpoint is reachable and member discovery failed", error=str(error))
         if not self.rule.named:
-            await self._ask_peers()
+            await self._query_peers()
 
-    async def _ask_endpoint(self, upstreams: Upstreams, itself: Asker) -> None:
+    async def _query_endpoint(self, upstreams: Upstreams, itself: Asker) -> None:
         connection = upstreams.ready
         if connection is not None and connection.can_open_stream:
             self._note(await self._list.ask(connection, itself))
 
-    async def _ask_peers(self) -> None:
+    async def _query_peers(self) -> None:
         self._note(await self._peers.members())
 
     def _note(self, members: Iterable[Member]) -> None:

@@ -65,11 +65,11 @@ class MemberList:
                 self._refused(connection.target, itself, error)
             return []
         except (trio.TooSlowError, ValueError) as error:
-            _log.debug("an endpoint does not name the members", error=str(error))
+            _log.debug("cannot list the members", error=str(error))
             return []
         if itself.name or not token:
             self.is_refused = False
-        if marks(call.fields) or not await _is_itself(connection.target, answer):
+        if marks(call.fields) or not await _advertises_target(connection.target, answer):
             return []
         return [Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs)) for one in answer.members]
 
@@ -79,16 +79,16 @@ class MemberList:
             return
         self.is_refused = True
         if itself.name:
-            text = f"cannot follow the members of the cluster as {itself.name!r}, the user of --proxy-user"
+            text = f"cannot list the members as {itself.name!r}, the user of --proxy-user"
         else:
             text = (
-                "cannot follow the members of the cluster before a client logs in here: they tell only users who they "
-                "are. Name one with --proxy-user NAME:PASSWORD; it needs no role"
+                "cannot list the members until a client logs in through this proxy, because authentication is "
+                "enabled; set --proxy-user NAME:PASSWORD (the user needs no role)"
             )
         _log.warning(text, endpoint=str(target), error=error.message)
 
 
-async def _is_itself(asked: Url, answer: Any) -> bool:
+async def _advertises_target(asked: Url, answer: Any) -> bool:
     """Whether the member that answers is served where it was asked: else the list is of places behind the endpoint."""
     members = {one.ID: one for one in answer.members if one.ID}
     itself = members.get(answer.header.member_id)

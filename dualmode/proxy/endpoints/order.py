@@ -19,7 +19,7 @@ class EndpointOrder:
         self._targets = deque(targets)
         self._failure_wait_seconds = failure_wait_seconds
         #: What was last wrong with each endpoint; empty: nothing. And when each has failed last.
-        self._faults: dict[Url, str] = {}
+        self._problems: dict[Url, str] = {}
         self._failed_at: dict[Url, float] = {}
 
     def __iter__(self) -> Iterator[Url]:
@@ -35,27 +35,27 @@ class EndpointOrder:
         if target in self._targets:
             self._targets.rotate(-self._targets.index(target))
 
-    def pass_over(self, target: Url) -> None:
+    def move_past(self, target: Url) -> None:
         """Turns the ring away from it, if it is the first."""
         if self._targets and self._targets[0] == target:
             self._targets.rotate(-1)
 
     def to_try(self, now: float) -> list[Url]:
         """All of them, those last that failed of late: they are left alone where there is another one."""
-        return sorted(self._targets, key=lambda target: self._is_left_alone(target, now))
+        return sorted(self._targets, key=lambda target: self._has_failed_recently(target, now))
 
-    def _is_left_alone(self, target: Url, now: float) -> bool:
+    def _has_failed_recently(self, target: Url, now: float) -> bool:
         return now - self._failed_at.get(target, -math.inf) < self._failure_wait_seconds
 
-    def failed(self, target: Url, fault: str, now: float) -> None:
+    def failed(self, target: Url, problem: str, now: float) -> None:
         """It cannot be reached, or was lost."""
-        self._faults[target] = fault
+        self._problems[target] = problem
         self._failed_at[target] = now
 
-    def note(self, target: Url, fault: str) -> None:
+    def note(self, target: Url, problem: str) -> None:
         """It answers; `fault` is why it is not fit, if it is not."""
-        self._faults[target] = fault
+        self._problems[target] = problem
 
     def reason(self, target: Url) -> str:
         """Why it takes no calls now."""
-        return self._faults.get(target) or "another one is in use"
+        return self._problems.get(target) or "another one is in use"

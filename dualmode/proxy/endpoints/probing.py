@@ -54,19 +54,19 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
             call.start(request_head(connection.target, _STATUS).plus((MARK, mark)), b"")
             status = etcdserverpb.StatusResponse.FromString(await call.result())
     except trio.TooSlowError:
-        return EndpointInfo(fault=f"no answer within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+        return EndpointInfo(problem=f"no response within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
     except CallError as error:
         seen = marks(call.fields)
         if mark in seen:
-            return EndpointInfo(fault="it leads back to this proxy", is_proxy=True, is_loop=True)
+            return EndpointInfo(problem="it leads back to this proxy", is_proxy=True, is_loop=True)
         if error.code in _SILENCE:
-            return EndpointInfo(fault=error.message, is_silent=call.http_status == 0, is_proxy=bool(seen))
+            return EndpointInfo(problem=error.message, is_silent=call.http_status == 0, is_proxy=bool(seen))
         return await _by_watch(connection, call.fields)
     except ValueError:
-        return EndpointInfo(fault="its answer cannot be read")
-    fault = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
+        return EndpointInfo(problem="its response is malformed")
+    problem = A_LEARNER if status.isLearner else "" if status.leader else NO_LEADER
     is_leader = bool(status.leader) and status.leader == status.header.member_id
-    return EndpointInfo(status.header.cluster_id, fault, False, is_leader, bool(marks(call.fields)))
+    return EndpointInfo(status.header.cluster_id, problem, False, is_leader, bool(marks(call.fields)))
 
 
 async def is_draining(connection: UpstreamConnection) -> bool:
@@ -82,25 +82,25 @@ async def is_draining(connection: UpstreamConnection) -> bool:
 
 async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointInfo:
     """As one without a token sees it."""
-    fault, cluster_id = "", 0
+    problem, cluster_id = "", 0
     for more in (((b"hasleader", b"true"),), ()):
         try:
             with trio.fail_after(limits.PROXY_LOOK_SECONDS):
                 cluster_id = await _cluster_id(connection, request_head(connection.target, _WATCH).plus(*more))
         except trio.TooSlowError:
-            return EndpointInfo(fault=f"no answer within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+            return EndpointInfo(problem=f"no response within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
         except CallError as error:
             if error.message == errors.NO_LEADER.message:
-                fault = NO_LEADER
+                problem = NO_LEADER
                 continue  # it still says which cluster it belongs to
             if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
-                fault = A_LEARNER
+                problem = A_LEARNER
             elif error.code in _SILENCE:
-                fault = error.message
+                problem = error.message
         except ValueError:
-            fault = "its answer cannot be read"
+            problem = "its response is malformed"
         break
-    return EndpointInfo(cluster_id, fault, is_proxy=bool(marks(fields)))
+    return EndpointInfo(cluster_id, problem, is_proxy=bool(marks(fields)))
 
 
 async def _cluster_id(connection: UpstreamConnection, head: Fields) -> int:

@@ -29,7 +29,7 @@ async def refuse_loops(
     for endpoint in endpoints:
         for listener in own:
             if await _is_same(endpoint, listener, resolve):
-                raise StartError(f"endpoint {endpoint} is where this proxy itself listens ({listener})")
+                raise StartError(f"endpoint {endpoint} is this proxy's own listen address ({listener})")
 
 
 async def addresses_of(url: Url, resolve: Resolve = trio.socket.getaddrinfo) -> list[str]:

@@ -62,13 +62,13 @@ def _by_weight(weighted: list[Remote], draw: Draw) -> Remote:
         place -= remote.weight
         if place < 0:
             return remote
-    raise AssertionError("drawn beyond the sum of the weights")
+    raise AssertionError("the random number exceeds the sum of the weights")
 
 
 async def by_records(settings: ProxySettings, lookup: RecordLookup) -> list[Remote]:
     """Records of members that serve TLS; plain ones only when asked for. Raises StartError when there are none."""
     found: list[Remote] = []
-    faults: list[str] = []
+    problems: list[str] = []
     services = [("etcd-client-ssl", "https")]
     if settings.allows_insecure_srv:
         services.append(("etcd-client", "http"))
@@ -76,12 +76,12 @@ async def by_records(settings: ProxySettings, lookup: RecordLookup) -> list[Remo
         try:
             records = await lookup(service_name(service, settings.srv_name, settings.srv_domain))
         except PeerError as error:
-            faults.append(str(error))
+            problems.append(str(error))
         else:
             found += [_remote(scheme, one) for one in records]
     if not found:
-        hint = "" if settings.allows_insecure_srv else " (--insecure-discovery takes records of plain HTTP too)"
-        raise StartError("; ".join(faults or [f"no SRV records for {settings.srv_domain}"]) + hint)
+        hint = "" if settings.allows_insecure_srv else " (--insecure-discovery also accepts records for plain HTTP)"
+        raise StartError("; ".join(problems or [f"no SRV records for {settings.srv_domain}"]) + hint)
     return found
 
 

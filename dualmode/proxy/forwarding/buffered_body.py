@@ -11,7 +11,7 @@ def pass_on(route: Route, link: Link, stream_id: int, head: RequestHead, body: b
     if route.body_limit != STREAMED and (body or route.body_limit != WHOLE_OR_STREAMED):
         return route.serve(link, stream_id, head, body)
     sink = route.serve(link, stream_id, head, b"")
-    assert sink is not None, "a route of streamed bodies gives a sink"
+    assert sink is not None, "a streaming route returns a sink"
     sink.on_data(body, 0)
     sink.on_end(())
     return sink

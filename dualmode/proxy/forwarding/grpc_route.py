@@ -88,7 +88,7 @@ class BufferedCall:
         elif (other := self._upstreams.with_room(chosen)) is not None:
             self._open(other)
         else:
-            self._upstreams.when_room(chosen, self._go_on)
+            self._upstreams.when_room(chosen, self._resume)
 
     def _open(self, connection: UpstreamConnection) -> None:
         self.connection = connection
@@ -96,7 +96,7 @@ class BufferedCall:
         self._upstreams.count(self._attempts)
         self.server_stream = connection.open_stream(self._head.fields, self, self._body, True)
 
-    def _go_on(self) -> None:
+    def _resume(self) -> None:
         if not self.is_over:
             self.begin()
 
@@ -106,9 +106,9 @@ class BufferedCall:
         if connection is not None:
             self.begin()
         else:
-            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.fault}"))
+            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.problem}"))
 
-    def give_up(self) -> None:
+    def cancel(self) -> None:
         """The client is gone."""
         if self._rest is not None:
             self._rest.on_client_reset()
@@ -119,7 +119,7 @@ class BufferedCall:
 
     def expire(self) -> None:
         """See timeouts.Parked: the client's time is over, wherever the call is."""
-        self.give_up()
+        self.cancel()
         self._fail(error_when_late(self._head.path))
 
     def drained(self) -> None:
@@ -140,13 +140,13 @@ class BufferedCall:
 
     def on_head(self, status: int, fields: Pairs) -> None:
         """See ResponseSink. From here on it is a call like others."""
-        self._in_pieces().on_server_head(status, fields)
+        self._streamed().on_server_head(status, fields)
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        self._in_pieces().on_server_data(data, flow_bytes)
+        self._streamed().on_server_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
-        self._in_pieces().on_server_end(trailers)
+        self._streamed().on_server_end(trailers)
 
     def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
         if self._rest is not None:
@@ -164,10 +164,10 @@ class BufferedCall:
     def on_drained(self) -> None:
         """See ResponseSink. Nothing is credited to the client: its request was gathered."""
 
-    def _in_pieces(self) -> StreamedCall:
+    def _streamed(self) -> StreamedCall:
         rest = self._rest
         if rest is None:
-            assert self.connection is not None, "an answer comes from somewhere"
+            assert self.connection is not None, "a response implies a connection"
             rest = self._rest = StreamedCall(self._upstreams, self._deadlines, self._link, self._stream_id, self._head)
             rest.adopt(self.connection, self.server_stream)
             self._deadlines.replace(self, rest)
@@ -204,7 +204,7 @@ class BufferedCallClient:
         """See routing.Sink. Never called."""
 
     def on_reset(self, error_code: int) -> None:
-        self._call.give_up()
+        self._call.cancel()
 
     def on_drained(self) -> None:
         self._call.drained()

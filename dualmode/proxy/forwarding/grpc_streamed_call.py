@@ -31,13 +31,13 @@ class StreamedCall:
         "_body",
         "_chosen",
         "_deadlines",
+        "_has_responded",
         "_head",
-        "_held_from_client",
-        "_held_from_server",
-        "_is_answered",
         "_is_client_done",
-        "_is_over",
+        "_is_finished",
         "_request",
+        "_unacknowledged_client_bytes",
+        "_unacknowledged_server_bytes",
         "_upstreams",
         "connection",
         "deadline_seconds",
@@ -68,14 +68,14 @@ class StreamedCall:
         self.server_stream = 0
         self._request = RetainedRequest(head.path)
         self._is_client_done = False
-        self._is_answered = False
-        self._is_over = False
+        self._has_responded = False
+        self._is_finished = False
         #: Of the answer: what the read under way has brought. Mostly that is all of it, and leaves in one piece.
         self._head: Fields | None = None
         self._body: list[bytes] = []
         #: Not acknowledged yet, because the other side has not taken it.
-        self._held_from_client = 0
-        self._held_from_server = 0
+        self._unacknowledged_client_bytes = 0
+        self._unacknowledged_server_bytes = 0
 
     def adopt(self, connection: UpstreamConnection, server_stream: int) -> None:
         """Takes over a call whose request has gone there as a whole, before anything of its answer."""
@@ -104,8 +104,8 @@ class StreamedCall:
 
     def _try_to_open(self) -> None:
         chosen = self._chosen
-        assert chosen is not None, "it was chosen"
-        if self._is_over:
+        assert chosen is not None, "a connection was chosen"
+        if self._is_finished:
             return
         if chosen.can_open_stream:
             self._open(chosen)
@@ -121,8 +121,8 @@ class StreamedCall:
     def _on_ready(self, connection: UpstreamConnection | None) -> None:
         if connection is not None:
             self.begin()
-        elif not self._is_over:
-            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.fault}"))
+        elif not self._is_finished:
+            self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.problem}"))
 
     def _open(self, connection: UpstreamConnection) -> None:
         self.connection = connection
@@ -130,14 +130,14 @@ class StreamedCall:
         self._upstreams.count(self._request.attempts)
         head = self.head.fields
         self.server_stream = connection.open_stream(head, self.from_server, body, self._is_client_done)
-        if self._held_from_client:
+        if self._unacknowledged_client_bytes:
             self.credit_client(0)
 
     def on_client_data(self, data: bytes, flow_bytes: int) -> None:
         """Body bytes of the request."""
         self._request.add(data)
         if self.connection is None:
-            self._held_from_client += flow_bytes  # the client's window bounds what is kept here
+            self._unacknowledged_client_bytes += flow_bytes  # the client's window bounds what is kept here
             return
         self.connection.send_data(self.server_stream, data)
         self.credit_client(flow_bytes)
@@ -156,20 +156,20 @@ class StreamedCall:
 
     def credit_client(self, flow_bytes: int) -> None:
         """The client may send on, unless the member does not take what is here."""
-        self._held_from_client += flow_bytes
+        self._unacknowledged_client_bytes += flow_bytes
         connection = self.connection
         if connection is None or connection.unsent_bytes(self.server_stream) > limits.PROXY_UNSENT_BYTES:
             return
-        self.link.acknowledge(self.stream_id, self._held_from_client)
-        self._held_from_client = 0
+        self.link.acknowledge(self.stream_id, self._unacknowledged_client_bytes)
+        self._unacknowledged_client_bytes = 0
 
     # --- To the client ---------------------------------------------------------------------------------------
 
     def on_server_head(self, status: int, fields: Pairs) -> None:
         """The answer begins."""
-        assert self.connection is not None, "an answer comes from somewhere"
+        assert self.connection is not None, "a response implies a connection"
         self._request.drop()
-        self._is_answered = True
+        self._has_responded = True
         self._head = headers.grpc_response(status, fields)
         self.connection.after_read(self._pass_on)
 
@@ -182,7 +182,7 @@ class StreamedCall:
         """Body bytes of the answer."""
         if self._head is not None:
             self._body.append(data)
-            self._held_from_server += flow_bytes
+            self._unacknowledged_server_bytes += flow_bytes
         else:
             self.link.send_data(self.stream_id, data)
             self.credit_server(flow_bytes)
@@ -190,7 +190,7 @@ class StreamedCall:
     def _pass_on(self) -> None:
         """The read is over and the answer is not: what is here goes on its way."""
         head, self._head = self._head, None
-        if head is None or self._is_over:
+        if head is None or self._is_finished:
             return
         self.link.start_response(self.stream_id, head)
         if self._body:
@@ -211,7 +211,7 @@ class StreamedCall:
         """The member's stream is gone, or the member (`reason`)."""
         self._pass_on()
         self.connection = None
-        if self._request.may_go_elsewhere(may_have_left):
+        if self._request.may_retry(may_have_left):
             self.begin()
         elif reason:
             self._fail(RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {reason}"))
@@ -221,12 +221,12 @@ class StreamedCall:
 
     def credit_server(self, flow_bytes: int) -> None:
         """The member may send on, unless the client does not take what is here."""
-        self._held_from_server += flow_bytes
+        self._unacknowledged_server_bytes += flow_bytes
         connection = self.connection
         if connection is None or self.link.unsent_bytes(self.stream_id) > limits.PROXY_UNSENT_BYTES:
             return
-        connection.acknowledge(self.server_stream, self._held_from_server)
-        self._held_from_server = 0
+        connection.acknowledge(self.server_stream, self._unacknowledged_server_bytes)
+        self._unacknowledged_server_bytes = 0
 
     # --- The end ---------------------------------------------------------------------------------------------
 
@@ -238,13 +238,13 @@ class StreamedCall:
     def _fail(self, error: RpcError) -> None:
         """Ends the call with a status of ours."""
         self._end()
-        if self._is_answered:
+        if self._has_responded:
             self.link.end_stream(self.stream_id, error_trailers(error))
         else:
             self.link.respond(self.stream_id, error_only(error), b"")
 
     def _end(self) -> None:
-        self._is_over = True
+        self._is_finished = True
         if self.deadline_seconds:
             self._deadlines.forget(self)
 
@@ -307,37 +307,37 @@ class MemberSide:
 class RetainedRequest:
     """Of one call whose request comes in pieces."""
 
-    __slots__ = ("_path", "_pieces", "_size_bytes", "attempts")
+    __slots__ = ("_chunks", "_path", "_size_bytes", "attempts")
 
     def __init__(self, path: bytes) -> None:
         self._path = path
         #: None when it is not to be sent any more.
-        self._pieces: list[bytes] | None = []
+        self._chunks: list[bytes] | None = []
         self._size_bytes = 0
         #: How many members it was sent to.
         self.attempts = 0
 
     def add(self, data: bytes) -> None:
         """What has come from the client. Before it was sent anywhere the client's window bounds what is here."""
-        if self._pieces is None:
+        if self._chunks is None:
             return
-        self._pieces.append(data)
+        self._chunks.append(data)
         self._size_bytes += len(data)
         if self._size_bytes > limits.PROXY_RETAINED_BYTES and self.attempts:
-            self._pieces = None
+            self._chunks = None
 
     def drop(self) -> None:
         """It has arrived."""
-        self._pieces = None
+        self._chunks = None
 
     def take(self) -> bytes:
         """All that is here, to be sent now."""
-        assert self._pieces is not None, "only what is kept is sent"
+        assert self._chunks is not None, "only a retained request is sent"
         self.attempts += 1
-        return b"".join(self._pieces)
+        return b"".join(self._chunks)
 
-    def may_go_elsewhere(self, may_have_left: bool) -> bool:
+    def may_retry(self, may_have_left: bool) -> bool:
         """Whether another member may get it, now that one was lost."""
-        return self._pieces is not None and may_send_again(
+        return self._chunks is not None and may_send_again(
             reads=call_reads(self._path), attempts=self.attempts, may_have_left=may_have_left
         )

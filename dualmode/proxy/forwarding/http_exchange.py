@@ -45,14 +45,14 @@ class Exchange:
         #: What has gone to a member of a body that may have to be sent again; None when it may not.
         self._sent: list[bytes] | None = []
         self._is_started = False
-        self._pieces: deque[tuple[bytes, int]] = deque()
+        self._chunks: deque[tuple[bytes, int]] = deque()
         self._is_ended = False
         self._changed = Signal()
 
     # --- The request's body ----------------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        self._pieces.append((data, flow_bytes))
+        self._chunks.append((data, flow_bytes))
         self._changed.set()
 
     def on_end(self, trailers: Pairs) -> None:
@@ -70,7 +70,7 @@ class Exchange:
     @property
     def has_body(self) -> bool:
         """Whether there is one, or may be: the end of a request without one comes with its head."""
-        return not self._is_ended or bool(self._pieces or self._sent)
+        return not self._is_ended or bool(self._chunks or self._sent)
 
     def is_awaited(self) -> bool:
         """Whether the client still waits for the answer, as far as one can tell."""
@@ -96,8 +96,8 @@ class Exchange:
         for data in self._sent or ():
             yield data
         while True:
-            while self._pieces:
-                data, flow_bytes = self._pieces.popleft()
+            while self._chunks:
+                data, flow_bytes = self._chunks.popleft()
                 self._keep(data)
                 yield data
                 self.link.acknowledge(self.stream_id, flow_bytes)
@@ -124,7 +124,11 @@ class Exchange:
                     await self._changed.wait()
             self.link.end_stream(self.stream_id)
         except (httpx.TransportError, httpx.StreamError) as error:
-            _log.warning("an endpoint broke off its answer", endpoint=str(self.endpoint), error=reason_of(error))
+            _log.warning(
+                "an endpoint closed the connection in the middle of a response",
+                endpoint=str(self.endpoint),
+                error=reason_of(error),
+            )
             self.link.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
         finally:
             with trio.CancelScope(shield=True), trio.move_on_after(limits.LINGER_SECONDS):
@@ -144,7 +148,7 @@ class Exchange:
                         await self._changed.wait()
                 nursery.cancel_scope.cancel()
         except* _BROKEN as group:
-            _log.debug("a WebSocket broke off", error=str(group.exceptions[0]))
+            _log.debug("a forwarded WebSocket connection failed", error=str(group.exceptions[0]))
         finally:
             with trio.CancelScope(shield=True), trio.move_on_after(limits.LINGER_SECONDS):
                 await response.aclose()

@@ -62,8 +62,8 @@ class HttpForwardRoute:
         """Never called: bodies are streamed."""
 
     async def _forward(self, exchange: Exchange) -> None:
-        patience = scope_for(headers.timeout_of(exchange.head))
-        with exchange.scope, patience:
+        deadline = scope_for(headers.timeout_of(exchange.head))
+        with exchange.scope, deadline:
             try:
                 if waits_for_lock(exchange.head.path):
                     await self._departed_clients.while_awaited(exchange.is_awaited, self._pass_on, exchange)
@@ -71,27 +71,27 @@ class HttpForwardRoute:
                     await self._pass_on(exchange)
             except RpcError as error:  # the client has gone, or has closed its half
                 exchange.refuse(HTTP_STATUS[error.code], error.forget_raising().message, error.code)
-        if patience.cancelled_caught:
+        if deadline.cancelled_caught:
             exchange.refuse(504, DEADLINE_EXCEEDED.message, Code.DEADLINE_EXCEEDED)
 
     async def _pass_on(self, exchange: Exchange) -> None:
         """Raises REQUEST_CANCELED for what may change something and was not begun while its client was there."""
-        faults: list[str] = []
+        problems: list[str] = []
         may_have_left = False
-        while may_send_again(reads=exchange.reads, attempts=len(faults), may_have_left=may_have_left):
+        while may_send_again(reads=exchange.reads, attempts=len(problems), may_have_left=may_have_left):
             try:
                 connection = self._upstreams.for_call(exchange.head.path) or await ready_connection(self._upstreams)
             except CallError as error:
-                exchange.refuse(503, "; ".join([error.message, *faults]))
+                exchange.refuse(503, "; ".join([error.message, *problems]))
                 return
             if not exchange.reads and not exchange.is_awaited():
                 raise REQUEST_CANCELED
             try:
                 await self._attempt(exchange, connection)
             except _NOT_CONNECTED as error:
-                faults.append(f"{connection.target}: {reason_of(error)}")
+                problems.append(f"{connection.target}: {reason_of(error)}")
             except (httpx.TransportError, httpx.StreamError) as error:
-                faults.append(f"{connection.target}: {reason_of(error)}")
+                problems.append(f"{connection.target}: {reason_of(error)}")
                 may_have_left = True
             else:
                 return
@@ -104,7 +104,7 @@ class HttpForwardRoute:
             with trio.move_on_after(PROXY_LOSS_SECONDS):
                 await connection.leaving.wait()
         status = 502 if may_have_left and not exchange.reads else 503
-        exchange.refuse(status, "unable to get response from endpoint: " + "; ".join(faults))
+        exchange.refuse(status, "unable to get response from endpoint: " + "; ".join(problems))
 
     async def _speaks_only_grpc(self, connection: UpstreamConnection) -> bool:
         """Return whether an endpoint that failed an HTTP request serves gRPC, as etcd does with separate HTTP URLs."""
@@ -112,17 +112,17 @@ class HttpForwardRoute:
 
     async def _attempt(self, exchange: Exchange, connection: UpstreamConnection) -> None:
         """Raises what the transport does when there is no answer, or the endpoint is lost before there is one."""
-        fault: Exception | None = None
+        problem: Exception | None = None
 
-        async def watch_over(scope: trio.CancelScope) -> None:
-            nonlocal fault
+        async def abort_on_loss(scope: trio.CancelScope) -> None:
+            nonlocal problem
             await connection.ended.wait()
             await trio.sleep(PROXY_LOSS_SECONDS)  # an orderly end leaves time for what is under way
-            fault = httpx.ReadError(f"the endpoint was lost: {connection.reason}")
+            problem = httpx.ReadError(f"the endpoint was lost: {connection.reason}")
             scope.cancel()
 
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(watch_over, nursery.cancel_scope)
+            nursery.start_soon(abort_on_loss, nursery.cancel_scope)
             try:
                 async with self._transports.to(connection.target) as transport:
                     response = await self._send(exchange, connection.target, transport)
@@ -134,10 +134,10 @@ class HttpForwardRoute:
                     else:
                         await exchange.answer(response)
             except (httpx.TransportError, httpx.StreamError, PeerError) as error:
-                fault = error
+                problem = error
             nursery.cancel_scope.cancel()
-        if fault is not None:
-            raise fault
+        if problem is not None:
+            raise problem
 
     async def _send(self, exchange: Exchange, target: Url, transport: httpx.AsyncHTTPTransport) -> httpx.Response:
         exchange.endpoint = target

@@ -48,7 +48,7 @@ class _ReadTimeoutRoute:
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         call = ReadTimeoutCall(link, stream_id, head, self._timeouts)
         if bool(body) if self.body_limit == WHOLE_OR_STREAMED else self.body_limit != STREAMED:
-            call.await_answer()
+            call.start_timer()
         call.sink = self._route.serve(call, stream_id, head, body)
         return None if call.sink is None and call.is_answered else call
 
@@ -72,34 +72,34 @@ class ReadTimeoutCall(LinkAround):
         """For the access log."""
         return getattr(self.sink, "endpoint", None)
 
-    def await_answer(self) -> None:
+    def start_timer(self) -> None:
         """The request is here as a whole."""
         if not self.is_answered:
             self._timeouts.waiting[self] = trio.current_time() + self._timeouts.timeout_seconds
 
     def expire(self) -> None:
         """The time is over: the member hears that nobody waits any more, and the client why."""
-        self._answered()
+        self._mark_responded()
         self._is_expired = True
         if self.sink is not None:
             self.sink.on_reset(ErrorCode.CANCEL)
-        text = f"dualmode: the endpoint has not answered within {self._timeouts.timeout_seconds:g} s"
+        text = f"dualmode: the endpoint did not respond within {self._timeouts.timeout_seconds:g} s"
         code = error_when_late(self._head.path).code if is_grpc(self._head) else Code.DEADLINE_EXCEEDED
         refuse(self._link, self._stream_id, self._head, RpcError(code, text))
 
-    def _answered(self) -> None:
+    def _mark_responded(self) -> None:
         self.is_answered = True
         self._timeouts.waiting.pop(self, None)
 
     # --- The Link of the route -------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        self._answered()
+        self._mark_responded()
         if not self._is_expired:
             self._link.respond(stream_id, head, body, trailers)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        self._answered()
+        self._mark_responded()
         if not self._is_expired:
             self._link.start_response(stream_id, head)
 
@@ -117,7 +117,7 @@ class ReadTimeoutCall(LinkAround):
         self._link.attach(stream_id, self)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        self._answered()
+        self._mark_responded()
         if not self._is_expired:
             self._link.reset_stream(stream_id, error_code)
 
@@ -128,12 +128,12 @@ class ReadTimeoutCall(LinkAround):
             self.sink.on_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
-        self.await_answer()
+        self.start_timer()
         if self.sink is not None:
             self.sink.on_end(trailers)
 
     def on_reset(self, error_code: int) -> None:
-        self._answered()
+        self._mark_responded()
         if self.sink is not None and not self._is_expired:
             self.sink.on_reset(error_code)
 

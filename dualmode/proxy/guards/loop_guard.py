@@ -10,7 +10,7 @@ from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.endpoints.probing import MARK
 from dualmode.proxy.forwarding.refusals import refuse
 
-A_LOOP: Final = RpcError(Code.FAILED_PRECONDITION, "dualmode: this proxy is an endpoint of its own")
+LOOP_ERROR: Final = RpcError(Code.FAILED_PRECONDITION, "dualmode: this proxy's endpoints lead back to itself")
 
 
 class LoopGuard:
@@ -38,7 +38,7 @@ class _MarkedRoute:
         marked = _MarkedLink(link, self._mark)
         if not self._is_loop:
             return self._route.serve(marked, stream_id, head, body)
-        refuse(marked, stream_id, head, A_LOOP)
+        refuse(marked, stream_id, head, LOOP_ERROR)
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

@@ -98,15 +98,15 @@ class LoggedInCall(LinkAround):
 
     __slots__ = (
         "_body",
+        "_chunks",
+        "_has_responded",
         "_head",
         "_held_body",
         "_held_head",
-        "_is_answered",
         "_is_ended",
-        "_is_over",
+        "_is_finished",
         "_logins",
         "_may_repeat",
-        "_pieces",
         "_retained_bytes",
         "_route",
         "_sink",
@@ -129,7 +129,7 @@ class LoggedInCall(LinkAround):
         self._token = ""
         self._sink: Sink | None = None
         #: Of a streamed body: what has come, for as long as the call may have to be made (again).
-        self._pieces: list[bytes] | None = []
+        self._chunks: list[bytes] | None = []
         self._retained_bytes = 0
         #: Flow-control bytes of what no route has taken yet: the client's window bounds them.
         self._untaken_bytes = 0
@@ -137,7 +137,7 @@ class LoggedInCall(LinkAround):
         #: The start of an error response that has not been passed on yet.
         self._held_head: Fields | None = None
         self._held_body = b""
-        self._is_ended = self._is_answered = self._is_over = False
+        self._is_ended = self._has_responded = self._is_finished = False
 
     @property
     def endpoint(self) -> object:
@@ -149,29 +149,29 @@ class LoggedInCall(LinkAround):
         if wants_websocket(self._head):
             self._link.spawn(self._go_with_valid_token)  # a refusal would be hidden inside the tunnel
         else:
-            self._logins.ask(self._user, self._go)
+            self._logins.ask(self._user, self._start_call)
 
     async def _go_with_valid_token(self) -> None:
         try:
             login = Login(await self._logins.valid_token(self._user))
         except RpcError as error:
             login = Login(error=error)
-        self._go(login)
+        self._start_call(login)
 
-    def _go(self, login: Login) -> None:
-        if self._is_over:
+    def _start_call(self, login: Login) -> None:
+        if self._is_finished:
             return
         if login.error is not None:
-            self._is_over = True
+            self._is_finished = True
             refuse(self._link, self._stream_id, self._head, login.error)
             return
         self._token = login.token
         sink = self._sink = self._route.serve(self, self._stream_id, self._with_token(), self._body)
-        if sink is None or self._pieces is None:
+        if sink is None or self._chunks is None:
             return
         flow_bytes, self._untaken_bytes = self._untaken_bytes, 0
-        if self._pieces:
-            sink.on_data(b"".join(self._pieces), flow_bytes)
+        if self._chunks:
+            sink.on_data(b"".join(self._chunks), flow_bytes)
         if self._is_ended:
             sink.on_end(())
 
@@ -186,14 +186,14 @@ class LoggedInCall(LinkAround):
     # --- As a Sink -------------------------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        if self._pieces is not None:
-            self._pieces.append(data)
+        if self._chunks is not None:
+            self._chunks.append(data)
             self._retained_bytes += len(data)
         if self._sink is None:
             self._untaken_bytes += flow_bytes
             return
         if self._retained_bytes > limits.PROXY_RETAINED_BYTES:
-            self._pieces, self._may_repeat = None, False
+            self._chunks, self._may_repeat = None, False
         self._sink.on_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
@@ -202,7 +202,7 @@ class LoggedInCall(LinkAround):
             self._sink.on_end(trailers)
 
     def on_reset(self, error_code: int) -> None:
-        self._is_over = True
+        self._is_finished = True
         if self._sink is not None:
             self._sink.on_reset(error_code)
 
@@ -216,12 +216,12 @@ class LoggedInCall(LinkAround):
         """Pass a complete response on, or repeat the call if the response refuses the token."""
         if self._token and _refuses_token(head, body, trailers):
             self._logins.forget(self._user, self._token)
-            if self._may_repeat and not self._is_answered:
+            if self._may_repeat and not self._has_responded:
                 self._may_repeat = False
                 self._sink = None
                 self.begin()
                 return
-        self._answered()
+        self._mark_responded()
         self._link.respond(stream_id, head, body, trailers)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
@@ -229,7 +229,7 @@ class LoggedInCall(LinkAround):
         if self._token and _is_error(head):
             self._held_head = head
             return
-        self._answered()
+        self._mark_responded()
         self._link.start_response(stream_id, head)
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
@@ -242,7 +242,7 @@ class LoggedInCall(LinkAround):
             self.end_stream(stream_id)
         elif len(self._held_body) > _HELD_ERROR_BYTES:
             self._held_head = None
-            self._answered()
+            self._mark_responded()
             self._link.start_response(stream_id, head)
             self._link.send_data(stream_id, self._held_body)
 
@@ -259,9 +259,9 @@ class LoggedInCall(LinkAround):
         self._sink = sink
         self._link.attach(stream_id, self)
 
-    def _answered(self) -> None:
-        self._is_answered = True
-        self._pieces = None
+    def _mark_responded(self) -> None:
+        self._has_responded = True
+        self._chunks = None
 
 
 def _needs_user(head: RequestHead) -> bool:

@@ -34,7 +34,7 @@ PROXY_USERS: Final = 10_000
 #: How long it is remembered that a login failed, or that members ask nobody who they are.
 PROXY_LOGIN_FAILURE_SECONDS: Final = 1.0
 #: Between two looks whether the credentials file has changed.
-PROXY_USERS_LOOK_SECONDS: Final = 1.0
+PROXY_CREDENTIALS_CHECK_SECONDS: Final = 1.0
 
 _log = log.get("proxy")
 
@@ -47,9 +47,9 @@ def parse_credentials(text: str, file: str) -> Mapping[str, str]:
             continue
         name, colon, password = line.partition(":")
         if not colon or not name or not password:
-            raise StartError(f"{file}, line {number}: not NAME:PASSWORD")
+            raise StartError(f"{file}, line {number}: expected NAME:PASSWORD")
         if name in found:
-            raise StartError(f"{file}, line {number}: a name that stands above already")
+            raise StartError(f"{file}, line {number}: duplicate user name")
         found[name] = password
         if len(found) > PROXY_USERS:
             raise StartError(f"{file}: more than {PROXY_USERS} users")
@@ -75,7 +75,7 @@ class Logins:
         self._calls = calls
         self._users = users
         self._file = file
-        self._stamp = _stamp(file)
+        self._file_version = _file_version(file)
         self._passwords = read_credentials(file)
         self._known: dict[str, tuple[Login, float]] = {}
         self._waiting: dict[str, list[WhenLoggedIn]] = {}
@@ -100,7 +100,7 @@ class Logins:
         if waiting is not None:
             waiting.append(call)
             return
-        assert self._nursery is not None, "logins run"
+        assert self._nursery is not None, "run() has started"
         self._waiting[user] = [call]
         self._nursery.start_soon(self._log_in, user)
 
@@ -149,30 +149,30 @@ class Logins:
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             while True:
-                await trio.sleep(PROXY_USERS_LOOK_SECONDS)
+                await trio.sleep(PROXY_CREDENTIALS_CHECK_SECONDS)
                 self._reload_if_changed()
 
     def _reload_if_changed(self) -> None:
-        stamp = _stamp(self._file)
-        if stamp == self._stamp:
+        stamp = _file_version(self._file)
+        if stamp == self._file_version:
             return
-        self._stamp = stamp
+        self._file_version = stamp
         try:
             passwords = read_credentials(self._file)
         except StartError as error:
-            _log.warning("cannot read --user-credentials again: what it said before stays in use", error=str(error))
+            _log.warning("cannot reload --user-credentials; keeping the previous credentials", error=str(error))
             return
         for user in [user for user in self._known if passwords.get(user) != self._passwords.get(user)]:
             del self._known[user]
         self._passwords = passwords
-        _log.info("credentials read again", file=str(self._file), users=len(passwords))
+        _log.info("reloaded --user-credentials", file=str(self._file), users=len(passwords))
 
     async def _log_in(self, user: str) -> None:
         login = await self._attempt(user)
         keep_seconds = PROXY_TOKEN_SECONDS if login.token else PROXY_LOGIN_FAILURE_SECONDS
         if login.error is not None:
             _log.warning(
-                "cannot log in for a client with what --user-credentials says",
+                "cannot log in for a certificate user with the password from --user-credentials",
                 user=user,
                 error=login.error.message,
             )
@@ -189,13 +189,13 @@ class Logins:
             code = Code.PERMISSION_DENIED if is_wrong_password(error) else Code.UNAVAILABLE
             return Login(error=RpcError(code, f"dualmode: cannot log in as {user!r}: {error.message}"))
         except ValueError as error:
-            return Login(error=RpcError(Code.INTERNAL, f"dualmode: the answer to a login cannot be read: {error}"))
+            return Login(error=RpcError(Code.INTERNAL, f"dualmode: the login response is malformed: {error}"))
         if token:
             self._users.note(user, token, renew=partial(self.valid_token, user))
         return Login(token=token)
 
 
-def _stamp(file: Path) -> tuple[int, int]:
+def _file_version(file: Path) -> tuple[int, int]:
     try:
         found = file.stat()
     except OSError:

@@ -15,7 +15,7 @@ from dualmode.api.key_range import TO_THE_END, prefix_end
 from dualmode.errors import Code, RpcError
 
 #: A range_end that means "all keys from `key` on".
-OUTSIDE: Final = RpcError(Code.INTERNAL, "dualmode: the member answered with a key outside the namespace")
+OUTSIDE: Final = RpcError(Code.INTERNAL, "dualmode: the member returned a key outside the namespace")
 
 
 class KeySpace:
@@ -24,7 +24,7 @@ class KeySpace:
     __slots__ = ("_end", "_length", "_prefix")
 
     def __init__(self, prefix: bytes) -> None:
-        assert prefix, "a namespace has a name"
+        assert prefix, "the prefix is not empty"
         self._prefix = prefix
         self._length = len(prefix)
         self._end = prefix_end(prefix)

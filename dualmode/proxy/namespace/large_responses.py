@@ -57,11 +57,11 @@ class LargeResponse:
         try:
             self.size_bytes = yield from self._measured(self._shape, 0, len(self._data))
         except (IndexError, StorageError) as error:
-            raise RpcError(Code.INTERNAL, f"the endpoint sent what is no answer: {error}") from None
+            raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed response: {error}") from None
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """A step in each."""
-        return self._pieces(self._shape, 0, len(self._data))
+        return self._chunks(self._shape, 0, len(self._data))
 
     def _measured(self, shape: Shape, at: int, end: int) -> Generator[None, None, int]:
         size_bytes, left_fields = 0, STEP_FIELDS
@@ -81,7 +81,7 @@ class LargeResponse:
                 yield
         return size_bytes
 
-    def _pieces(self, shape: Shape, at: int, end: int) -> Iterator[bytes]:
+    def _chunks(self, shape: Shape, at: int, end: int) -> Iterator[bytes]:
         data = self._data
         parts: list[bytes | bytearray] = []
         left_bytes = STEP_BYTES
@@ -96,7 +96,7 @@ class LargeResponse:
                 parts.append(varint(tag) + varint(self._sizes[start]))
                 yield b"".join(parts)
                 parts = []
-                yield from self._pieces(what, start, behind)
+                yield from self._chunks(what, start, behind)
             left_bytes -= behind - begin
             if left_bytes <= 0 or len(parts) >= 2 * STEP_FIELDS:
                 yield b"".join(parts)

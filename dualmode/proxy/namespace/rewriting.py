@@ -20,7 +20,7 @@ from dualmode.proxy.namespace.key_space import KeySpace
 Rewrite = Callable[[KeySpace, Any], None]
 SNAPSHOT_REFUSED: Final = RpcError(
     Code.PERMISSION_DENIED,
-    "dualmode: a snapshot holds the keys of all: ask a member for it, this proxy serves a namespace",
+    "dualmode: this proxy serves a namespace, and a snapshot contains all keys; request it from a member",
 )
 
 
@@ -110,7 +110,7 @@ def _revoke(space: KeySpace, message: Any) -> None:
 # --- Responses -------------------------------------------------------------------------------------------------
 
 
-def _nothing(space: KeySpace, message: Any) -> None:
+def _no_keys(space: KeySpace, message: Any) -> None:
     """No key in it."""
 
 
@@ -202,17 +202,17 @@ REWRITTEN: Final[dict[str, Rewriting]] = {
     "etcdserverpb.KV/DeleteRange": Rewriting(_interval, _prev_kvs),
     "etcdserverpb.KV/Txn": Rewriting(_txn, _txn_answer),
     "etcdserverpb.Watch/Watch": Rewriting(_watch, watch_response),
-    "etcdserverpb.Lease/LeaseTimeToLive": Rewriting(_nothing, _keys_of_lease),
-    "etcdserverpb.Auth/RoleGet": Rewriting(_nothing, _permissions),
-    "etcdserverpb.Auth/RoleGrantPermission": Rewriting(_grant, _nothing),
-    "etcdserverpb.Auth/RoleRevokePermission": Rewriting(_revoke, _nothing),
+    "etcdserverpb.Lease/LeaseTimeToLive": Rewriting(_no_keys, _keys_of_lease),
+    "etcdserverpb.Auth/RoleGet": Rewriting(_no_keys, _permissions),
+    "etcdserverpb.Auth/RoleGrantPermission": Rewriting(_grant, _no_keys),
+    "etcdserverpb.Auth/RoleRevokePermission": Rewriting(_revoke, _no_keys),
     "v3lockpb.Lock/Lock": Rewriting(_name, _own),
-    "v3lockpb.Lock/Unlock": Rewriting(_key, _nothing),
+    "v3lockpb.Lock/Unlock": Rewriting(_key, _no_keys),
     "v3electionpb.Election/Campaign": Rewriting(_name, _leader_for_client),
-    "v3electionpb.Election/Proclaim": Rewriting(_leader_to_member, _nothing),
+    "v3electionpb.Election/Proclaim": Rewriting(_leader_to_member, _no_keys),
     "v3electionpb.Election/Leader": Rewriting(_name, _kv),
     "v3electionpb.Election/Observe": Rewriting(_name, _kv),
-    "v3electionpb.Election/Resign": Rewriting(_leader_to_member, _nothing),
+    "v3electionpb.Election/Resign": Rewriting(_leader_to_member, _no_keys),
 }
 
 REFUSED: Final[dict[str, RpcError]] = {"etcdserverpb.Maintenance/Snapshot": SNAPSHOT_REFUSED}

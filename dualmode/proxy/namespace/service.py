@@ -70,7 +70,7 @@ class NamespaceService:
         path = f"/{full_name}".encode()
         rule = REWRITTEN.get(full_name)
         if rule is None:
-            return _Forwarded(self._forward, path, _as_it_is, _as_it_is)
+            return _Forwarded(self._forward, path, _unchanged, _unchanged)
         inward = _rewriter(self._space, rule.request, lambda data: decode(request, data))
         outward = _rewriter(self._space, rule.response, lambda data: _decode_answer(response, data))
         shape = _LONG.get(full_name)
@@ -96,11 +96,11 @@ class _Forwarded:
         """A `calls.UnaryHandler`."""
         request = self.inward(message)
         if self.departed_clients is None:
-            call.spawn(self._answer, call, request)
+            call.spawn(self._respond, call, request)
         else:
-            call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._answer, call, request)
+            call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._respond, call, request)
 
-    async def _answer(self, call: UnaryCall, message: bytes) -> None:
+    async def _respond(self, call: UnaryCall, message: bytes) -> None:
         answer = await self.forward.unary(self.path, call.metadata, message)
         if self.long is None or len(answer) < LONG_MESSAGE_BYTES:
             call.reply(self.outward(bytes(answer)))
@@ -108,7 +108,7 @@ class _Forwarded:
         long = self.long(answer)
         for _ in long.measure():
             await trio.lowlevel.checkpoint()
-        await call.reply_long(long.size_bytes, long.pieces(), trio.lowlevel.checkpoint)
+        await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
 
     async def stream(self, stream: ServerStream) -> None:
         """A `calls.StreamHandler`: until the member has said all, or the client is gone."""
@@ -151,7 +151,7 @@ def observe_rewriters(space: KeySpace) -> tuple[Pass, Pass]:
     )
 
 
-def _as_it_is(message: bytes) -> bytes:
+def _unchanged(message: bytes) -> bytes:
     return message
 
 
@@ -169,7 +169,7 @@ def _decode_answer(message_class: Any, data: bytes) -> Any:
     try:
         return message_class.FromString(data)
     except DecodeError as error:
-        raise RpcError(Code.INTERNAL, f"the endpoint sent what is no answer: {error}") from None
+        raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed response: {error}") from None
 
 
 def _refusing(error: RpcError, kind: Kind) -> UnaryHandler | StreamHandler:

@@ -23,9 +23,9 @@ def write_line(call: ObservedCall) -> None:
     head = call.head
     fields: dict[str, Any] = {"status": int(call.http_status or 0)}
     if is_grpc(head):
-        fields = {"code": "" if call.fault else code_name(call.grpc_status)}
-    if call.fault:
-        fields["fault"] = call.fault
+        fields = {"code": "" if call.problem else code_name(call.grpc_status)}
+    if call.problem:
+        fields["fault"] = call.problem
     _log.info(
         "call",
         client=call.peer.address,

@@ -36,7 +36,7 @@ class CallMetrics:
         """An `observed.Observer`."""
         path = call.head.path.partition(b"?")[0].decode("latin-1")
         method = path if path in self._known else _OTHER
-        if call.fault:
+        if call.problem:
             code = _NO_ANSWER
         elif is_grpc(call.head):
             code = code_name(call.grpc_status)

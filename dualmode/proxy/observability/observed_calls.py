@@ -22,7 +22,7 @@ FAULT = "a fault of the proxy"
 Observer = Callable[["ObservedCall"], None]
 
 
-class Asked:
+class EndpointHolder:
     """Whom a call was passed on to by its own task, which has no sink that could say so."""
 
     __slots__ = ("endpoint",)
@@ -32,14 +32,14 @@ class Asked:
 
 
 #: Of the call whose task is running; None where nobody is told of calls.
-_ASKED: Final[ContextVar[Asked | None]] = ContextVar("asked", default=None)
+_CURRENT_ENDPOINT: Final[ContextVar[EndpointHolder | None]] = ContextVar("endpoint", default=None)
 
 
 def note_endpoint(endpoint: object) -> None:
     """The running task has passed its call on to this one; None: that one was lost."""
-    asked = _ASKED.get()
-    if asked is not None:
-        asked.endpoint = endpoint
+    holder = _CURRENT_ENDPOINT.get()
+    if holder is not None:
+        holder.endpoint = endpoint
 
 
 class CallObservers:
@@ -97,23 +97,23 @@ class ObservedCall(LinkAround):
         self.http_status = b""
         self.grpc_status = b""
         #: How it ended, where it was not with an answer.
-        self.fault = ""
+        self.problem = ""
         self.duration_seconds = 0.0
         self.sink: Sink | None = None
-        self._asked = Asked()
+        self._holder = EndpointHolder()
         self.is_over = False
 
     @property
     def endpoint(self) -> str:
         """Where it was forwarded to: the sinks of what is forwarded know, or the task of the call has said it."""
-        return str(getattr(self.sink, "endpoint", None) or self._asked.endpoint or "")
+        return str(getattr(self.sink, "endpoint", None) or self._holder.endpoint or "")
 
-    def finish(self, fault: str = "") -> None:
+    def finish(self, problem: str = "") -> None:
         """Tells of it, once. `fault` is how it ended, when not with an answer."""
         if self.is_over:
             return
         self.is_over = True
-        self.fault = fault
+        self.problem = problem
         self.duration_seconds = self._now() - self._begun
         for observe in self._observers:
             observe(self)
@@ -160,7 +160,7 @@ class ObservedCall(LinkAround):
         """See routing.Link. The task may say whom it asks."""
 
         async def run() -> None:
-            _ASKED.set(self._asked)
+            _CURRENT_ENDPOINT.set(self._holder)
             await function(*args)
 
         self._link.spawn(run)
@@ -169,7 +169,7 @@ class ObservedCall(LinkAround):
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         self.received_bytes += len(data)
-        assert self.sink is not None, "who takes a body in pieces has given a sink"
+        assert self.sink is not None, "a streaming route returns a sink"
         self.sink.on_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:

@@ -96,7 +96,7 @@ class Announcer:
                     life = await self._register()
                 except CallError as error:
                     failures += 1
-                    _log.warning("cannot announce this proxy, trying again", error=str(error), failures=failures)
+                    _log.warning("cannot register this proxy; retrying", error=str(error), failures=failures)
                     await self._revoke()
                     await trio.sleep(pause_seconds(failures, self._draw()))
                     continue
@@ -105,7 +105,7 @@ class Announcer:
                 _log.info("registered session with lease", keys=[key for key, _ in self._keys])
                 await self._keep_alive(life)
                 self.is_registered = False
-                _log.warning("the announcement of this proxy was lost, it is made again")
+                _log.warning("this proxy's registration was lost; registering again")
 
     async def withdraw(self) -> None:
         """Takes the announcement down. When that fails it ends by itself, with its lease."""
@@ -134,7 +134,7 @@ class Announcer:
                     life.answered(answer.TTL, begun)
                     was_answered = True
             except CallError as error:
-                _log.debug("the lease of this proxy was not renewed", error=str(error))
+                _log.debug("cannot renew the lease of this proxy's registration", error=str(error))
 
     async def _revoke(self) -> None:
         lease_id, self._lease_id = self._lease_id, 0
@@ -144,4 +144,4 @@ class Announcer:
             await self._client.revoke(lease_id)
         except CallError as error:
             if error.code is not Code.NOT_FOUND:
-                _log.warning("the announcement of this proxy stays until its lease ends", error=str(error))
+                _log.warning("cannot deregister this proxy; it stays listed until its lease expires", error=str(error))

@@ -44,7 +44,7 @@ class AnnouncementWatcher:
                 await self._watch(revision + 1)
             except CallError as error:
                 failures += 1
-                _log.debug("the announcements of proxies cannot be followed", error=str(error))
+                _log.debug("cannot watch the registrations of proxies", error=str(error))
             await trio.sleep(pause_seconds(max(failures, 1), self._draw()))
 
     async def _read(self) -> int:

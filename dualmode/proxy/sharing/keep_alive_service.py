@@ -68,7 +68,7 @@ class KeepAliveService:
             connection = await ready_connection(self._upstreams)
             shared = self._shared.get(identity)  # somebody may have been quicker
         if shared is None:
-            assert self._nursery is not None, "the service runs"
+            assert self._nursery is not None, "run() has started"
             shared = self._shared[identity] = _SharedStream(self, identity, connection)
             self._nursery.start_soon(shared.call.run)
         return shared
@@ -100,13 +100,13 @@ class _SharedStream:
         self.keep_alives.leave(client)
         self.clients.pop(client, None)
         if not self.clients:
-            self.call.end(RpcError(Code.CANCELLED, "nobody keeps a lease alive any more"))
+            self.call.end(RpcError(Code.CANCELLED, "the last keep-alive client has left"))
 
     def on_message(self, message: bytes) -> None:
         try:
             self.keep_alives.on_response(message)
-        except DecodeError as fault:
-            raise RpcError(Code.INTERNAL, f"the endpoint sent what is no answer to a keep-alive: {fault}") from None
+        except DecodeError as cause:
+            raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed keep-alive response: {cause}") from None
         self.answered.set()
 
     def survives(self, error: RpcError) -> bool:
@@ -121,7 +121,7 @@ class _SharedStream:
         """See resumed_stream.Owner. Clients wait for answers as long as their leases live."""
 
     def on_reconnect(self) -> None:
-        self.keep_alives.begin_again()
+        self.keep_alives.resend()
 
     def on_end(self, error: RpcError) -> None:
         self._service.forget(self._identity)

@@ -67,10 +67,10 @@ class KeepAlives:
         for asked in answered:
             asked.answer = message
         for client in dict.fromkeys(asked.client for asked in answered):
-            self._tell(client)
+            self._notify(client)
         if self._suspects and self._suspects[0] == lease_id:
             self._suspects.popleft()
-            self.begin_again()
+            self.resend()
 
     @property
     def is_waiting(self) -> bool:
@@ -95,7 +95,7 @@ class KeepAlives:
         self._waiting = {lease_id: waiting for lease_id, waiting in self._waiting.items() if waiting}
         return refused
 
-    def begin_again(self) -> None:
+    def resend(self) -> None:
         """There is another member."""
         for lease_id in [self._suspects[0]] if self._suspects else self._waiting:
             self._send_for(lease_id)
@@ -106,7 +106,7 @@ class KeepAlives:
         for waiting in self._waiting.values():
             waiting[:] = [asked for asked in waiting if asked.client is not client]
 
-    def _tell(self, client: Client) -> None:
+    def _notify(self, client: Client) -> None:
         queue = self._asked[client]
         while queue and (answer := queue[0].answer) is not None:
             queue.popleft()

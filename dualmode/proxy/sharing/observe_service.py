@@ -88,8 +88,8 @@ class _Observer:
     def on_message(self, message: bytes) -> None:
         try:
             kv = v3electionpb.LeaderResponse.FromString(message).kv
-        except DecodeError as fault:
-            raise RpcError(Code.INTERNAL, f"the endpoint sent what is no leader: {fault}") from None
+        except DecodeError as cause:
+            raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed leader response: {cause}") from None
         newest = kv.create_revision, kv.mod_revision
         if newest > self._told:
             self._told = newest

@@ -23,64 +23,64 @@ class Progress:
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
-        self._questions = self._answers = 0
+        self._requests_sent = self._responses_received = 0
         #: The last question that was asked a second ago.
-        self._old_question = 0
+        self._previous_request = 0
         #: Everything up to here has been brought, by the newest answer.
         self.revision = 0
 
     def ask(self, stream: ClientStream) -> None:
         """Passes a client's question on; one that does not read has not been sent everything, and waits."""
         if stream.paused:
-            stream.is_progress_asked = True
+            stream.is_progress_deferred = True
             return
-        stream.is_progress_asked = False
+        stream.is_progress_deferred = False
         self._ask()
-        stream.questions.append(self._questions)
+        stream.progress_requests.append(self._requests_sent)
 
     def repeat_requests(self, stream: ClientStream) -> None:
         """Its watches have begun again, here or on another stream: an answer to what was asked before would come before
         what they still bring."""
-        if stream.questions or stream.is_progress_asked:
-            stream.questions.clear()
+        if stream.progress_requests or stream.is_progress_deferred:
+            stream.progress_requests.clear()
             self.ask(stream)
 
-    def ask_again(self, streams: Iterable[ClientStream]) -> list[ClientStream]:
+    def retry_progress(self, streams: Iterable[ClientStream]) -> list[ClientStream]:
         """To be called every second: what was dropped is asked once more, while somebody waits. Gives those who have
         waited since the last time."""
-        waiting = [stream for stream in streams if stream.questions]
-        kept_waiting = [stream for stream in waiting if stream.questions[0] <= self._old_question]
-        self._answers = max(self._answers, self._old_question)
+        waiting = [stream for stream in streams if stream.progress_requests]
+        kept_waiting = [stream for stream in waiting if stream.progress_requests[0] <= self._previous_request]
+        self._responses_received = max(self._responses_received, self._previous_request)
         if waiting:
             self._ask()
-        self._old_question = self._questions
+        self._previous_request = self._requests_sent
         return kept_waiting
 
-    def ask_for_ourselves(self) -> None:
+    def request_internally(self) -> None:
         """Nobody waits for it; so not while another answer is on its way."""
-        if self._answers == self._questions:
+        if self._responses_received == self._requests_sent:
             self._ask()
 
     def _ask(self) -> None:
-        self._questions += 1
+        self._requests_sent += 1
         request = etcdserverpb.WatchRequest(progress_request=etcdserverpb.WatchProgressRequest())
         self._send(request.SerializeToString())
 
     def on_answer(self, response: Response, streams: Iterable[ClientStream]) -> None:
         """Tells those whose question this is certainly an answer to."""
-        self._answers = min(self._answers + 1, self._questions)
+        self._responses_received = min(self._responses_received + 1, self._requests_sent)
         self.revision = response.revision
         for stream in streams:
-            questions = stream.questions
-            if not questions or questions[0] > self._answers:
+            progress_requests = stream.progress_requests
+            if not progress_requests or progress_requests[0] > self._responses_received:
                 continue
             if stream.paused:
-                questions.clear()
-                stream.is_progress_asked = True
+                progress_requests.clear()
+                stream.is_progress_deferred = True
                 continue
             if stream.awaits_watches:
                 continue
-            while questions and questions[0] <= self._answers:
-                questions.popleft()
+            while progress_requests and progress_requests[0] <= self._responses_received:
+                progress_requests.popleft()
             if stream.watches:
                 stream.client.send_now(response.addressed(NO_WATCH))

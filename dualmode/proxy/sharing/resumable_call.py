@@ -120,7 +120,7 @@ class ResumableCall:
                     self._call.cancel()
                     if is_lost:
                         self._owner.on_loss(error)
-                        is_lost = await self._go_on()
+                        is_lost = await self._resume()
         finally:
             self.end(error)
 
@@ -134,10 +134,10 @@ class ResumableCall:
                 while (message := await self._call.receive()) is not None:
                     self._lost_at = math.inf
                     self._owner.on_message(message)
-            except CallError as fault:
-                error, is_lost = client_error(fault), self._can_resume(fault)
-            except RpcError as fault:  # a message that must not pass
-                error, is_lost = fault, False
+            except CallError as cause:
+                error, is_lost = client_error(cause), self._can_resume(cause)
+            except RpcError as cause:  # a message that must not pass
+                error, is_lost = cause, False
             nursery.cancel_scope.cancel()
         if is_lost and not self.connection.is_open:
             error = RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {self.connection.reason}")
@@ -167,7 +167,7 @@ class ResumableCall:
         except CallError:
             return  # the reader hears of it too
 
-    async def _go_on(self) -> bool:
+    async def _resume(self) -> bool:
         """Whether another member has taken it."""
         wants_leader = any(name == b"hasleader" for name, _ in self.metadata)
         seconds = PROXY_STREAM_LEADERLESS_SECONDS if wants_leader else PROXY_STREAM_LOST_SECONDS

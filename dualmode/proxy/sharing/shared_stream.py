@@ -39,7 +39,7 @@ class SharedStream:
         self._on_end = on_end
         self.watches = SharedWatches(self.call.send, on_message)
 
-    def show_next(self, identity: Identity, renew: Renew | None) -> None:
+    def use_on_resume(self, identity: Identity, renew: Renew | None) -> None:
         """Members take this login of the user, too, and it is newer."""
         self.call.renew = renew or self.call.renew
         self.call.metadata = metadata_of(identity)
@@ -52,13 +52,13 @@ class SharedStream:
 
     def end(self) -> None:
         """Nobody is left."""
-        self.call.end(RpcError(Code.CANCELLED, "nobody watches any more"))
+        self.call.end(RpcError(Code.CANCELLED, "the last watch client has left"))
 
     def on_message(self, message: bytes) -> None:
         try:
             self.watches.on_response(message)
-        except DecodeError as fault:
-            raise RpcError(Code.INTERNAL, f"the endpoint sent what is no watch response: {fault}") from None
+        except DecodeError as cause:
+            raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed watch response: {cause}") from None
 
     def survives(self, error: RpcError) -> bool:
         """Return whether a member's rate limit refused to reopen the stream, which is then tried again."""
@@ -70,7 +70,7 @@ class SharedStream:
     def on_reconnect(self) -> None:
         self.identity = identity_from(self.call.metadata)
         self._is_resuming = True
-        self.watches.begin_again()
+        self.watches.resend()
 
     def on_end(self, error: RpcError) -> None:
         self._on_end()

@@ -52,7 +52,7 @@ class SharedWatches:
         self.answers = UpstreamResponses(self._subscriptions, on_message)
         #: A client's stream is opened, closed, moved; the member is lost, and there is another one.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
-        self.interrupt, self.begin_again = self._subscriptions.interrupt, self._subscriptions.begin_again
+        self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
         self.note_progress = self._subscriptions.note_progress
         self.on_response = self.answers.on_response
 
@@ -127,13 +127,13 @@ class SharedWatches:
     def request_progress(self, stream: ClientStream) -> None:
         """Does a WatchProgressRequest: answered when the member says how far everything is; a stream without watches is
         not answered."""
-        if stream.watches and len(stream.questions) < limits.PROXY_WATCH_REQUESTS:
+        if stream.watches and len(stream.progress_requests) < limits.PROXY_WATCH_REQUESTS:
             self._subscriptions.progress.ask(stream)
 
-    def ask_again(self) -> list[ClientStream]:
+    def retry_progress(self) -> list[ClientStream]:
         """To be called every second: a member may have dropped a question of progress. Gives those who have waited for
         an answer since the last time."""
-        return self._subscriptions.progress.ask_again(self._subscriptions.streams)
+        return self._subscriptions.progress.retry_progress(self._subscriptions.streams)
 
     def drained(self, stream: ClientStream) -> None:
         """A client reads on: its paused watches begin again behind what it was sent."""
@@ -141,8 +141,8 @@ class SharedWatches:
             return
         paused, stream.paused = stream.paused, {}
         for watch in paused:
-            self._subscriptions.go_on(watch)
-        if paused or stream.is_progress_asked:  # what was paused may have been cancelled since
+            self._subscriptions.restart_watch(watch)
+        if paused or stream.is_progress_deferred:  # what was paused may have been cancelled since
             self._subscriptions.progress.repeat_requests(stream)
 
     def lost(self, error: RpcError) -> None:

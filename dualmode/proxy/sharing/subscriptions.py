@@ -60,7 +60,7 @@ class Subscriptions:
             if watch in stream.paused:
                 continue  # until the client reads on
             if watch.is_confirmed:
-                self.go_on(watch)
+                self.restart_watch(watch)
             elif not watch.is_ended:
                 self.begin(watch, watch.request.start_revision)
         self.progress.repeat_requests(stream)
@@ -70,17 +70,17 @@ class Subscriptions:
         upstream = self.upstream.create(watch.kind, watch.request, start_revision)
         upstream.take(watch)
         watch.upstream = upstream
-        if watch.is_cancel_asked:
+        if watch.is_cancel_requested:
             self.upstream.send_cancel(upstream)
 
     def cancel_unconfirmed(self, watch: ClientWatch) -> None:
         """The member's word to its creation comes first, and that to its end in the order in which it was asked."""
-        if not watch.is_cancel_asked:
-            watch.is_cancel_asked = True
-            assert watch.upstream is not None, "it was asked for"
+        if not watch.is_cancel_requested:
+            watch.is_cancel_requested = True
+            assert watch.upstream is not None, "an unconfirmed watch has an upstream watch"
             self.upstream.send_cancel(watch.upstream)
 
-    def go_on(self, watch: ClientWatch) -> None:
+    def restart_watch(self, watch: ClientWatch) -> None:
         """The same for one whose client was told of its creation, and of everything up to its floor."""
         watch.is_silent = True
         self.begin(watch, resume_revision(watch.floor))
@@ -114,9 +114,9 @@ class Subscriptions:
             if not stream.is_gone:
                 stream.client.send_now(make(head))
 
-        self.ask_for_header(stream, request, on_head)
+        self.request_header(stream, request, on_head)
 
-    def ask_for_header(self, stream: ClientStream, request: Any, on_head: Callable[[bytes], None]) -> None:
+    def request_header(self, stream: ClientStream, request: Any, on_head: Callable[[bytes], None]) -> None:
         """Calls once with the header of an answer to a watch like this, on behalf of a client."""
         upstream = self.upstream.create(_NO_KIND, request, 0)
         upstream.on_head, upstream.head_for = on_head, stream
@@ -139,20 +139,20 @@ class Subscriptions:
                 is_spoken_of = self.progress.revision > upstream.made_at
                 upstream.progress = (newest, max(newest, self.progress.revision) if is_spoken_of else newest)
         if self.upstream.by_id:
-            self.progress.ask_for_ourselves()
+            self.progress.request_internally()
 
-    def begin_again(self) -> None:
+    def resend(self) -> None:
         """The member was lost, and what is sent from now on goes to another one, which knows nothing yet."""
         before, self.upstream, self.progress = self.upstream, UpstreamTable(self._send), Progress(self._send)
         for upstream in before.by_id.values():
             if upstream.on_head is not None and upstream.head_for is not None:
-                self.ask_for_header(upstream.head_for, upstream.request, upstream.on_head)
+                self.request_header(upstream.head_for, upstream.request, upstream.on_head)
             elif upstream.is_created or upstream.is_resumed:
                 self.upstream.resume(upstream)
             else:
                 for watch in upstream.members:
                     if watch.is_silent:
-                        self.go_on(watch)
+                        self.restart_watch(watch)
                     else:
                         self.begin(watch, watch.request.start_revision)
         for upstream in before.ending.values():
@@ -164,7 +164,7 @@ class Subscriptions:
         """What a client that comes from there still waits for it hears from here, before all that it asks for later."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:
-                self.ask_for_header(stream, upstream.request, upstream.on_head)
+                self.request_header(stream, upstream.request, upstream.on_head)
                 upstream.on_head = _ignore_header
         ending = other.upstream.ending
         for watch_id, upstream in list(ending.items()):
@@ -174,7 +174,7 @@ class Subscriptions:
 
     def _confirm_cancel(self, upstream: UpstreamWatch) -> None:
         """One whose answer will not come any more from where it was asked for."""
-        assert upstream.canceled_for is not None, "somebody asked"
+        assert upstream.canceled_for is not None, "a client requested the cancellation"
         self.send_canceled(*upstream.canceled_for, upstream.request)
 
 

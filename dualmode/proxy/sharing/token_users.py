@@ -26,7 +26,7 @@ from dualmode.rpc.metadata import CallMetadata
 #: Tokens whose users are remembered; the oldest go first.
 _TOKENS: Final = 10_000
 #: What members have said of a token is believed for so long, as with answers that are kept for a user.
-_TAKEN_SECONDS: Final = 5.0
+_ACCEPTED_SECONDS: Final = 5.0
 #: How often a token check is tried while a member's rate limit refuses it.
 _RATE_LIMITED_ATTEMPTS: Final = 10
 _AUTHENTICATE: Final = b"/etcdserverpb.Auth/Authenticate"
@@ -49,7 +49,7 @@ class TokenUsers:
         self._users: dict[str, str] = {}
         self._renewals: dict[str, Renew] = {}
         #: When members have last taken a token.
-        self._taken_at: dict[str, float] = {}
+        self._accepted_at: dict[str, float] = {}
 
     def methods(self) -> list[Method]:
         """What the method table takes."""
@@ -70,15 +70,15 @@ class TokenUsers:
 
     def note(self, user: str, token: str, renew: Renew | None = None) -> None:
         """A member has given this token to that user, perhaps because it takes the ones before no more."""
-        for taken in [taken for taken in self._taken_at if self._users.get(taken) == user]:
-            del self._taken_at[taken]
+        for taken in [taken for taken in self._accepted_at if self._users.get(taken) == user]:
+            del self._accepted_at[taken]
         self._users[token] = user
         if renew is not None:
             self._renewals[token] = renew
         if len(self._users) > _TOKENS:
             oldest = next(iter(self._users))
             del self._users[oldest]
-            self._taken_at.pop(oldest, None)
+            self._accepted_at.pop(oldest, None)
             self._renewals.pop(oldest, None)
 
     def user_of(self, identity: Identity) -> str | None:
@@ -94,7 +94,7 @@ class TokenUsers:
         none answers."""
         token = token_in(identity)
         now = trio.current_time()
-        if now - self._taken_at.get(token, -_TAKEN_SECONDS) < _TAKEN_SECONDS:
+        if now - self._accepted_at.get(token, -_ACCEPTED_SECONDS) < _ACCEPTED_SECONDS:
             return None
         try:
             await self._own.unary(_RANGE, CallMetadata(metadata_of(identity)), TOKEN_PROBE)
@@ -107,5 +107,5 @@ class TokenUsers:
                 return await self.refusal(identity, attempts - 1)
             if error.code is not Code.PERMISSION_DENIED:
                 return RpcError(error.code, error.message)
-        self._taken_at[token] = now
+        self._accepted_at[token] = now
         return None

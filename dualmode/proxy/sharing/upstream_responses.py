@@ -84,7 +84,7 @@ class UpstreamResponses:
             watch.floor = start - 1 if start else response.revision
         watch.is_silent = False
         watch.is_confirmed = True
-        if watch.is_cancel_asked:
+        if watch.is_cancel_requested:
             upstream.canceled_for = watch.stream, watch.watch_id
             upstream.drop_all()
             watch.upstream = None
@@ -94,14 +94,14 @@ class UpstreamResponses:
         group = self._subscriptions.upstream.groups.get(upstream.kind)
         if start and start != response.revision + 1:
             upstream.position = start - 1  # it has brought nothing yet of what is older than its creation
-            self._subscriptions.upstream.stand_alone(upstream)
+            self._subscriptions.upstream.mark_ungrouped(upstream)
             if start > response.revision + 1 and self.on_future is not None and not is_known:
                 self.on_future(watch.stream)
         elif group is not None and group.resumed_after > response.revision:
-            self._subscriptions.upstream.stand_alone(upstream)  # this member is behind the one that the group was at
+            self._subscriptions.upstream.mark_ungrouped(upstream)  # this member is behind the one that the group was at
         elif group is None and start and not is_known:  # else nobody hears of progress until something happens
             self._subscriptions.leave(watch)
-            self._subscriptions.go_on(watch)
+            self._subscriptions.restart_watch(watch)
         elif group is None:
             self._subscriptions.upstream.groups[upstream.kind] = upstream
         else:
@@ -146,7 +146,7 @@ class UpstreamResponses:
                 self._end(watch, response.addressed(watch.watch_id), is_id_free=not response.compacted)
 
     def _on_asked_cancel(self, upstream: UpstreamWatch, response: Response) -> None:
-        assert upstream.canceled_for is not None, "somebody asked"
+        assert upstream.canceled_for is not None, "a client requested the cancellation"
         stream, watch_id = upstream.canceled_for
         if not stream.is_gone:
             stream.client.send_now(response.head + id_field(watch_id) + CANCELED)

@@ -98,7 +98,7 @@ class UpstreamTable:
             if not alone:
                 del self.alone[upstream.kind]
 
-    def stand_alone(self, upstream: UpstreamWatch) -> None:
+    def mark_ungrouped(self, upstream: UpstreamWatch) -> None:
         """It is not where others of its kind are."""
         self.alone.setdefault(upstream.kind, {})[upstream] = None
 
@@ -139,7 +139,7 @@ class UpstreamTable:
         if not upstream.members:
             self.cancel(upstream)
         elif upstream.kind in self.groups:
-            self.stand_alone(upstream)
+            self.mark_ungrouped(upstream)
         else:
             self.groups[upstream.kind] = upstream
 

@@ -32,7 +32,7 @@ from dualmode.runtime.waking import Signal
 #: Between two questions how far the watches are, so that they can go on elsewhere though the past is compacted.
 PROXY_PROGRESS_SECONDS: Final = 10.0
 #: Between two questions of progress while somebody waits for an answer: members drop those that come too early.
-PROXY_ASK_AGAIN_SECONDS: Final = 1.0
+PROXY_PROGRESS_RETRY_SECONDS: Final = 1.0
 
 
 class WatchRewriting(Protocol):
@@ -77,11 +77,11 @@ class SharedWatchService:
             task_status.started()
             noted_at = trio.current_time()
             while True:
-                await trio.sleep(PROXY_ASK_AGAIN_SECONDS)
+                await trio.sleep(PROXY_PROGRESS_RETRY_SECONDS)
                 is_due = trio.current_time() - noted_at > PROXY_PROGRESS_SECONDS
                 noted_at = trio.current_time() if is_due else noted_at
                 for shared in (*self._shared.values(), *self._private):
-                    for client in shared.watches.ask_again():
+                    for client in shared.watches.retry_progress():
                         self._nursery.start_soon(self._isolate_if_authenticated, client)
                     if is_due:
                         shared.watches.note_progress()
@@ -132,14 +132,14 @@ class SharedWatchService:
             return
         shared = attachment.shared
         if shared.watches.has_one_client:
-            self._close_to_others(shared)
+            self._make_private(shared)
         elif shared.call.connection.can_open_stream:
             private = attachment.shared = self._open_private(attachment.identity, shared.call.connection)
             private.watches.take_over(shared.watches, client)
 
     def _open_private(self, identity: Identity, connection: UpstreamConnection) -> SharedStream:
         """A stream that no other client joins."""
-        assert self._nursery is not None, "the service runs"
+        assert self._nursery is not None, "run() has started"
         private = self._stream(connection, identity)
         self._private.add(private)
         self._nursery.start_soon(private.call.run)
@@ -170,18 +170,18 @@ class SharedWatchService:
             return None
         refusal = await self._users.refusal(attachment.identity)
         if refusal is None:
-            shared.show_next(attachment.identity, attachment.renew)
+            shared.use_on_resume(attachment.identity, attachment.renew)
             if await self._users.refusal(shown) is not None and shared.identity == shown:
-                await self._leave_old(attachment, client)
+                await self._move_to_current_login(attachment, client)
         return refusal
 
-    async def _leave_old(self, attachment: _Attachment, client: ClientStream) -> None:
+    async def _move_to_current_login(self, attachment: _Attachment, client: ClientStream) -> None:
         """Takes a client to where its own login is shown. The watches of the others outlive a login that has ended, at
         the member as well: made anew they might not get what is compacted by now."""
         if client.is_gone:
             return
         old = attachment.shared
-        self._close_to_others(old)
+        self._make_private(old)
         new = await self._for(attachment.identity)
         if attachment.shared is old and not client.is_gone:
             attachment.shared = new
@@ -214,7 +214,7 @@ class SharedWatchService:
         return self._open(identity, identity, connection)
 
     def _open(self, key: Identity, identity: Identity, connection: UpstreamConnection) -> SharedStream:
-        assert self._nursery is not None, "the service runs"
+        assert self._nursery is not None, "run() has started"
         shared = self._stream(connection, identity)
         shared.watches.answers.on_future = self._isolate
         shared.key = key
@@ -234,7 +234,7 @@ class SharedWatchService:
         )
         return stream
 
-    def _close_to_others(self, stream: SharedStream) -> None:
+    def _make_private(self, stream: SharedStream) -> None:
         """It is for those who are there."""
         self._forget(stream)
         self._private.add(stream)

@@ -32,7 +32,7 @@ class ClientWatch:
 
     __slots__ = (
         "floor",
-        "is_cancel_asked",
+        "is_cancel_requested",
         "is_confirmed",
         "is_ended",
         "is_silent",
@@ -57,7 +57,7 @@ class ClientWatch:
         #: Its client was told that it is made; the member has ended it.
         self.is_confirmed = self.is_ended = False
         #: Canceled by its client before the member has confirmed it.
-        self.is_cancel_asked = False
+        self.is_cancel_requested = False
         #: Begun again for a client that has read on: it was told of its creation long ago.
         self.is_silent = False
         #: Of a response that came in fragments: events above the floor that were sent, since the rest has to follow;
@@ -80,12 +80,12 @@ class ClientStream:
         "client",
         "ends_with_member",
         "is_gone",
-        "is_progress_asked",
+        "is_progress_deferred",
         "next_id",
         "outgoing",
         "outgoing_count",
         "paused",
-        "questions",
+        "progress_requests",
         "room",
         "watches",
     )
@@ -104,8 +104,8 @@ class ClientStream:
         self.paused: dict[ClientWatch, None] = {}
         self.next_id = 0
         #: Its questions of progress on their way, by number; and whether one waits until it reads on.
-        self.questions: deque[int] = deque()
-        self.is_progress_asked = False
+        self.progress_requests: deque[int] = deque()
+        self.is_progress_deferred = False
 
     @property
     def awaits_watches(self) -> bool:

@@ -53,13 +53,13 @@ async def dial(remote: Remote, timeout_seconds: float, open_tcp: OpenTcp | None 
         with trio.fail_after(timeout_seconds):
             return await (open_bytes(url) if open_tcp is None else open_bytes(url, open_tcp))
     except trio.TooSlowError:
-        raise PeerError(f"no answer within {timeout_seconds:g} s") from None
+        raise PeerError(f"no response within {timeout_seconds:g} s") from None
     except OSError as error:
-        faults = list(_single(error))
-        for fault in faults:
-            if fault.errno in SHORTAGES:
-                raise fault from None
-        raise PeerError("; ".join(dict.fromkeys(map(_text, faults)))) from None
+        causes = list(_causes(error))
+        for cause in causes:
+            if cause.errno in SHORTAGES:
+                raise cause from None
+        raise PeerError("; ".join(dict.fromkeys(map(_describe, causes)))) from None
 
 
 def bound_writes(sock: trio.socket.SocketType, timeout_seconds: float) -> None:
@@ -68,14 +68,14 @@ def bound_writes(sock: trio.socket.SocketType, timeout_seconds: float) -> None:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
 
 
-def _text(fault: OSError) -> str:
+def _describe(cause: OSError) -> str:
     """Without the address, which trio puts in front and the caller knows. Numbers below 0 are of name resolution."""
-    if fault.errno is not None and fault.errno > 0:
-        return os.strerror(fault.errno)
-    return fault.strerror or str(fault)
+    if cause.errno is not None and cause.errno > 0:
+        return os.strerror(cause.errno)
+    return cause.strerror or str(cause)
 
 
-def _single(error: OSError) -> Iterator[OSError]:
+def _causes(error: OSError) -> Iterator[OSError]:
     """trio tries all addresses of a name, and puts what failed into a group behind its own error."""
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
@@ -107,7 +107,7 @@ class Gateway:
         self._write_timeout_seconds = write_timeout_seconds
         self._draw = draw
         self._dial = dial
-        self._room = max(1, descriptors // GATEWAY_DESCRIPTORS_PER_RELAY)
+        self._max_relays = max(1, descriptors // GATEWAY_DESCRIPTORS_PER_RELAY)
         self._accepting = trio.CancelScope()
         self._everything = trio.CancelScope()
         self._one_closed = Signal()
@@ -122,7 +122,7 @@ class Gateway:
         """Serves until `close` has done its work. Raises OSError when a listener fails."""
         with self._everything:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(self._probe_lost_ones)
+                nursery.start_soon(self._probe_inactive)
                 nursery.start_soon(self._accept_on_all, nursery)
                 task_status.started()
 
@@ -147,14 +147,14 @@ class Gateway:
         source = trio.SocketListener(trio.socket.from_stdlib_socket(listener.sock))
         try:
             while True:
-                await self._until_room()
+                await self._wait_for_capacity()
                 try:
                     client = await source.accept()
                 except OSError as error:
                     if error.errno not in SHORTAGES:
                         raise
                     _log.warning(
-                        "cannot accept connections now: allow more open files (ulimit -n, LimitNOFILE), or memory",
+                        "cannot accept connections; raise the open file limit (ulimit -n, LimitNOFILE) or free memory",
                         listener=listener.address,
                         error=str(error),
                     )
@@ -166,12 +166,13 @@ class Gateway:
         finally:
             listener.close()
 
-    async def _until_room(self) -> None:
-        if self.open >= self._room:
+    async def _wait_for_capacity(self) -> None:
+        if self.open >= self._max_relays:
             _log.warning(
-                "too many connections, new ones wait: allow more open files (ulimit -n, LimitNOFILE)", limit=self._room
+                "too many connections, so new ones wait; raise the open file limit (ulimit -n, LimitNOFILE)",
+                limit=self._max_relays,
             )
-        while self.open >= self._room:
+        while self.open >= self._max_relays:
             await self._one_closed.wait()
 
     # --- One connection --------------------------------------------------------------------------------------
@@ -188,9 +189,9 @@ class Gateway:
                     bound_writes(remote.socket, self._write_timeout_seconds)
                     await Relay(client, remote, self.bytes_to_remotes, self.bytes_to_clients).run()
         except OSError as error:
-            _log.debug("a connection was gone before it was relayed", error=str(error))
+            _log.debug("a connection closed before it could be relayed", error=str(error))
         except Exception:
-            _log.exception("a connection ended by a fault in dualmode itself, please report it")
+            _log.exception("a connection failed because of a bug in dualmode; please report it")
         finally:
             self.open -= 1
             self._one_closed.set()
@@ -206,7 +207,7 @@ class Gateway:
                 self._lost(remote, str(error))
             except OSError as error:
                 _log.warning(
-                    "cannot connect to anybody now: allow more open files (ulimit -n, LimitNOFILE), or memory",
+                    "cannot open a connection; raise the open file limit (ulimit -n, LimitNOFILE) or free memory",
                     error=error.strerror or str(error),
                 )
                 return None
@@ -215,7 +216,7 @@ class Gateway:
                 return stream
         if not self._has_logged_outage:
             self._has_logged_outage = True
-            _log.error("no endpoint can be connected: clients are closed until one is activated again")
+            _log.error("no endpoint is reachable; closing client connections until one recovers")
         return None
 
     # --- Remotes ---------------------------------------------------------------------------------------------
@@ -236,21 +237,21 @@ class Gateway:
             self._has_logged_outage = False
             _log.info("activated", address=str(remote), active=[*map(str, self.remotes.active)])
 
-    async def _look_for_others(self) -> None:
+    async def _rediscover_if_needed(self) -> None:
         if self._rediscover is None or self.remotes.active:
             return
         try:
             found = await self._rediscover()
         except StartError as error:
-            _log.warning("cannot look for other endpoints, trying again", error=str(error))
+            _log.warning("endpoint discovery failed; retrying", error=str(error))
             return
         self.remotes.replace(found)
         if self.remotes.active:
             _log.info("endpoints found", active=[*map(str, self.remotes.active)])
 
-    async def _probe_lost_ones(self) -> None:
+    async def _probe_inactive(self) -> None:
         while True:
-            await self._look_for_others()
+            await self._rediscover_if_needed()
             at = self.remotes.next_probe_at
             with trio.move_on_at(math.inf if at is None else at):
                 await self._one_lost.wait()

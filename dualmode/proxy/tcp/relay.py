@@ -36,16 +36,16 @@ class Relay:
 
     async def run(self) -> None:
         """Until both halves have ended, or one end is gone."""
-        is_whole = False
+        is_complete = False
         try:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(_carry, self._client, self._remote, self._to_remote)
-                nursery.start_soon(_carry, self._remote, self._client, self._to_client)
-            is_whole = True
+                nursery.start_soon(_copy, self._client, self._remote, self._to_remote)
+                nursery.start_soon(_copy, self._remote, self._client, self._to_client)
+            is_complete = True
         except* (trio.BrokenResourceError, OSError):
             pass  # one end is gone: the other one hears of it below
         finally:
-            if not is_whole:
+            if not is_complete:
                 _reset_on_close(self._client)
                 _reset_on_close(self._remote)
             try:
@@ -54,7 +54,7 @@ class Relay:
                 await trio.aclose_forcefully(self._remote)
 
 
-async def _carry(source: HalfCloseableStream, target: HalfCloseableStream, counted: Counter) -> None:
+async def _copy(source: HalfCloseableStream, target: HalfCloseableStream, counted: Counter) -> None:
     while data := await source.receive_some(limits.RECEIVE_BYTES):
         counted.value += len(data)
         await target.send_all(data)

@@ -64,10 +64,10 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
         write_timeout_seconds=settings.write_timeout_seconds,
     )
     server = Server(metrics_listeners, pages(gateway, worker), options)
-    await until_cancelled(lambda stopping: _live(gateway, server, listeners, ready, stopping))
+    await until_cancelled(lambda stopping: _serve_until_stopped(gateway, server, listeners, ready, stopping))
 
 
-async def _live(
+async def _serve_until_stopped(
     gateway: Gateway, server: Server, listeners: list[Listener], ready: Callable[[], None], stopping: trio.Event
 ) -> None:
     async with trio.open_nursery() as nursery:

@@ -30,14 +30,14 @@ ANSWER = frame(pb.RangeResponse(header=pb.ResponseHeader(revision=7), count=1).S
 class Member:
     """Answers each call with the pieces it was given, then with `trailers`; None leaves the answer unfinished."""
 
-    def __init__(self, pieces: list[bytes], trailers: Fields | None = FINE) -> None:
-        self.pieces, self.trailers = pieces, trailers
+    def __init__(self, chunks: list[bytes], trailers: Fields | None = FINE) -> None:
+        self.chunks, self.trailers = chunks, trailers
         self.calls = 0
 
     def answer(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         self.calls += 1
         link.start_response(stream_id, HEAD)
-        for piece in self.pieces:
+        for piece in self.chunks:
             link.send_data(stream_id, piece)
         if self.trailers is None:
             link.reset_stream(stream_id, 2)
@@ -118,4 +118,4 @@ async def test_an_answer_in_pieces_is_kept(cut: int) -> None:
 async def test_what_is_no_good_answer_is_not_kept(member: Member) -> None:
     link = await asked_twice(member)
     assert member.calls == 2
-    assert link.answer(1).body == link.answer(3).body == b"".join(member.pieces)
+    assert link.answer(1).body == link.answer(3).body == b"".join(member.chunks)

@@ -53,7 +53,7 @@ def test_who_does_not_say_is_taken_at_the_operators_word_only() -> None:
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
     assert rule.refuses(PLAIN, EndpointInfo()) == ""
-    assert rule.refuses(SECURE, EndpointInfo()) == "it does not say which cluster it belongs to"
+    assert rule.refuses(SECURE, EndpointInfo()) == "it does not report its cluster ID"
 
 
 def test_a_loop_is_refused_whoever_named_it() -> None:

@@ -54,17 +54,17 @@ class Connection:
 class World:
     """Endpoints by what is wrong with them; `REFUSED` ones cannot be connected."""
 
-    def __init__(self, **faults: str) -> None:
-        self.faults = faults
+    def __init__(self, **problems: str) -> None:
+        self.problems = problems
         self.made: list[Connection] = []
         self.upstreams = Upstreams([A, B, C], self.open, Flusher(), failure_wait_seconds=5.0)  # type: ignore[arg-type]
 
     async def open(self, target: Url, start_task: Any) -> Opened:
         await trio.lowlevel.checkpoint()
-        if self.faults.get(target.host) == REFUSED:
+        if self.problems.get(target.host) == REFUSED:
             raise PeerError(f"{target}: refused")
         self.made.append(Connection(target))
-        return Opened(self.made[-1], EndpointInfo(1, self.faults.get(target.host, "")))  # type: ignore[arg-type]
+        return Opened(self.made[-1], EndpointInfo(1, self.problems.get(target.host, "")))  # type: ignore[arg-type]
 
     @property
     def used(self) -> Any:
@@ -76,14 +76,14 @@ class World:
         async def ask(connection: Any) -> EndpointInfo:
             return info
 
-        await HealthChecker(self.upstreams, ask)._look(self.used)
+        await HealthChecker(self.upstreams, ask)._check(self.used)
         await wait_all_tasks_blocked()
 
 
 @asynccontextmanager
-async def running(**faults: str) -> AsyncIterator[World]:
+async def running(**problems: str) -> AsyncIterator[World]:
     async with trio.open_nursery() as nursery:
-        world = World(**faults)
+        world = World(**problems)
         nursery.start_soon(world.upstreams.run)
         await wait_all_tasks_blocked()
         yield world
@@ -105,7 +105,7 @@ async def test_where_none_is_fit_one_serves_as_well_as_any() -> None:
 async def test_a_silent_endpoint_is_cut_when_there_is_another_one() -> None:
     async with running() as world:
         left = world.used
-        await world.look(EndpointInfo(fault="no answer", is_silent=True))
+        await world.look(EndpointInfo(problem="no answer", is_silent=True))
         assert (left.is_cut, world.used.target) == (True, B)
 
 
@@ -116,7 +116,7 @@ async def test_one_that_has_failed_of_late_is_tried_after_all_others(
     async with running(b=REFUSED, c="it has no leader") as world:
         await world.look(EndpointInfo(1, "it has no leader"))  # it looks for another one, and finds none
         assert world.used.target == A
-        world.faults = {}
+        world.problems = {}
         await trio.sleep(passed_seconds)
         world.used.cut()
         await wait_all_tasks_blocked()
@@ -133,8 +133,8 @@ async def test_one_without_a_leader_may_finish_what_it_has() -> None:
 async def test_a_pause_of_the_only_endpoint_there_is_is_waited_for() -> None:
     async with running(b=REFUSED, c="it has no leader") as world:
         left = world.used
-        world.faults["a"] = REFUSED  # it takes no new connection either
-        for info in (EndpointInfo(fault="no answer", is_silent=True), EndpointInfo(1, "it has no leader")):
+        world.problems["a"] = REFUSED  # it takes no new connection either
+        for info in (EndpointInfo(problem="no answer", is_silent=True), EndpointInfo(1, "it has no leader")):
             await world.look(info)
             assert world.used is left
 
@@ -143,14 +143,14 @@ async def test_one_that_says_nothing_for_long_is_lost_though_there_is_no_other(a
     """What waits there has to end."""
     async with running(b=REFUSED, c=REFUSED) as world:
         left = world.used
-        world.faults["a"] = REFUSED
+        world.problems["a"] = REFUSED
         await trio.sleep(SILENCE_SECONDS + 1)
         await world.look(EndpointInfo(1, "it has no leader"))
         assert world.used is left, "it speaks"
-        await world.look(EndpointInfo(fault="no answer", is_silent=True))
-        assert (left.is_cut, left.reason) == (True, "it has said nothing for 11 s")
+        await world.look(EndpointInfo(problem="no answer", is_silent=True))
+        assert (left.is_cut, left.reason) == (True, "it has not responded for 11 s")
         assert world.used is None
-        world.faults = {}
+        world.problems = {}
         await trio.sleep(3)
         assert world.used is not None
 
@@ -158,7 +158,7 @@ async def test_one_that_says_nothing_for_long_is_lost_though_there_is_no_other(a
 async def test_a_silent_one_is_reached_anew_where_its_name_leads_now() -> None:
     async with running(b=REFUSED, c=REFUSED) as world:
         left = world.used
-        await world.look(EndpointInfo(fault="no answer", is_silent=True))
+        await world.look(EndpointInfo(problem="no answer", is_silent=True))
         assert left.is_cut
         assert (world.used.target, world.used is left) == (A, False)
 
@@ -187,10 +187,10 @@ async def test_an_endpoint_without_room_for_a_question_is_asked_all_the_same() -
             raise AssertionError("there is no room")
 
         watch = HealthChecker(world.upstreams, ask)
-        await watch._look(full)
+        await watch._check(full)
         assert (world.upstreams.degradation, world.used) == ("", full)
-        world.faults["a"] = REFUSED
-        await watch._look(full)
+        world.problems["a"] = REFUSED
+        await watch._check(full)
         await wait_all_tasks_blocked()
         assert (full.is_cut, world.used.target) == (True, B)
 
@@ -199,7 +199,7 @@ async def test_where_no_other_connection_can_be_had_calls_wait_for_room() -> Non
     async with running() as world:
         full, told = world.used, list[str]()
         full.can_open_stream = False
-        world.faults["a"] = REFUSED
+        world.problems["a"] = REFUSED
         world.upstreams.when_room(full, lambda: told.append("room"))
         await wait_all_tasks_blocked()
         assert (told, len(full.waiting)) == ([], 1)

@@ -33,7 +33,7 @@ class FakeConnection:
 class FakeUpstreams:
     """No endpoint until `find`."""
 
-    fault = "nobody is there"
+    problem = "nobody is there"
 
     def __init__(self) -> None:
         self.ready: Any = None

@@ -138,7 +138,7 @@ async def test_service_records(tmp_path: Path) -> None:
     assert await find(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://a:1")]
     both = await find(tmp_path, "--discovery-srv=example", "--insecure-discovery", records=records)
     assert both == [parse_url("http://b:2"), parse_url("https://a:1")]
-    with pytest.raises(StartError, match="--insecure-discovery takes records of plain HTTP too"):
+    with pytest.raises(StartError, match="--insecure-discovery also accepts records for plain HTTP"):
         await find(tmp_path, "--discovery-srv=example", records={PLAIN: [SrvRecord("b", 2, 0, 0)]})
 
 

@@ -75,7 +75,7 @@ async def test_without_a_user_the_log_says_once_what_to_do() -> None:
         assert [await member.ask() for _ in range(3)] == [[], [], []]
     (line,) = lines
     assert line["log_level"] == "warning"
-    assert "Name one with --proxy-user" in line["event"]
+    assert "set --proxy-user" in line["event"]
     assert line["error"] == errors.USER_EMPTY.message
 
 

@@ -13,9 +13,9 @@ def test_the_ring_turns_to_the_one_in_use() -> None:
     order.put_first(C)
     assert list(order) == [C, A, B]
     order.put_first(D)  # nobody knows it
-    order.pass_over(A)  # it is not first
+    order.move_past(A)  # it is not first
     assert list(order) == [C, A, B]
-    order.pass_over(C)
+    order.move_past(C)
     assert list(order) == [A, B, C]
 
 

@@ -73,14 +73,14 @@ async def test_where_users_are_switched_on_a_watch_tells() -> None:
     assert await asked(no_token, refused_watch) == EndpointInfo(7)
     assert await asked(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
     learner = await asked(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
-    assert learner == EndpointInfo(fault=A_LEARNER)
+    assert learner == EndpointInfo(problem=A_LEARNER)
 
 
 async def test_who_does_not_answer_is_silent(autojump_clock: MockClock) -> None:
     silent = await asked(lambda call: None)
-    assert (silent.is_silent, silent.fault) == (True, "no answer within 3 s")
+    assert (silent.is_silent, silent.problem) == (True, "no response within 3 s")
     lost = await asked(lambda call: call.lose(may_have_left=True))
-    assert (lost.is_silent, lost.fault) == (True, "connection reset")
+    assert (lost.is_silent, lost.problem) == (True, "connection reset")
 
 
 async def test_proxies_say_so() -> None:

@@ -49,6 +49,6 @@ async def test_a_call_to_a_frozen_member_ends() -> None:
             nursery.start_soon(end_stalls, connection, 0.2)
             call = UnaryCall(connection)
             call.start(request_head(target, b"/etcdserverpb.KV/Put"), bytes(1_000_000))
-            with pytest.raises(CallError, match=r"it has taken nothing for 0\.2 s"):
+            with pytest.raises(CallError, match=r"it has accepted no data for 0\.2 s"):
                 await call.result()
             nursery.cancel_scope.cancel()

@@ -336,7 +336,7 @@ async def test_a_call_that_is_given_up_while_it_waits_is_forgotten() -> None:
         with pytest.raises(CallError) as raised:
             await channel.unary(PUT, b"", timeout=0.05)
         assert raised.value.code is Code.DEADLINE_EXCEEDED
-        with pytest.raises(CallError, match=r"no answer within 0\.3 s"):
+        with pytest.raises(CallError, match=r"no \w+ within 0\.3 s"):
             await channel.unary(PUT, b"")
         assert len(proxy.connections) == 1
         for listener in listeners:

@@ -23,7 +23,7 @@ class FakeMember:
     """Stands for `Upstreams` and for their one connection."""
 
     scheme = b"http"
-    fault = "nobody is there"
+    problem = "nobody is there"
 
     def __init__(self) -> None:
         self.ready: FakeMember | None = self

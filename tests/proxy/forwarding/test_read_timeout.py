@@ -57,7 +57,7 @@ async def test_what_is_not_answered_in_time_is_refused(
         assert answer.field(b":status") == (b"200" if head is GRPC else b"504")
         if head is GRPC:
             assert answer.grpc_status[0] == Code.UNAVAILABLE  # clients would repeat a write that is DEADLINE_EXCEEDED
-        assert "has not answered within 5 s" in f"{answer.head and answer.head.pairs}{answer.body!r}"
+        assert "did not respond within 5 s" in f"{answer.head and answer.head.pairs}{answer.body!r}"
         assert any(isinstance(note, tuple) for note in parked.sinks[0].heard)  # the member hears of it
         parked.sinks[0].link.respond(1, HEAD, b"late", OK_TRAILERS)
         assert answer.body != b"late"

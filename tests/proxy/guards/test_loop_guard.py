@@ -6,7 +6,7 @@ from dualmode.edge.mux import text_route
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.proxy.endpoints.probing import MARK, marks
-from dualmode.proxy.guards.loop_guard import A_LOOP, LoopGuard
+from dualmode.proxy.guards.loop_guard import LOOP_ERROR, LoopGuard
 from tests.rpc.fake_link import FakeLink
 
 PEER = PeerIdentity("client", is_tls=False)
@@ -36,6 +36,6 @@ def test_a_proxy_that_is_asked_by_itself_refuses() -> None:
     link, question = FakeLink(), head((MARK, b"me"))
     LoopGuard(b"me")(question, PEER, ROUTE).serve(link, 1, question, b"")
     answer = link.answer()
-    assert answer.grpc_status == (A_LOOP.code, A_LOOP.message)
+    assert answer.grpc_status == (LOOP_ERROR.code, LOOP_ERROR.message)
     assert answer.head is not None
     assert marks(answer.head.pairs) == {b"me"}

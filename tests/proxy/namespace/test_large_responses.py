@@ -65,7 +65,7 @@ def whole(shape: Shape, data: bytes | bytearray) -> bytes:
     answer = LargeResponse(SPACE, shape, data)
     for _ in answer.measure():
         pass
-    found = b"".join(answer.pieces())
+    found = b"".join(answer.chunks())
     assert len(found) == answer.size_bytes
     return found
 
@@ -84,7 +84,7 @@ def test_it_comes_in_steps() -> None:
     data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()
     answer = LargeResponse(SPACE, large_responses.TXN, data)
     assert len(list(answer.measure())) >= 5000 // large_responses.STEP_FIELDS
-    assert max(map(len, answer.pieces())) < STEP_BYTES + 2000
+    assert max(map(len, answer.chunks())) < STEP_BYTES + 2000
 
 
 def test_fields_of_later_releases_are_dropped() -> None:
@@ -101,5 +101,5 @@ def test_a_key_outside_is_never_passed_on(kv: dict[str, bytes]) -> None:
 
 @pytest.mark.parametrize("data", [b"\x12", b"\x12\x05\x0a\x04ns", b"\x12\x80", b"\x15abcd", b"\xff" * 20])
 def test_what_is_no_answer_is_the_endpoints_fault(data: bytes) -> None:
-    with pytest.raises(RpcError, match="no answer"):
+    with pytest.raises(RpcError, match="malformed response"):
         whole(large_responses.RANGE, data)

@@ -297,7 +297,7 @@ async def test_a_snapshot_is_refused() -> None:
     async with case() as it:
         over_grpc = await it.grpc("/etcdserverpb.Maintenance/Snapshot", pb.SnapshotRequest())
         assert over_grpc.grpc_status[0] == 7
-        assert "a snapshot holds the keys of all" in over_grpc.grpc_status[1]
+        assert "a snapshot contains all keys" in over_grpc.grpc_status[1]
         over_json = await it.json("/v3/maintenance/snapshot", {})
         assert over_json.head is not None
         assert over_json.head.get(b":status") == b"403"

@@ -91,7 +91,7 @@ async def test_an_event_outside_ends_the_streams_and_nothing_else(key: bytes) ->
         case.send(watch_id=1, events=[{"kv": {"key": key, "mod_revision": 11}}])
         await wait_all_tasks_blocked()
         for answer in answers:
-            assert answer.grpc_status == (13, "dualmode: the member answered with a key outside the namespace")
+            assert answer.grpc_status == (13, "dualmode: the member returned a key outside the namespace")
             assert len(answer.messages) == 1
         case.open(5)  # the service goes on
         await wait_all_tasks_blocked()

@@ -21,7 +21,7 @@ class Sink:
 
 def test_a_client_that_leaves_a_long_answer_is_told_of() -> None:
     link, sink, ended = FakeLink(), Sink(), list[str]()
-    call: Any = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: ended.append(one.fault)], 0)
+    call: Any = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: ended.append(one.problem)], 0)
     call.attach(1, sink)
     link.sinks[1].on_reset(8)
     assert (sink.is_reset, ended) == (True, [CLIENT_LEFT])

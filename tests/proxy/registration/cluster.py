@@ -20,7 +20,7 @@ class FakeStream:
     def __init__(self, cluster: FakeCluster, path: str) -> None:
         self._cluster = cluster
         self._path = path
-        self._sender, self._answers = trio.open_memory_channel[bytes](100)
+        self._sender, self._responses_received = trio.open_memory_channel[bytes](100)
         self.is_cancelled = False
 
     async def send(self, message: bytes) -> None:
@@ -37,7 +37,7 @@ class FakeStream:
 
     async def receive(self) -> bytes | None:
         try:
-            return await self._answers.receive()
+            return await self._responses_received.receive()
         except trio.EndOfChannel:
             raise CallError(Code.UNAVAILABLE, "the endpoint was lost") from None
 
@@ -55,7 +55,7 @@ class FakeCluster:
     """`client.etcd.Calls`. While `fault` is set every call fails with it."""
 
     def __init__(self) -> None:
-        self.fault: CallError | None = None
+        self.problem: CallError | None = None
         self.revision = 1
         self.keys: dict[bytes, tuple[bytes, int]] = {}
         self.leases: dict[int, tuple[int, float]] = {}
@@ -82,8 +82,8 @@ class FakeCluster:
         self.calls.append(name)
         self.metadata.append(tuple(metadata))
         self._expire()
-        if self.fault is not None:
-            raise self.fault
+        if self.problem is not None:
+            raise self.problem
 
     def _expire(self) -> None:
         for lease_id in [one for one, (_, end) in self.leases.items() if end <= trio.current_time()]:

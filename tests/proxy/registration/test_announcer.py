@@ -59,9 +59,9 @@ async def test_a_lease_that_is_gone_is_made_again(autojump_clock: trio.testing.M
 async def test_an_endpoint_that_is_gone_for_a_moment_costs_nothing(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster):
-        cluster.fault = GONE
+        cluster.problem = GONE
         await trio.sleep(TTL_SECONDS - 2)
-        cluster.fault = None
+        cluster.problem = None
         await trio.sleep(TTL_SECONDS * 3)
         assert cluster.calls.count("LeaseGrant") == 1
         assert cluster.keys == {key: (value, 1) for key, value in KEYS}
@@ -70,13 +70,13 @@ async def test_an_endpoint_that_is_gone_for_a_moment_costs_nothing(autojump_cloc
 async def test_an_endpoint_that_is_gone_for_long(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
-        cluster.fault = GONE
+        cluster.problem = GONE
         await trio.sleep(TTL_SECONDS + 4)
         assert not one.is_registered
         tries = cluster.calls.count("LeaseGrant")
         await trio.sleep(100)
         assert 8 <= cluster.calls.count("LeaseGrant") - tries <= 13  # ever longer pauses, up to ten seconds
-        cluster.fault = None
+        cluster.problem = None
         await trio.sleep(11)
         assert one.is_registered
         assert cluster.keys.keys() == dict(KEYS).keys()
@@ -101,6 +101,6 @@ async def test_what_the_cluster_refuses_leaves_no_leases(
 async def test_an_end_without_endpoint_is_no_fault(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
-        cluster.fault = GONE
+        cluster.problem = GONE
         await one.withdraw()
         await one.withdraw()

@@ -39,14 +39,14 @@ async def test_a_range_then_a_watch_then_both_again(autojump_clock: trio.testing
         await trio.testing.wait_all_tasks_blocked()
         assert urls(following) == ["a:1", "c:1"]
 
-        cluster.fault = CallError(Code.UNAVAILABLE, "no endpoint is available")
+        cluster.problem = CallError(Code.UNAVAILABLE, "no endpoint is available")
         cluster.streams[0].lose()
         write(cluster, "d:1")
         await trio.sleep(60)
         assert urls(following) == ["a:1", "c:1"]
         assert cluster.streams[0].is_cancelled
         assert cluster.calls.count("Range") < 12
-        cluster.fault = None
+        cluster.problem = None
         await trio.sleep(11)
         assert urls(following) == ["a:1", "c:1", "d:1"]
 

@@ -39,7 +39,7 @@ def test_who_goes_takes_nobodys_answer_away() -> None:
     keep_alives.ask(gone, 5)
     keep_alives.ask(stays, 5)
     keep_alives.leave(gone)
-    keep_alives.begin_again()
+    keep_alives.resend()
     assert len(sent) == 2
     keep_alives.on_response(answer(5))
     assert (gone.heard, stays.heard) == ([], [5])

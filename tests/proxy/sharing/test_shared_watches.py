@@ -162,7 +162,7 @@ class World:
             self.member.log.pop() for _ in range(min(behind, sum(1 for one in before.log if one[0] > 10)))
         ][::-1]
         self.member.revision = self.member.log[-1][0] if self.lost_events else before.revision
-        self.shared.begin_again()
+        self.shared.resend()
 
     def catch_up(self) -> None:
         """The new member has heard of everything."""
@@ -504,7 +504,7 @@ def test_the_member_is_asked_in_the_order_of_the_client() -> None:
         shared.cancel(stream, 1)
     shared.request_progress(stream)
     assert sent == ["create_request", "cancel_request", "progress_request"]
-    shared.begin_again()
+    shared.resend()
     assert sent == ["create_request", "cancel_request", "progress_request"] * 2
 
 
@@ -541,10 +541,10 @@ def test_a_client_that_asks_for_what_is_to_come_gets_a_stream_of_its_own() -> No
     assert [(answer.watch_id, answer.created) for answer in one.received if not answer.events] == [(1, True), (2, True)]
     # The member has dropped one question, so its next answer may be to that one: it is asked once more.
     assert (two.revisions(1), two.received[-1].watch_id) == ([11, 13], 1)
-    world.shared.ask_again()
+    world.shared.retry_progress()
     world.deliver()
     assert two.received[-1].watch_id == -1
-    world.shared.ask_again()
+    world.shared.retry_progress()
     assert not world.member.events
     private.close(first)
     assert own_member.watches == {}
@@ -631,7 +631,7 @@ def test_questions_that_were_dropped_keep_no_later_one_waiting() -> None:
     world.member.events.clear()
     world.shared.close(first)
     for _ in range(2):
-        world.shared.ask_again()
+        world.shared.retry_progress()
     world.shared.request_progress(second)
     world.deliver()
     assert client.received[-1].watch_id == -1
@@ -644,7 +644,7 @@ def test_an_old_answer_says_nothing_of_a_watch_that_was_made_since() -> None:
     world.deliver()
     world.shared.request_progress(stream)
     for _ in range(2):
-        world.shared.ask_again()  # the member is slow, and has dropped nothing
+        world.shared.retry_progress()  # the member is slow, and has dropped nothing
     world.shared.create(stream, create(b"b", start_revision=2))
     world.shared.request_progress(stream)
     slow, world.member.events = world.member.events, deque()

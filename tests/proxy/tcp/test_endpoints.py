@@ -49,7 +49,7 @@ async def test_a_suffix_keeps_clusters_apart() -> None:
 
 
 async def test_no_records() -> None:
-    with pytest.raises(StartError, match=rf"{SECURE}: none \(--insecure-discovery takes"):
+    with pytest.raises(StartError, match=rf"{SECURE}: none \(--insecure-discovery also accepts"):
         await find("--discovery-srv=example.org")
     with pytest.raises(StartError, match=rf"{SECURE}: none; .*{PLAIN}: none$"):
         await find("--discovery-srv=example.org", "--insecure-discovery")

@@ -228,8 +228,8 @@ async def test_clients_above_the_limit_wait_to_be_accepted(echoes: list[Echo]) -
 
 async def test_a_shortage_of_ours_is_no_fault_of_a_remote(echoes: list[Echo]) -> None:
     async def exhausted(host: str, port: int) -> trio.SocketStream:
-        fault = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-        raise OSError("all attempts failed") from ExceptionGroup("all attempts failed", [fault])
+        problem = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+        raise OSError("all attempts failed") from ExceptionGroup("all attempts failed", [problem])
 
     remote = echoes[0].remote
     ways = [exhausted, trio.open_tcp_stream]
@@ -275,5 +275,5 @@ async def test_a_remote_that_does_not_answer_is_given_up() -> None:
         await trio.sleep_forever()
         raise AssertionError
 
-    with pytest.raises(PeerError, match=r"no answer within 0\.05 s"):
+    with pytest.raises(PeerError, match=r"no response within 0\.05 s"):
         await dial(Remote(Url("http", "192.0.2.1", 1)), 0.05, silent)

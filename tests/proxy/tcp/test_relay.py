@@ -209,8 +209,8 @@ PIECES = st.lists(st.binary(min_size=1, max_size=300), max_size=8)
 
 @given(PIECES, PIECES, st.booleans())
 def test_any_conversation_arrives_as_it_was_said(asked: list[bytes], told: list[bytes], client_first: bool) -> None:
-    async def say(stream: HalfCloseableStream, pieces: list[bytes]) -> None:
-        for piece in pieces:
+    async def say(stream: HalfCloseableStream, chunks: list[bytes]) -> None:
+        for piece in chunks:
             await stream.send_all(piece)
         await stream.send_eof()
 
@@ -228,8 +228,8 @@ def test_any_conversation_arrives_as_it_was_said(asked: list[bytes], told: list[
                 nursery.start_soon(Relay(near, far, sent, received).run)
                 nursery.start_soon(hear, "client", client)
                 nursery.start_soon(hear, "remote", remote)
-                for stream, pieces in ((client, asked), (remote, told))[:: 1 if client_first else -1]:
-                    nursery.start_soon(say, stream, pieces)
+                for stream, chunks in ((client, asked), (remote, told))[:: 1 if client_first else -1]:
+                    nursery.start_soon(say, stream, chunks)
         assert heard == {"client": b"".join(told), "remote": b"".join(asked)}
         assert (sent.value, received.value) == (len(heard["remote"]), len(heard["client"]))
 
