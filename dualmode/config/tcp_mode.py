@@ -1,7 +1,7 @@
-"""Decides: what options mean to the TCP gateway (`dualmode proxy --mode tcp`), which reads nothing that passes through.
+"""The options that apply to the TCP gateway (`dualmode proxy --mode tcp`), which inspects no traffic.
 
-An option that promises protection, other keys or an answer of our own cannot be kept there and is refused: a gateway
-that started without it would be taken for something that it is not. Others are told of once.
+An option that promises protection, key rewriting or a local response is refused, because ignoring it would mislead the
+operator. Other inapplicable options produce a warning.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ _CALLS: Final = "the gateway does not inspect requests"
 _TLS: Final = "the gateway does not terminate TLS; the members verify their clients"
 _NO_ANSWERS: Final = "the gateway serves no HTTP on its client port"
 
-#: Options that cannot be kept, with the reason. Their default is fine.
+#: The options that are refused unless they have their default value, with the reason.
 REFUSED: Final = {
     "proxy": "the gateway cannot tell writes from reads",
     "namespace": _CALLS,
@@ -38,7 +38,7 @@ REFUSED: Final = {
     "listen-client-http-urls": _NO_ANSWERS,
 }
 
-#: What the gateway goes by, beside what it refuses.
+#: The options that the gateway uses.
 _MEANINGFUL: Final = frozenset(
     """
     mode endpoints discovery-srv discovery-srv-name insecure-discovery retry-delay proxy-dial-timeout
@@ -47,12 +47,12 @@ _MEANINGFUL: Final = frozenset(
     log-level log-format log-outputs debug
 """.split()  # noqa: SIM905
 )
-#: And what only the gateway goes by.
+#: The options that only the gateway uses.
 _ONLY_TCP: Final = frozenset({"retry-delay"})
 
 
 def errors(values: Values) -> Iterator[str]:
-    """Of values whose --mode is tcp."""
+    """Yield the configuration errors of a proxy with `--mode tcp`."""
     for name, reason in REFUSED.items():
         if _asks_for_it(name, values):
             shown = "--proxy readonly" if name == "proxy" else f"--{name}"
@@ -75,7 +75,7 @@ def _asks_for_it(name: str, values: Values) -> bool:
 
 
 def means_nothing(name: str, values: Values) -> bool:
-    """Whether a given option has no effect on a proxy of this mode."""
+    """Return whether an option has no effect in the proxy mode that `values` selects."""
     if values["mode"] == "tcp":
         return name not in _MEANINGFUL and name not in REFUSED
     return name in _ONLY_TCP

@@ -1,1 +1,1 @@
-"""The forwarding gateway: endpoints, health, forwarding."""
+"""The proxy: endpoint selection, health checks and request forwarding."""

@@ -1,8 +1,8 @@
-"""Decides: the proxy's own pages. Everything else under these paths' parents is the members' and is forwarded.
+"""The HTTP endpoints that the proxy serves itself.
 
-/proxy/health    whether an endpoint is connected, in the form of etcd's /health
-/proxy/endpoints which endpoints are in use, and why the others are not
-/proxy/metrics   what this process counts; /metrics is the member's, as with etcd's gRPC proxy
+/proxy/health     whether the proxy can serve requests, in the format of etcd's /health
+/proxy/endpoints  which endpoints are in use, and why the others are not
+/proxy/metrics    the proxy's metrics; /metrics is forwarded to a member, as by etcd's gRPC proxy
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ def local_pages(
     extra_metrics: Bindings | None = None,
     worker: Worker | None = None,
 ) -> dict[bytes, Route]:
-    """Path -> route. `of_listeners` are further numbers for the metrics."""
+    """Return the route of each path. `extra_metrics` are added to /proxy/metrics."""
     metrics = process_page()
     metrics.bind(extra_metrics or {})
     counts: Callable[[], tuple[int, int]] = watches.counts if watches is not None else lambda: (0, 0)
@@ -80,7 +80,7 @@ def _states(upstreams: Upstreams) -> dict[Labels, int]:
 
 
 def endpoints(upstreams: Upstreams) -> Answer:
-    """Which are in use, and why the others are not."""
+    """Report in JSON which endpoints are in use, and why the others are not."""
     rows = [
         {"endpoint": str(target), "up": is_up, "reason": "" if is_up else upstreams.reason(target)}
         for target, is_up in upstreams.states().items()

@@ -1,6 +1,7 @@
-"""Decides: which pages of the members are handed on where not everything may pass: no key is in any of them.
+"""The members' HTTP endpoints that expose no keys, which namespaced proxies and metrics listeners forward.
 
-In a folder it takes a plain name. A path like /livez/../v2/keys is 404: somebody on the way might tidy it up.
+Below a directory only a plain name is accepted. A path such as /livez/../v2/keys gets 404, because a server further on
+might normalise it.
 """
 
 from __future__ import annotations
@@ -13,13 +14,13 @@ from dualmode.edge.mux import NOT_FOUND, MuxBuilder, plain
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Route, Sink
 
-#: Paths, and folders, which end in a slash.
+#: An entry that ends in a slash is a directory.
 MONITORING: Final = (b"/health", b"/metrics", b"/livez", b"/livez/", b"/readyz", b"/readyz/")
 WITHOUT_KEYS: Final = (*MONITORING, b"/version", b"/debug/vars", b"/debug/pprof/")
 
 
 def add_member_pages(builder: MuxBuilder, pages: Iterable[bytes], forward: Route) -> None:
-    """Hands these on, and nothing beside them."""
+    """Route exactly the paths and directories in `pages` to `forward`."""
     for page in pages:
         if page.endswith(b"/"):
             builder.prefix(page, PlainNamesRoute(page, forward))
@@ -28,7 +29,7 @@ def add_member_pages(builder: MuxBuilder, pages: Iterable[bytes], forward: Route
 
 
 class PlainNamesRoute:
-    """Hands on what is asked for in a folder by a plain name."""
+    """A route that forwards a request only if its path is a plain name directly inside a directory."""
 
     def __init__(self, folder: bytes, route: Route) -> None:
         self._path = re.compile(re.escape(folder) + rb"[A-Za-z0-9_-]*")
@@ -36,7 +37,7 @@ class PlainNamesRoute:
         self.body_limit = route.body_limit
 
     def has(self, target: bytes) -> bool:
-        """Whether a request target names a page of this folder."""
+        """Return whether a request target is a plain name in this directory."""
         return self._path.fullmatch(plain(target.partition(b"?")[0])) is not None
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
@@ -46,5 +47,5 @@ class PlainNamesRoute:
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Never called where bodies are streamed."""
+        """Let the wrapped route refuse an oversized body."""
         self._route.refuse_body(link, stream_id, head, start)

@@ -26,23 +26,23 @@ from dualmode.throttling.paced_watches import paced
 
 @dataclass(frozen=True, slots=True)
 class Parts:
-    """What runs in one proxy; None for what it was not asked for."""
+    """The components of one proxy process. Those that are not configured are None."""
 
     upstreams: Upstreams
     transports: HttpTransports
-    #: Of calls under way.
+    #: The deadlines of forwarded gRPC calls.
     deadlines: Deadlines
-    #: What this proxy knows itself by.
+    #: This proxy's ID for loop detection.
     mark: bytes
     users: TokenUsers
     watches: SharedWatchService
     keep_alives: KeepAliveService
-    #: Of clients, served here: who stops the proxy ends them.
+    #: The long-lived client streams that the proxy serves itself and must end at shutdown.
     long_lived_streams: LongLivedStreams
     departed_clients: DepartedClients
     logins: Logins | None = None
     registration: RegistrationService | None = None
-    #: Numbers of the listeners, for the metrics.
+    #: Metrics from the listeners, the limits and the call observers.
     extra_metrics: Bindings | None = None
     client_limits: ClientLimits | None = None
     read_timeouts: ReadTimeouts | None = None
@@ -52,7 +52,7 @@ class Parts:
     worker: Worker | None = None
 
     def own_methods(self) -> list[Method]:
-        """What the proxy itself answers."""
+        """Return the methods that the proxy implements itself, with or without a namespace."""
         found = [*self.users.methods(), *self.watches.methods(), *self.keep_alives.methods()]
         if self.registration is not None:
             found += self.registration.methods()

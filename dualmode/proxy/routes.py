@@ -1,10 +1,10 @@
-"""Decides: which route a client's request takes in a proxy, from the parts that its settings call for.
+"""The routing tables of a proxy.
 
-Everything is forwarded, gRPC by its content type and the rest as plain HTTP, but what a part answers: shared watches,
-kept answers, MemberList of proxies that announce themselves, the proxy's own pages. In front of all stand the guards:
-read-only, who the client is, what it may ask for, CORS and hosts, in this order from the inside out.
+Every request is forwarded, as gRPC or as plain HTTP depending on its content type, unless a component serves it: shared
+streams, the cache, a namespace, MemberList or the /proxy/ endpoints. `pipeline.py` puts its stages in front of all
+routes.
 
-Listeners for metrics ask nobody who they are, so they have health and metrics and nothing else.
+Metrics listeners authenticate no client, so they serve only health and metrics.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ from dualmode.throttling.guard import ClientLimits
 
 
 def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
-    """Of client listeners, and of those for metrics."""
+    """Return the mux of the client listeners and that of the metrics listeners."""
     forward = GrpcForwardRoute(parts.upstreams, parts.deadlines)
     forward_http = HttpForwardRoute(parts.upstreams, parts.transports, parts.departed_clients)
     builder = MuxBuilder()
@@ -66,7 +66,7 @@ def muxes(settings: ProxySettings, parts: Parts) -> tuple[Mux, Mux]:
 
 
 def _root_page(settings: ProxySettings, forward_http: Route) -> Route:
-    """Where the page for browsers is not wanted, a member's is not shown either."""
+    """Return the route of `/`. If the status page is disabled, the member's page is not forwarded either."""
     if not settings.serving.has_status_page:
         return NOT_FOUND
     may_write = settings.serving.status_page_writes and not settings.is_readonly
@@ -84,7 +84,7 @@ def _add_reads(
 
 
 def _namespace(settings: ProxySettings, parts: Parts) -> NamespaceRoutes:
-    """Only what is known to keep within it is served at all."""
+    """Return the routes of a namespaced proxy, which serves only requests known to stay inside the namespace."""
     limit_bytes = _receive_limit_bytes(settings)
     space = KeySpace(settings.namespace)
     observing = map(
@@ -96,12 +96,12 @@ def _namespace(settings: ProxySettings, parts: Parts) -> NamespaceRoutes:
 
 
 def _receive_limit_bytes(settings: ProxySettings) -> int:
-    """Of requests that are looked into here. Others pass in pieces, and members refuse what is too large."""
+    """Return the size limit of requests that the proxy parses. Others are streamed, and members enforce their limit."""
     return settings.serving.max_request_bytes + limits.GRPC_OVERHEAD_BYTES
 
 
 def _add_methods(builder: MuxBuilder, settings: ProxySettings, parts: Parts) -> None:
-    """Those that the proxy itself answers, over gRPC and as JSON."""
+    """Add the gRPC and JSON routes of the methods that the proxy implements itself."""
     shared = Shared(receive_limit_bytes=_receive_limit_bytes(settings))
     observing = map(parts.long_lived_streams.held, ObserveService(parts.upstreams, parts.users).methods())
     table = MethodTable([*parts.own_methods(), *observing], shared)
@@ -113,7 +113,7 @@ def _add_methods(builder: MuxBuilder, settings: ProxySettings, parts: Parts) -> 
 
 
 def client_limits(rates: RateSettings, users: TokenUsers, logins: Logins | None) -> ClientLimits | None:
-    """None where there are none."""
+    """Return the rate-limiting stage, or None if no limit is configured."""
     if not rates.is_on:
         return None
     clients = Clients(rates.unlimited_clients)

@@ -1,7 +1,7 @@
-"""Does: the life of `dualmode proxy`: find the endpoints, serve clients, close in order.
+"""The start-up and graceful shutdown of `dualmode proxy`.
 
-Ready means that clients are served. An endpoint need not answer by then: calls are told clearly while none does
-(UNAVAILABLE, 503), and the first one that comes up is used.
+The proxy is ready as soon as it accepts clients, even if no endpoint is reachable. Until one is, calls fail with
+UNAVAILABLE or status 503.
 """
 
 from __future__ import annotations
@@ -57,21 +57,22 @@ from dualmode.serving import Serving, until_cancelled
 from dualmode.status.rpc_metrics import Bindings
 from dualmode.throttling.guard import refusal_bindings
 
-#: What a member may send on one forwarded stream before the client has taken it.
+#: How much a member may send on one stream before the client has read it.
 PROXY_STREAM_WINDOW_BYTES: Final = 1024 * 1024
-#: All streams to a member share one connection: its window must not let one slow client hold back the others, so it is
-#: as wide as the protocol allows, and the bound is that of the streams.
+#: Streams share a connection, so its window is the protocol's maximum. Otherwise one slow client could block the
+#: others. The stream windows bound the memory.
 PROXY_CONNECTION_WINDOW_BYTES: Final = 2**31 - 1
-#: How often calls under way are looked at for their deadlines: finer than a member does, which may add its own delay.
+#: The interval between deadline checks. It is shorter than a member's, whose own delay may add to it.
 PROXY_DEADLINE_TICK_SECONDS: Final = 0.1
 
 _log = log.get("proxy")
 
 
 async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: Callable[[], None]) -> None:
-    """Runs a proxy until cancelled. `ready` is called once, when clients are served.
+    """Run a proxy until cancelled, and call `ready` once it serves clients.
 
-    Raises StartError with nothing half-started; later, what a listener raises.
+    `worker` is given if this process is one of several. Raises StartError, with nothing left open, if the proxy cannot
+    start, and later any error of a listener.
     """
     own = settings.serving
     flusher, mark = Flusher(), secrets.token_hex(8).encode() if worker is None else worker.mark
@@ -106,7 +107,7 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     except BaseException:
         serving.abandon()
         raise
-    discovery.remember()  # there is a place for it only now
+    discovery.remember()  # the data directory exists only now
     wait_seconds, balancer = settings.failure_wait_seconds, None
     if settings.endpoint_policy != "stay":
         balancer = LoadBalancer(POLICIES[settings.endpoint_policy], wait_seconds)
@@ -134,7 +135,7 @@ async def _serve_until_stopped(
     ready: Callable[[], None],
     stopping: trio.Event,
 ) -> None:
-    """Makes the parts, starts them, and when `stopping` is set ends them in order."""
+    """Create and start the components, and shut them down gracefully when `stopping` is set."""
     transports = HttpTransports(
         EndpointTls(settings.upstream_tls), settings.dial_timeout_seconds, settings.write_timeout_seconds
     )
@@ -180,7 +181,7 @@ def _parts(
     serving: Serving,
     worker: Worker | None,
 ) -> Parts:
-    """What answers clients, as the settings have it; nothing runs yet."""
+    """Create the components that the settings call for, without starting them."""
     inside = NamespacedWatches(KeySpace(settings.namespace)) if settings.namespace else None
     users, logins = TokenUsers(upstreams, discovery.client_logged_in), None
     if settings.credentials_file is not None:
@@ -223,7 +224,7 @@ async def _expire_deadlines(deadlines: Deadlines) -> None:
 
 
 def _observers(settings: ProxySettings) -> tuple[list[Observer], Bindings]:
-    """Who hears of calls that have ended, and the numbers of those who count."""
+    """Return the configured call observers and their metrics."""
     found: list[Observer] = [write_line] if settings.has_access_log else []
     if not settings.serving.has_extensive_metrics:
         return found, {}
@@ -232,7 +233,7 @@ def _observers(settings: ProxySettings) -> tuple[list[Observer], Bindings]:
 
 
 def client_engine(settings: ProxySettings) -> Callable[[], HttpClientConnection]:
-    """Makes the HTTP/2 connections to the members."""
+    """Return a factory for the HTTP/2 engines of upstream connections."""
     make = ENGINES[settings.serving.http2_engine].client
     options = Http2Options(
         stream_window_bytes=PROXY_STREAM_WINDOW_BYTES,

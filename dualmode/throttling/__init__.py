@@ -1,1 +1,1 @@
-"""How much each client may ask for, in members and proxies alike."""
+"""Per-client rate limits for members and proxies."""

@@ -1,4 +1,4 @@
-"""Decides: under which name a client's requests are counted, and who is not counted at all."""
+"""The names under which clients' requests are counted, and the clients that are exempt."""
 
 from __future__ import annotations
 
@@ -8,26 +8,26 @@ from typing import Final
 
 from dualmode.http.routing import PeerIdentity
 
-#: The operator. Whoever sets the limits can also end them.
+#: Always exempt, so that the operator can work during an overload.
 ROOT: Final = "root"
 _KNOWN_ADDRESSES: Final = 1024
 
 
 class Clients:
-    """`unlimited` are names of users, addresses and networks (10.1.0.0/16)."""
+    """Maps users and addresses to rate limit keys. `unlimited` lists exempt users, addresses and CIDR networks."""
 
     def __init__(self, unlimited: tuple[str, ...] = ()) -> None:
         self._unlimited = {ROOT, *unlimited}
         self._networks = networks_in(unlimited)
-        #: None for those without a limit.
+        #: The key of each recently seen host; None if it is exempt.
         self._address = lru_cache(_KNOWN_ADDRESSES)(self._look_up)
 
     def user(self, name: str) -> str | None:
-        """Who has logged in; None for those without a limit."""
+        """Return the key of an authenticated user, or None if the user is exempt."""
         return None if name in self._unlimited else f"user {name}"
 
     def address(self, peer: PeerIdentity) -> str | None:
-        """Where nobody has: all clients of one address together, and all of the unix sockets."""
+        """Return the key of an anonymous client, or None if it is exempt. All Unix socket clients share one key."""
         return self._address(peer.address.rpartition(":")[0].strip("[]").removeprefix("::ffff:"))
 
     def _look_up(self, host: str) -> str | None:
@@ -41,7 +41,7 @@ class Clients:
 
 
 def networks_in(names: tuple[str, ...]) -> list[IPv4Network | IPv6Network]:
-    """Those of the names that are addresses or networks; the others are users."""
+    """Return those of `names` that are addresses or networks rather than user names."""
     found = []
     for name in names:
         try:

@@ -1,7 +1,7 @@
-"""Decides: which calls count toward a client's share.
+"""The classification of the requests that count toward a client's rate limit.
 
-Those about keys, leases, locks and logins. Not what keeps a client or a cluster alive, and what asks how it is: keep-
-alives of leases, health, lists of members. Nor what only root may call where users log in: that is the operator.
+Key, lease and lock operations count, as do logins. Keep-alives, health and status checks and member lists do not,
+because clients and clusters need them to stay up. Neither do calls that only root may make.
 """
 
 from __future__ import annotations
@@ -14,22 +14,22 @@ from dualmode.http.interface import RequestHead
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.resolved_paths import resolved
 
-#: Of what anybody may ask, a login costs a tenth of a second of the member's time.
+#: Anyone may log in, but it counts, because it costs a member about 0.1 s of CPU time.
 _LOGIN: Final = "etcdserverpb.Auth/Authenticate"
 _KEEP_ALIVE: Final = "etcdserverpb.Lease/LeaseKeepAlive"
 _FREE: Final = tuple(
     row for row in ROWS if row.name == _KEEP_ALIVE or (row.caller is not Caller.HANDLER and row.name != _LOGIN)
 )
 _FREE_CALLS: Final = frozenset(f"/{row.name}".encode() for row in _FREE)
-#: Behind any of the gateway's prefixes, as `resolved` writes them.
+#: The exempt JSON paths, normalised by `resolved` and without the gateway prefix.
 _FREE_PATHS: Final = frozenset(path.partition("/v3")[2].lower().encode() for row in _FREE for path in row.json_paths)
-#: What these bring is what others have written: a client that is sent it has not asked for more.
+#: These streams deliver other clients' writes, so their bytes are not charged to the receiver.
 _EVENTS: Final = frozenset((b"/etcdserverpb.Watch/Watch", b"/v3electionpb.Election/Observe"))
 _EVENT_PATHS: Final = frozenset((b"/watch", b"/election/observe"))
 
 
 def is_counted(head: RequestHead) -> bool:
-    """Whether a request takes from its client's share; pages and what a browser asks beforehand do not."""
+    """Return whether a request counts toward its client's limit. Plain HTTP endpoints and CORS preflights do not."""
     if is_grpc(head):
         return head.path not in _FREE_CALLS
     path_suffix = _gateway_path(head)
@@ -37,7 +37,7 @@ def is_counted(head: RequestHead) -> bool:
 
 
 def brings_events(head: RequestHead) -> bool:
-    """Whether the bytes of its answer do not count."""
+    """Return whether a request opens an event stream, whose bytes are not counted."""
     return head.path in _EVENTS if is_grpc(head) else _gateway_path(head) in _EVENT_PATHS
 
 

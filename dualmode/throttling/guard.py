@@ -1,6 +1,6 @@
-"""Decides: what stands in front of the routes where clients have limits: calls over gRPC and JSON, whoever serves them.
+"""The stage that applies rate limits to gRPC and JSON calls.
 
-A member and a proxy have the same guard; they differ in how they know who calls. Without limits there is none.
+Members and proxies use the same stage and differ only in how they identify the caller.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from dualmode.throttling.counted_calls import brings_events, is_counted
 from dualmode.throttling.refusal_log import RefusalLog
 from dualmode.throttling.token_buckets import TokenBuckets
 
-#: Under which name a call is counted; None: its client has no limit.
+#: Returns the key under which a call is counted, or None if its client is exempt.
 NameOf = Callable[[Metadata, PeerIdentity], str | None]
 
 
 class ClientLimits:
-    """An `edge.mux.Guard`. `now` is the clock, in seconds."""
+    """An `edge.mux.Guard` that enforces the rate limits. `now` returns the time in seconds."""
 
     def __init__(self, rates: RateSettings, name_of: NameOf, now: Callable[[], float]) -> None:
         self.buckets = TokenBuckets(rates.requests_per_second, rates.bytes_per_second)
@@ -37,11 +37,11 @@ class ClientLimits:
         self._refusal_log = RefusalLog("a client has reached its rate limit", now)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """The route itself for what does not count."""
+        """Return a rate-limited form of `route`, or `route` itself if the request does not count."""
         return _LimitedRoute(route, self, head) if is_counted(head) else route
 
     def refusal(self, name: str) -> LimitReached | None:
-        """Takes one request of a client, or says why not."""
+        """Charge one request to the client `name`, or return the error if it is over its limit."""
         refusal = self.buckets.take(name, self.now())
         if refusal is not None:
             self._refusal_log.tell(refusal.option, client=name)
@@ -49,10 +49,10 @@ class ClientLimits:
 
 
 class _LimitedRoute:
-    """Another route, for as long as its client has a share left."""
+    """A route that serves a request through another route if its client is within its limits."""
 
     def __init__(self, route: Route, limits: ClientLimits, head: RequestHead) -> None:
-        #: Which route it is for who gives some of them a WebSocket.
+        #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
         self.behind = route
         self._limits = limits
         self._counts_bytes = limits.buckets.counts_bytes and not brings_events(head)
@@ -75,7 +75,7 @@ class _LimitedRoute:
 
 
 class _CountingLink(LinkAround):
-    """Charges what is sent, and what is taken of a body that comes in pieces."""
+    """A link that charges the client for response bytes and for consumed bytes of a streamed request."""
 
     __slots__ = ("_limits", "_name")
 
@@ -102,7 +102,7 @@ class _CountingLink(LinkAround):
 
 
 def refusal_bindings(*refusals: Mapping[str, int]) -> Bindings:
-    """Requests that were refused by limits, for the metrics: counts by option, as those who refuse have them."""
+    """Return the metric of refused requests. Each of `refusals` holds live counts by option name."""
 
     def by_limit() -> dict[Labels, int]:
         return {(option,): count for counts in refusals for option, count in counts.items()}

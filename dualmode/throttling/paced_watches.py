@@ -1,4 +1,4 @@
-"""Does: lets requests on a Watch stream wait for their client's share: to refuse one would end all its watches."""
+"""Rate limiting on an open Watch stream, which delays requests because refusing one would end all its watches."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dualmode.throttling.guard import ClientLimits
 
 
 def paced(method: Method, limits: ClientLimits) -> Method:
-    """The same method. Of all streams only those of watches bring one request after the other that counts."""
+    """Return `method` with paced requests if it is Watch, the only stream whose later requests count."""
     if method.name != "Watch" or method.service != "etcdserverpb.Watch":
         return method
     handler = cast(StreamHandler, method.handler)
@@ -24,19 +24,19 @@ def paced(method: Method, limits: ClientLimits) -> Method:
 
 
 class _PacedStream:
-    """A stream whose messages come no faster than its client may ask; all else is the stream's own."""
+    """A `ServerStream` that delivers requests no faster than its client's rate limit allows."""
 
     def __init__(self, stream: ServerStream, limits: ClientLimits) -> None:
         self._stream = stream
         self._limits = limits
-        #: The first message was counted with the call.
+        #: The first message was charged when the call was admitted.
         self._is_counted = True
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._stream, name)
 
     async def receive(self) -> bytes | None:
-        """See calls.ServerStream."""
+        """Return the next message once the limit allows it, or None at the end of the stream."""
         message = await self._stream.receive()
         if message is not None and not self._is_counted:
             await self._wait()

@@ -1,4 +1,4 @@
-"""Does: tells in the log of limits that were met: whose, which one, and how often it was met without a line since."""
+"""Rate-limited logging of requests that a limit has refused."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import Final
 from dualmode.edge.log_limiter import LogLimiter
 from dualmode.runtime import log
 
-#: Of whom it is known how often they had no line. Who was refused longest ago goes first.
+#: The maximum number of clients with a count of suppressed lines. The least recently refused is evicted first.
 _MAX_CLIENTS: Final = 1000
 
 _log = log.get("limits")
 
 
 class RefusalLog:
-    """Of one kind, with the text of its lines. `now` is the clock, in seconds."""
+    """Logs refusals of one kind with the message `text`. `now` returns the time in seconds."""
 
     def __init__(self, text: str, now: Callable[[], float] = monotonic) -> None:
         self._text = text
@@ -26,7 +26,10 @@ class RefusalLog:
         self._suppressed: Counter[str] = Counter()
 
     def tell(self, option: str, **whose: str) -> None:
-        """Somebody was refused because of this option's limit. `whose` it is stands in the line, if that is known."""
+        """Log that the limit `option` refused a request, unless too many lines were logged recently.
+
+        `whose` holds the log fields that identify the client or prefix. The `untold` field counts its suppressed lines.
+        """
         name = " ".join(whose.values())
         if self._refusals.take(self._now(), name) is None:
             self._suppressed[name] = self._suppressed.pop(name, 0) + 1

@@ -1,8 +1,8 @@
-"""Decides: whether a client has asked for its share already, and when it may come back. Time is an argument.
+"""Per-client token buckets for requests and bytes.
 
-Each client has two token buckets, for requests and for bytes, that hold what one second brings. Of a bucket only the
-time is kept at which it will be full again: to take from it moves that time on. What an answer takes is known when it
-is made, so bytes may be owed: the client waits until they are paid back.
+Each bucket holds one second's allowance and is represented by the time at which it will be full again; taking tokens
+moves that time forward. The size of a response is known only afterwards, so a client can go into debt for bytes, and is
+refused until the debt is repaid.
 """
 
 from __future__ import annotations
@@ -11,11 +11,11 @@ from typing import Final
 
 from dualmode.errors import LimitReached
 
-#: What a bucket holds: clients that ask little, but all at once, are not to notice a limit.
+#: The capacity of a bucket, so that a client with a low average rate can send a burst.
 BURST_SECONDS: Final = 1.0
-#: Sums of fractions are not exact.
+#: A tolerance for floating-point rounding.
 _ROUNDING_SECONDS: Final = 1e-6
-#: Clients that are remembered, some 250 bytes each. Those that have not asked for longest go first.
+#: The maximum number of tracked clients, at about 250 bytes each. The least recently active is evicted first.
 REMEMBERED_CLIENTS: Final = 10_000
 
 
@@ -27,24 +27,24 @@ class _Client:
 
 
 class TokenBuckets:
-    """Of all clients, by name. 0 is no limit."""
+    """The buckets of all clients, by name. A rate of 0 means no limit."""
 
     def __init__(self, requests_per_second: int, bytes_per_second: int, most: int = REMEMBERED_CLIENTS) -> None:
         self._requests_per_second = requests_per_second
         self._bytes_per_second = bytes_per_second
         self._most = most
-        #: The one that has not asked for longest first.
+        #: Ordered from the least to the most recently active.
         self._clients: dict[str, _Client] = {}
-        #: Whether anybody needs to tell how long answers are.
+        #: Whether callers need to report sizes through `charge`.
         self.counts_bytes = bytes_per_second > 0
-        #: Requests that were refused, by the option that has the limit.
+        #: The number of refused requests, by the name of the limiting option.
         self.refusals = {"max-requests-per-second": 0, "max-bytes-per-second": 0}
 
     def __len__(self) -> int:
         return len(self._clients)
 
     def take(self, name: str, now: float) -> LimitReached | None:
-        """One request; the refusal when it is too much. What is refused takes nothing."""
+        """Charge one request, or return the error if the client is over a limit. A refused request costs nothing."""
         client = self._client(name, now)
         owed_seconds = client.bytes_full_at - BURST_SECONDS - now
         if owed_seconds > _ROUNDING_SECONDS:
@@ -59,7 +59,7 @@ class TokenBuckets:
         return None
 
     def reserve(self, name: str, now: float) -> float:
-        """One request that can wait: for how many seconds it has to."""
+        """Charge one request that can be delayed, and return the delay in seconds."""
         client = self._client(name, now)
         client.requests_full_at = self._full_after_request(client, now)
         return max(0.0, client.requests_full_at - BURST_SECONDS - now)
@@ -69,7 +69,7 @@ class TokenBuckets:
         return max(client.requests_full_at, now) + 1 / rate if rate else now
 
     def charge(self, name: str, size_bytes: int, now: float) -> None:
-        """So much was sent or received."""
+        """Charge bytes that were sent or received."""
         if self.counts_bytes:
             client = self._client(name, now)
             client.bytes_full_at = max(client.bytes_full_at, now) + size_bytes / self._bytes_per_second
@@ -87,7 +87,7 @@ class TokenBuckets:
         return client
 
     def _evict(self, now: float) -> None:
-        """Whose buckets are full again is as good as one who has never been here."""
+        """Evict the oldest clients while the table is full or their buckets are, which makes them equal to new clients."""
         while self._clients:
             name = next(iter(self._clients))
             oldest = self._clients[name]

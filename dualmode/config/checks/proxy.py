@@ -1,4 +1,4 @@
-"""Decides: whether the options of a proxy go together."""
+"""Consistency checks of the proxy's options."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Answers to serializable reads that the proxy keeps for a while (`--cache-bytes`)."""
+"""The cache of responses to serializable reads (`--cache-bytes`)."""

@@ -1,11 +1,8 @@
-"""Decides: which answers to serializable reads are kept, for how long, and what ends them.
+"""The LRU cache of responses to serializable Range requests.
 
-A serializable read may be answered by any member from what it has, so an old answer is a right one; the cache bounds
-how old. An answer is kept with a watch on its range, which begins behind the revision that the answer is of: the first
-event, or the end of the watch, ends it. So what is served is never older than what that watch has heard. It ends by
-its age as well, since what a user may read can change without an event.
-
-What was used longest ago goes first when there is too much.
+Any member may serve a serializable read from its own state, so a stale response is valid and the cache only has to
+bound the staleness. Each entry has a watch on its range, starting after the revision of the response. The first event,
+or the end of the watch, invalidates the entry. Entries also expire, because permissions can change without an event.
 """
 
 from __future__ import annotations
@@ -16,22 +13,22 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb
 
-#: Answers that a proxy keeps: each has a watch at the member. And the largest that is worth keeping.
+#: The maximum number of entries, each of which has a watch at the member, and the maximum size of one.
 PROXY_CACHED_ANSWERS: Final = 10_000
 PROXY_CACHED_ANSWER_BYTES: Final = 1024 * 1024
 
-#: Who asks: answers are kept for each by themselves.
+#: The caller's credentials. Entries are never shared between identities.
 Identity = Hashable
 
 
 class CacheEntry:
-    """One answer."""
+    """One cached response."""
 
     __slots__ = ("answer", "expires_at", "key", "watch_id")
 
     def __init__(self, key: tuple[Identity, bytes], answer: bytes, watch_id: int, expires_at: float) -> None:
         self.key = key
-        #: The RangeResponse, framed.
+        #: The RangeResponse with its gRPC frame header.
         self.answer = answer
         self.watch_id = watch_id
         self.expires_at = expires_at
@@ -42,25 +39,25 @@ class CacheEntry:
 
 
 class RangeCache:
-    """The kept answers. `on_drop` hears of each that ends, so that its watch may end."""
+    """The cached responses. `on_drop` is called for each entry that is removed, so that its watch can be cancelled."""
 
     def __init__(self, size_limit_bytes: int, on_drop: Callable[[CacheEntry], None]) -> None:
         self._size_limit_bytes = size_limit_bytes
-        #: The greatest answer that is worth keeping.
+        #: The size of the largest response that is cached.
         self.answer_limit_bytes = min(size_limit_bytes, PROXY_CACHED_ANSWER_BYTES)
         self._on_drop = on_drop
         self._entries: OrderedDict[tuple[Identity, bytes], CacheEntry] = OrderedDict()
         self._by_watch: dict[tuple[Identity, int], CacheEntry] = {}
         self._next_watch_id = 1
         self.size_bytes = 0
-        #: Plain counts for the metrics.
+        #: Counters for the metrics.
         self.hits = self.misses = 0
 
     def __len__(self) -> int:
         return len(self._entries)
 
     def get(self, identity: Identity, request: bytes, now: float) -> bytes | None:
-        """The answer to this request, if there is one."""
+        """Return the cached response to `request`, or None if there is none or it has expired."""
         key = identity, request
         entry = self._entries.get(key)
         if entry is not None and now >= entry.expires_at:
@@ -76,7 +73,10 @@ class RangeCache:
     def put(
         self, identity: Identity, request: bytes, answer: bytes, now: float, keep_seconds: float
     ) -> CacheEntry | None:
-        """Keeps an answer; the caller makes the watch of the number in it. None when it is not worth it."""
+        """Cache a response and return its entry, or None if it is too large.
+
+        The caller must create the entry's watch.
+        """
         key = identity, request
         entry = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
         if entry.size_bytes > self.answer_limit_bytes:
@@ -92,13 +92,13 @@ class RangeCache:
         return entry
 
     def end(self, identity: Identity, watch_id: int) -> None:
-        """The watch of an answer has heard something, or is over."""
+        """Remove the entry whose watch has received an event or was cancelled."""
         entry = self._by_watch.get((identity, watch_id))
         if entry is not None:
             self._drop(entry)
 
     def end_all(self, identity: Identity) -> None:
-        """Nothing is heard for this identity any more."""
+        """Remove all entries of `identity`."""
         for entry in [entry for key, entry in self._entries.items() if key[0] == identity]:
             self._drop(entry)
 
@@ -110,12 +110,12 @@ class RangeCache:
 
 
 def is_cacheable(request: Any) -> bool:
-    """Whether a RangeRequest may be answered from what is kept: serializable, of the newest revision there is."""
+    """Return whether a RangeRequest is serializable and reads the latest revision."""
     return bool(request.serializable and not request.revision)
 
 
 def watch_of(request: Any, answer: Any, watch_id: int) -> Any:
-    """The WatchCreateRequest that hears of everything behind an answer, and nothing of values."""
+    """Return the WatchCreateRequest for all changes to the range of `request` after the revision of `answer`."""
     return etcdserverpb.WatchCreateRequest(
         key=request.key, range_end=request.range_end, watch_id=watch_id, start_revision=answer.header.revision + 1
     )

@@ -1,6 +1,6 @@
-"""Does: the route of Range in a proxy that keeps answers: serves what is kept, forwards the rest, and keeps that.
+"""The Range route of a caching proxy: it serves hits, and forwards and caches misses.
 
-A range that must be linearizable is forwarded as it came, at the price of one look at its bytes.
+A linearizable Range is forwarded unchanged, at the cost of one search through its bytes.
 """
 
 from __future__ import annotations
@@ -26,20 +26,19 @@ from dualmode.proxy.sharing.watches import ClientStream
 from dualmode.rpc.grpc.framing import refusal_of_size, unframed
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
 
-#: How long an answer is kept that no event ends: what its caller may read can change without one. Who shows no login
-#: may read everything until users are switched on.
+#: The maximum age of an entry. Permissions can change, and authentication can be enabled, without a watch event.
 PROXY_CACHE_SECONDS: Final = 5.0
-#: Callers whose answers are kept: each has a watch stream at the member.
+#: The maximum number of identities with cached responses. Each has a watch stream at the member.
 PROXY_CACHE_LISTENERS: Final = 256
 
 RANGE: Final = b"/etcdserverpb.KV/Range"
 _PREFIX_BYTES: Final = 5
-#: `serializable`, field 7: without these two bytes somewhere it is not set.
+#: The encoding of `serializable = true` (field 7). A request without these bytes need not be parsed.
 _SERIALIZABLE: Final = b"\x38\x01"
 
 
 class CachedRangeRoute:
-    """A Route. Watches go over the shared streams of the watch service."""
+    """The route of Range calls. The watches that invalidate entries use the watch service's shared streams."""
 
     def __init__(
         self,
@@ -48,7 +47,7 @@ class CachedRangeRoute:
         size_limit_bytes: int,
         max_request_bytes: int = limits.MAX_REQUEST_BYTES,
     ) -> None:
-        """`size_limit_bytes` is for all answers together."""
+        """`size_limit_bytes` limits the total size of the cached responses."""
         self._forward = forward
         self._max_request_bytes = max_request_bytes
         self.body_limit = max_request_bytes + limits.GRPC_OVERHEAD_BYTES
@@ -73,7 +72,7 @@ class CachedRangeRoute:
         link.respond(stream_id, error_only(refusal_of_size(start, self._max_request_bytes)), b"")
 
     def _keep(self, identity: Identity, request: Any, body: bytes, framed: bytes) -> None:
-        """An answer has come, and is on its way to the client."""
+        """Cache a response that has just been sent to the client, and watch its range."""
         answer = _message(etcdserverpb.RangeResponse, framed)
         if answer is None:
             return
@@ -87,7 +86,10 @@ class CachedRangeRoute:
             listener.listen(watch_of(request, answer, entry.watch_id))
 
     def _listen_for(self, identity: Identity) -> _Listener | None:
-        """None while there are too many callers, or no endpoint that could tell of changes."""
+        """Create the listener of `identity`.
+
+        Return None if there are too many listeners or no endpoint is connected.
+        """
         if len(self._listeners) >= PROXY_CACHE_LISTENERS:
             for idle in [one for one in self._listeners.values() if not one.watches]:
                 del self._listeners[idle.identity]
@@ -107,13 +109,13 @@ class CachedRangeRoute:
             listener.leave(entry.watch_id)
 
     def lose(self, identity: Identity) -> None:
-        """The stream of the watches is over."""
+        """Remove the entries of `identity`, because its watch stream has ended."""
         if self._listeners.pop(identity, None) is not None:
             self.cache.end_all(identity)
 
 
 class _Listener:
-    """What hears of changes for one identity: a client of the shared watches that only looks at ids."""
+    """The internal watch client that invalidates the entries of one identity."""
 
     def __init__(self, route: CachedRangeRoute, identity: Identity, shared: SharedStream) -> None:
         self._route = route
@@ -124,24 +126,24 @@ class _Listener:
 
     @property
     def unsent_bytes(self) -> int:
-        """It always listens."""
+        """Always 0: this client never applies back-pressure."""
         return 0
 
     def listen(self, create: Any) -> None:
-        """One more watch."""
+        """Create a watch."""
         self._shared.watches.create(self._stream, create)
 
     def leave(self, watch_id: int) -> None:
-        """One less, if it is still there."""
+        """Cancel a watch if it still exists."""
         self._shared.watches.forget(self._stream, watch_id)
 
     @property
     def watches(self) -> int:
-        """How many there are."""
+        """The number of watches."""
         return len(self._stream.watches)
 
     def close(self) -> None:
-        """It listens no more."""
+        """Leave the shared stream and cancel all watches."""
         self._shared.leave(self._stream)
 
     def send_frames(self, data: bytes, count: int) -> None:
@@ -149,7 +151,10 @@ class _Listener:
             self.send_now(message)
 
     def send_now(self, message: bytes) -> None:
-        """Anything but the confirmation of a watch ends its answer. A refusal does not say which watch it is about."""
+        """Invalidate the entry whose watch has an event or was cancelled.
+
+        A refusal names no watch, so it invalidates all.
+        """
         response = etcdserverpb.WatchResponse.FromString(message)
         if response.canceled and response.watch_id == NO_WATCH:
             self._route.cache.end_all(self.identity)
@@ -157,7 +162,7 @@ class _Listener:
             self._route.cache.end(self.identity, response.watch_id)
 
     def end(self, error: RpcError | None = None) -> None:
-        """The stream is over."""
+        """Invalidate all entries of the identity, because the stream has ended."""
         self._route.lose(self.identity)
 
 
@@ -169,7 +174,7 @@ def _cacheable(body: bytes) -> Any | None:
 
 
 def _message(kind: Any, framed: bytes) -> Any | None:
-    """The one message of a body, unless it is compressed or none."""
+    """Parse a body that holds exactly one uncompressed message; return None for any other body."""
     if len(framed) < _PREFIX_BYTES or framed[0] or int.from_bytes(framed[1:5], "big") != len(framed) - _PREFIX_BYTES:
         return None
     try:
@@ -179,8 +184,10 @@ def _message(kind: Any, framed: bytes) -> Any | None:
 
 
 class ResponseCapturingLink(LinkAround):
-    """The link of one call. `show` is called with the body of an answer whose status is OK, unless it is greater than
-    `limit_bytes`; no more than that is held."""
+    """A link that passes a response on unchanged and also calls `show` with its complete body.
+
+    `show` is called only if the status is OK and the body is at most `limit_bytes` long. No more than that is buffered.
+    """
 
     __slots__ = ("_chunks", "_limit_bytes", "_show", "_size_bytes")
 

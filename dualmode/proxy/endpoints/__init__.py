@@ -1,1 +1,1 @@
-"""Which members a proxy uses: found, allowed, connected, watched over, and replaced when they are lost."""
+"""Discovery, validation, health checks and failover of the members that a proxy forwards to."""

@@ -1,15 +1,14 @@
-"""Decides: which addresses a proxy may use: the one place where this is said, for gRPC, plain HTTP and TCP alike.
+"""The rule for which addresses a proxy may use.
 
-The endpoints that the operator named are the truth. An address learned from the cluster is a candidate: it passes every
-check that a named one passes, and never widens what the named ones allow. So
+The configured endpoints are authoritative. An address discovered from the cluster must pass the same checks and never
+widens access:
 
-- a list of members counts only when the member that gives it says that it serves at the very address it was asked at.
-  Behind a proxy, a load balancer or a forwarded port the addresses in the list are not the way that was named;
-- where an endpoint is named over https, none is used over http;
-- whoever answers belongs to the cluster that the proxy has served from the start, and is not this proxy itself.
+- A member list is followed only if the member that returned it advertises the address at which it was reached. Behind a
+  proxy, a load balancer or a forwarded port, the listed addresses would bypass the configured path.
+- If any endpoint is configured with https, no discovered endpoint is used over http.
+- Every endpoint must belong to the cluster that the proxy serves, and must not lead back to this proxy.
 
-What is only unfit (a learner, a member without a leader, one that does not answer) is set aside for another one, and
-serves as well as any when there is no other.
+An endpoint that is merely unhealthy (a learner, leaderless or unresponsive) is used only if there is no healthy one.
 """
 
 from __future__ import annotations
@@ -28,22 +27,22 @@ DRAINING: Final = "it reports that it is not serving"
 
 @dataclass(frozen=True, slots=True)
 class EndpointInfo:
-    """What is known of who answers at an endpoint."""
+    """The result of probing an endpoint."""
 
-    #: 0: it did not say.
+    #: 0 if the endpoint did not report it.
     cluster_id: int = 0
-    #: Why it cannot serve as others may; empty when it can.
+    #: Why the endpoint is unhealthy; empty if it is healthy.
     problem: str = ""
     is_silent: bool = False
     is_leader: bool = False
-    #: Another proxy stands there.
+    #: Whether the endpoint is another proxy.
     is_proxy: bool = False
-    #: What is sent there comes back to this proxy.
+    #: Whether requests sent to the endpoint come back to this proxy.
     is_loop: bool = False
 
 
 class EndpointRule:
-    """Of one proxy."""
+    """The configured (`named`) and discovered (`learned`) endpoints of a proxy, and the cluster they must belong to."""
 
     def __init__(self, named: Iterable[Url] = (), cluster_id: int = 0, *, follows_new_cluster: bool = False) -> None:
         self._follows_new_cluster = follows_new_cluster
@@ -52,33 +51,35 @@ class EndpointRule:
         #: The other clusters that configured endpoints have reported since the last `adopt_new_cluster`.
         self._other_clusters: dict[Url, int] = {}
         self.named = tuple(named)
-        #: Of the cluster that is served; 0 until somebody has said.
+        #: The ID of the cluster that is served; 0 until an endpoint has reported one.
         self.cluster_id = cluster_id
         self.learned: tuple[Url, ...] = ()
         self._is_tls_only = any(url.is_tls for url in self.named)
 
     def name(self, urls: Iterable[Url]) -> None:
-        """The operator's word, or what stands for it, has changed: records were asked again."""
+        """Replace the configured endpoints, for example after a new SRV lookup."""
         self.named = tuple(urls)
         self._is_tls_only |= any(url.is_tls for url in self.named)
         self.learned = tuple(filter(self._may_be_learned, self.learned))
 
     def learn(self, urls: Iterable[Url]) -> None:
-        """Candidates, from somebody whose word `counts`. Where nobody has named an endpoint they are all there is: then
-        https, once all of them had it, is not left again."""
+        """Replace the discovered endpoints with the permitted ones among `urls`.
+
+        Without configured endpoints, the proxy never falls back to http once all discovered endpoints have used https.
+        """
         self.learned = tuple(filter(self._may_be_learned, urls))
         if not self.named and self.learned:
             self._is_tls_only |= all(url.is_tls for url in self.learned)
 
     def addresses(self) -> list[Url]:
-        """All that may be tried: the named ones first."""
+        """Return all endpoints, the configured ones first."""
         return [*self.named, *(url for url in self.learned if url not in self.named)]
 
     def _may_be_learned(self, url: Url) -> bool:
         return url.is_tls or not self._is_tls_only
 
     def refuses(self, target: Url, info: EndpointInfo) -> str:
-        """Why nobody may be sent there, whoever else is left; empty when there is no reason."""
+        """Return why `target` must not be used even as a last resort, or an empty string if it may be."""
         if info.is_loop:
             return "it leads back to this proxy"
         if not info.cluster_id:
@@ -93,7 +94,7 @@ class EndpointRule:
         return ""
 
     def accept(self, info: EndpointInfo) -> bool:
-        """The first one that says so decides which cluster it is. Whether that is news."""
+        """Record a permitted endpoint's cluster ID, and return whether it is the first one, which selects the cluster."""
         if not info.cluster_id:
             return False
         self._is_confirmed = True
@@ -120,6 +121,8 @@ class EndpointRule:
 
 
 def counts(asked: Sequence[str], advertised: Iterable[Sequence[str]]) -> bool:
-    """Whether a list of members may be followed: the member that gave it advertises the address it was asked at. Both
-    are texts that are equal where the addresses are: one for each address that a name stands for."""
+    """Return whether a member advertises the address at which it was reached, so that its member list may be followed.
+
+    `asked` and each item of `advertised` hold the resolved addresses of one URL (see `same_address.addresses_of`).
+    """
     return any(not set(asked).isdisjoint(one) for one in advertised)

@@ -1,8 +1,7 @@
-"""Does: what a proxy remembers of its cluster across restarts: `<data-dir>/proxy/cluster`.
+"""The file `<data-dir>/proxy/cluster`, in which a proxy stores what it knows about its cluster across restarts.
 
-JSON as etcd's own proxy wrote it, `{"PeerURLs": [...]}`, with the client URLs beside, which cluster it is, and by what
-names the operator had it served. It is used when nobody else says where the members are, and replaced as a whole, so
-that a crash leaves the old or the new one.
+The format extends that of etcd's v2 proxy, `{"PeerURLs": [...]}`, with the client URLs, the cluster ID and the
+configured endpoints. The file is replaced atomically, so a crash leaves either the old or the new version.
 """
 
 from __future__ import annotations
@@ -20,18 +19,18 @@ from dualmode.urls import Url, parse_url
 
 @dataclass(frozen=True, slots=True)
 class KnownCluster:
-    """Where the members were served when they were last heard of."""
+    """The last known addresses and ID of a cluster."""
 
     peer_urls: tuple[Url, ...] = ()
     client_urls: tuple[Url, ...] = ()
-    #: 0: nobody has said.
+    #: 0 if unknown.
     cluster_id: int = 0
-    #: What was named when this was learned: the id is that of whoever serves under these names.
+    #: The endpoints that were configured at the time. The other fields apply only while these stay the same.
     named: tuple[str, ...] = ()
 
 
 class ClusterFile:
-    """One file. Reading and writing block for a moment: a proxy does it at its start and when members change."""
+    """The cluster file. Access blocks briefly, which is acceptable at start-up and when the membership changes."""
 
     def __init__(self, proxy_dir: Path, *, is_enabled: bool = True, is_writable: bool = True) -> None:
         self.path = proxy_dir / "cluster"
@@ -40,7 +39,7 @@ class ClusterFile:
         self._written: KnownCluster | None = None
 
     def read(self) -> KnownCluster:
-        """What is known; nothing when there is no file. Raises StartError for one that is damaged."""
+        """Return the stored cluster, or an empty one if there is no file. Raises StartError if the file is damaged."""
         if not self._is_readable:
             return KnownCluster()
         try:
@@ -59,7 +58,7 @@ class ClusterFile:
         return known
 
     def write(self, known: KnownCluster) -> None:
-        """Remembers, if it is new. Raises StorageError."""
+        """Store `known` if it has changed. Raises StorageError."""
         if known == self._written or not self._is_writable:
             return
         making = self.path.with_name("cluster.bak")

@@ -1,8 +1,8 @@
-"""Does: opens connections to endpoints. Nothing else in the proxy does, so that `EndpointRule` holds for all of them.
+"""The only module of the proxy that opens connections to endpoints, so that `EndpointRule` applies to all of them.
 
-- `EndpointDoor`, for gRPC: connected, its certificate verified, asked who it is, and judged.
-- `HttpTransports`, for plain HTTP: only to an endpoint whose gRPC connection has passed and still stands.
-- `open_bytes`, for TCP mode: nobody reads what passes, so the address, which was named, is all there is to check.
+- `EndpointConnector` opens gRPC connections, probes them and checks the result against the rule.
+- `HttpTransports` carries plain HTTP, only to endpoints whose gRPC connection has passed and is still open.
+- `open_bytes` serves TCP mode, which inspects no traffic and uses only configured addresses.
 """
 
 from __future__ import annotations
@@ -32,28 +32,31 @@ from dualmode.proxy.endpoints.tls import EndpointTls
 from dualmode.runtime import log
 from dualmode.urls import Url
 
-#: In the time of one timeout.
+#: How often a connection is checked for a stall during one write timeout.
 _CHECKS_PER_TIMEOUT: Final = 4
 
 
-#: Idle HTTP/1.1 connections kept per endpoint for plain requests.
+#: The number of idle HTTP/1.1 connections kept open to each endpoint.
 PROXY_IDLE_HTTP_CONNECTIONS: Final = 16
 
 _log = log.get("proxy")
-#: Where the operator sets no bound, Linux gives up an address where nobody answers after 127 s. Who takes the
-#: connection and says nothing gets no more: others are to be tried, and calls wait.
+#: The dial timeout if none is configured. Linux gives up on an unresponsive address after 127 s; a server that accepts
+#: the connection and then stays silent gets no more, because calls are waiting.
 _LONGEST_DIAL_SECONDS: Final = 130.0
 
 
 class Stall:
-    """Decides, from looks at one connection, for how long it has been at a standstill."""
+    """The time for which a connection with unsent data has made no progress, derived from periodic samples."""
 
     def __init__(self) -> None:
         self._since_seconds = 0.0
         self._heard_at = self._waiting_bytes = 0.0
 
     def lasts_seconds(self, now: float, waiting_bytes: int, heard_at: float) -> float:
-        """`heard_at` is when the member has last said anything: who makes room for more says so in HTTP/2."""
+        """Record a sample and return the duration of the stall.
+
+        `heard_at` is when the member last sent anything, which includes HTTP/2 window updates.
+        """
         if not waiting_bytes or waiting_bytes < self._waiting_bytes or heard_at > self._heard_at:
             self._since_seconds = now
         self._waiting_bytes, self._heard_at = waiting_bytes, heard_at
@@ -61,7 +64,7 @@ class Stall:
 
 
 async def end_stalls(connection: UpstreamConnection, timeout_seconds: float) -> None:
-    """The task of one connection, until that is over."""
+    """Close `connection` if the member accepts no data for `timeout_seconds`. Runs until the connection ends."""
     stall = Stall()
     while not connection.ended.is_set():
         with trio.move_on_after(timeout_seconds / _CHECKS_PER_TIMEOUT):
@@ -73,14 +76,14 @@ async def end_stalls(connection: UpstreamConnection, timeout_seconds: float) -> 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A connection that may be used, and what the endpoint has said of itself."""
+    """A permitted connection and the result of probing it."""
 
     connection: UpstreamConnection
     info: EndpointInfo
 
 
 class EndpointConnector:
-    """Of one proxy. `mark` is what it knows itself by."""
+    """Opens and validates gRPC connections to endpoints. `mark` is this proxy's ID for loop detection."""
 
     def __init__(
         self,
@@ -100,11 +103,11 @@ class EndpointConnector:
         self._write_timeout_seconds = write_timeout_seconds
         self.mark = mark
         self._refused: dict[Url, str] = {}
-        #: Told when it is known which cluster is served.
+        #: Called when the ID of the served cluster becomes known or changes.
         self.on_cluster: Callable[[], None] = lambda: None
 
     async def open(self, target: Url, start_task: Callable[..., Any]) -> Opened:
-        """Raises PeerError when nobody is there, or when the rule refuses who is."""
+        """Connect to `target` and probe it. Raises PeerError if it is unreachable or the rule refuses it."""
         timeout_seconds = self._dial_timeout_seconds
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
         try:
@@ -120,7 +123,7 @@ class EndpointConnector:
         return Opened(connection, info)
 
     async def ask(self, connection: UpstreamConnection) -> EndpointInfo:
-        """Who is there now. Raises PeerError when the rule refuses them."""
+        """Probe an open connection. Raises PeerError if the rule refuses the endpoint."""
         info = await probe_endpoint(connection, self.mark)
         target = connection.target
         refusal = self.rule.refuses(target, info)
@@ -151,40 +154,40 @@ class EndpointConnector:
 
 
 class OpenTcp(Protocol):
-    """As `trio.open_tcp_stream`."""
+    """The signature of `trio.open_tcp_stream`."""
 
     async def __call__(self, host: str, port: int, /) -> trio.SocketStream: ...
 
 
 async def open_bytes(target: Url, open_tcp: OpenTcp = trio.open_tcp_stream) -> trio.SocketStream:
-    """Raises OSError. The name is looked up every time: what it stands for may change."""
+    """Open a raw connection to `target`, resolving its name each time because it may change. Raises OSError."""
     if target.is_unix:
         return await trio.open_unix_socket(target.path)
     return await open_tcp(target.host, target.port)
 
 
 class HttpTransports:
-    """One httpx transport per endpoint; a context manager.
+    """An async context manager that holds one httpx transport per endpoint.
 
-    Transports rather than clients: a client would add headers, cookies and redirects of its own, and the proxy's part
-    is to add nothing. TLS contexts are its own: httpx sets the protocols offered (ALPN) on those that it is given.
+    An httpx client would add its own headers, cookies and redirects, so bare transports are used. They need their own
+    TLS contexts, because httpx changes the ALPN protocols of the context it is given.
     """
 
     def __init__(self, tls: EndpointTls, dial_timeout_seconds: float, write_timeout_seconds: float) -> None:
         self._tls = tls
-        #: None: no bound.
+        #: None means no timeout.
         self.write_timeout_seconds = write_timeout_seconds or None
-        #: httpx's words for how to connect, and how long it may take until a piece of a body has left.
+        #: httpx's request extensions: the timeouts for connecting and for writing one chunk of a body.
         timeouts = {"connect": dial_timeout_seconds, "write": self.write_timeout_seconds}
         self.extensions: dict[str, Any] = {"timeout": timeouts}
         if tls.settings.server_name:
             self.extensions["sni_hostname"] = tls.settings.server_name
-        #: For plain endpoints: it trusts nobody.
+        #: A placeholder for plaintext endpoints. It trusts no certificate.
         self._no_context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._connections: dict[Url, ReloadingPool[httpx.AsyncHTTPTransport]] = {}
 
     def to(self, target: Url) -> AbstractAsyncContextManager[httpx.AsyncHTTPTransport]:
-        """The transport to an endpoint, for one request and its answer. Raises PeerError."""
+        """Return a context manager that lends the transport to `target` for one request. Raises PeerError."""
         context = self._tls.context(trio.current_time()) if target.is_tls else self._no_context
         kept = self._connections.get(target)
         if kept is None:

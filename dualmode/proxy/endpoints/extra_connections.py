@@ -1,7 +1,7 @@
-"""Decides: when an endpoint gets a further connection: a member takes so many streams on one, and all clients share it.
+"""Additional connections to an endpoint whose first connection has no capacity for more streams.
 
-Waiting locks, elections and streams of clients stay open for long. Straight at a member each client brings a connection
-of its own; here one more is opened whenever all are full, up to `PROXY_CONNECTIONS_PER_ENDPOINT`.
+Locks, elections and other long calls hold their streams for a long time. Direct clients would each have their own
+connection; the proxy opens another whenever all are full, up to `PROXY_CONNECTIONS_PER_ENDPOINT`.
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.urls import Url
 
-#: Connections to one endpoint: further ones are opened when a member takes no more streams on those there are.
+#: The maximum number of connections to one endpoint.
 PROXY_CONNECTIONS_PER_ENDPOINT: Final = 256
 #: A member closes a connection whose client cancels streams faster than it completes them, as a defence against the
 #: HTTP/2 rapid reset attack. These values stay safely within its budget and its refill rate.
 _CANCELLATION_BUDGET: Final = limits.HTTP2_RESET_BUDGET * 4 // 5
 _CANCELLATIONS_PER_SECOND: Final = 25
 
-#: Opens a connection and gives it, or None.
+#: Opens a connection in the background and passes it to the callback, or None if that failed.
 ConnectAgain = Callable[[Url, Callable[[UpstreamConnection | None], None]], None]
 
 
@@ -42,21 +42,21 @@ async def limit_cancellations(connection: UpstreamConnection) -> None:
 
 
 class ExtraConnections:
-    """The further connections of all endpoints."""
+    """The additional connections to all endpoints."""
 
     def __init__(self, connect_again: ConnectAgain, at_most: int = PROXY_CONNECTIONS_PER_ENDPOINT) -> None:
         self._connect_again = connect_again
         self._at_most = at_most
         self._connections: dict[Url, list[UpstreamConnection]] = {}
-        #: Who waits for a connection that is being made.
+        #: The callbacks that wait for a connection being opened, by endpoint.
         self._waiting: dict[Url, list[Callable[[], None]]] = {}
 
     def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
-        """One to the same endpoint on which a stream may be opened now."""
+        """Return another connection to the endpoint of `full` that can open a stream now, if there is one."""
         return next((one for one in self._connections.get(full.target, ()) if one.can_open_stream), None)
 
     def when_room(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
-        """Calls once when it is worth asking again."""
+        """Call `call` once, when a connection to the endpoint of `full` may have capacity. Opens one if allowed."""
         target = full.target
         waiting = self._waiting.get(target)
         if waiting is not None:
@@ -84,7 +84,7 @@ class ExtraConnections:
                 call()
 
     def leave(self, target: Url, *, is_silent: bool) -> None:
-        """The endpoint is left."""
+        """Close the additional connections to `target`: immediately if it is unresponsive, otherwise gracefully."""
         for connection in self._connections.pop(target, ()):
             if is_silent:
                 connection.cut()
@@ -93,7 +93,7 @@ class ExtraConnections:
 
 
 class _Once:
-    """Passes one call on, whoever of several makes it."""
+    """A callback that runs only the first time it is called."""
 
     def __init__(self, call: Callable[[], None]) -> None:
         self._call: Callable[[], None] | None = call

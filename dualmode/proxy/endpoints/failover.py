@@ -1,15 +1,13 @@
-"""Does: keeps a connection to one of the endpoints, and finds another one when it is lost.
+"""The connection to the current endpoint, and failover when it is lost.
 
-All calls go to one endpoint as long as it serves. Spreading them would let one client's reads jump between members that
-are not equally far (a serializable read may then go back in time); a fleet of proxies spreads by starting at different
-endpoints. Who wants it all the same gets a `Spread` (`--endpoint-policy`); watches and what the proxy asks for itself
-stay at the endpoint in use.
+By default all calls go to one endpoint while it is healthy. Otherwise a client's serializable reads could go back in
+time by reaching members at different revisions. A fleet of proxies spreads its load by starting at random endpoints.
+`--endpoint-policy` adds a `LoadBalancer`; watches and the proxy's own calls still use the current endpoint.
 
-A round tries the endpoints in turn, those that failed of late after all others (`--proxy-failure-wait`), and takes the
-first one that is fit; one that is not (`Introduction.fault`) only where there is no other. Who needs a connection while
-there is none waits for the end of the round that is under way, or of one that begins at once; when it fails they are
-told why. The endpoint in use is left for another one (`find_another`) only when that one is there and fit: the only one
-there is, is given up when it has been silent for long (`health_checks.py`), and tried again and again.
+A round tries every endpoint, those that failed recently (`--proxy-failure-wait`) last. It takes the first healthy one,
+or an unhealthy one if there is no other. Calls that find no connection wait for the end of a round and fail with the
+reason if the round does. `fail_over` leaves the current endpoint only for a healthy one; the last endpoint is dropped
+only after a long silence (see `health_checks.py`) and then retried indefinitely.
 """
 
 from __future__ import annotations
@@ -33,14 +31,14 @@ from dualmode.urls import Url
 
 _log = log.get("proxy")
 
-#: Called with a connection, or with None when no endpoint could be reached (`Upstreams.fault` says why).
+#: Called with a connection, or with None if no endpoint is reachable (`Upstreams.problem` gives the reason).
 WhenReady = Callable[[UpstreamConnection | None], None]
-#: Opens a connection; its tasks run in the nursery whose `start_soon` it is given. Raises PeerError.
+#: Opens a connection and starts its tasks with the given function. Raises PeerError.
 Open = Callable[[Url, Callable[..., None]], Awaitable[Opened]]
 
 
 class Upstreams:
-    """The endpoints of a proxy. `run` is its task."""
+    """The endpoints of a proxy and the connections to them. `run` must be running."""
 
     def __init__(
         self,
@@ -58,12 +56,12 @@ class Upstreams:
         self.balancer = balancer
         self._nursery: trio.Nursery | None = None
         self._current: UpstreamConnection | None = None
-        #: Takes the place of the current one when that is left.
+        #: The connection that replaces the current one during a failover.
         self._next: UpstreamConnection | None = None
         self._more = ExtraConnections(self._connect_again)
         self._waiting: list[WhenReady] = []
         self._wanted = WakeUp()
-        #: Called when an endpoint was lost or found, or none could be.
+        #: Called after every change of the current endpoint and after every failed round.
         self.on_change: Callable[[], None] = lambda: None
         #: Called when no endpoint was usable. Returns True if the proxy has switched to another cluster as a result.
         self.on_all_failed: Callable[[], bool] = lambda: False
@@ -71,30 +69,32 @@ class Upstreams:
         self.cluster_generation = 0
         #: Why the current endpoint cannot serve requests although it is connected; empty if it can.
         self.degradation = ""
-        #: Plain counts for the metrics.
+        #: Counters for the metrics.
         self.lost = self.rounds_failed = self.calls = self.repeated = 0
-        #: Why the last round found nobody.
+        #: Why the last round failed.
         self.problem = "no endpoint was tried yet"
 
     @property
     def ready(self) -> UpstreamConnection | None:
-        """The connection, if there is one that takes new streams."""
+        """The current connection, or None if there is no open one."""
         current = self._current
         return current if current is not None and current.is_open else None
 
     @property
     def scheme(self) -> bytes:
-        """Of requests: endpoints are all https or all http in practice, and servers do not look at it."""
+        """The `:scheme` of forwarded requests. Servers ignore it, so that of the first endpoint is used for all."""
         first = next(iter(self._order), None)
         return b"https" if first is not None and first.is_tls else b"http"
 
     def order(self) -> list[Url]:
-        """The endpoints, the one in use first."""
+        """Return the endpoints, the current one first."""
         return list(self._order)
 
     def set_targets(self, targets: Sequence[Url]) -> None:
-        """The endpoints are these from now on; those that were known keep their order, in which who has failed comes
-        last. One that is in use and no longer among them takes no new calls; those that are open on it may finish."""
+        """Replace the endpoints, keeping the order of those that remain.
+
+        If the current endpoint is removed, it gets no new calls, but those in flight may finish.
+        """
         current = self._current
         self._order.replace(targets)
         if current is not None and current.is_open:
@@ -106,48 +106,47 @@ class Upstreams:
         self._update_balancer()
 
     def connections(self) -> list[UpstreamConnection]:
-        """All that calls may go to, the one in use first."""
+        """Return all connections that may receive calls, the current one first."""
         ready = self.ready
         used = [] if ready is None else [ready]
         return used if self.balancer is None else [*used, *self.balancer.connections()]
 
     def count(self, attempt: int) -> None:
-        """A call is sent: for the first time, or once more."""
+        """Count a forwarded call: attempt 1 as a new call, and later attempts as retries."""
         if attempt == 1:
             self.calls += 1
         else:
             self.repeated += 1
 
     def states(self) -> dict[Url, bool]:
-        """Which endpoints take calls now."""
+        """Return for each endpoint whether it currently receives calls."""
         taking = [self.ready] if self.balancer is None else self.balancer.candidates(self.ready)
         up = {connection.target for connection in taking if connection is not None}
         return {target: target in up for target in self._order}
 
     def reason(self, target: Url) -> str:
-        """Why an endpoint takes no calls now."""
+        """Return why `target` currently receives no calls."""
         return self._order.reason(target)
 
     def for_call(self, path: bytes) -> UpstreamConnection | None:
-        """The connection that a call to this path goes to, if there is one."""
+        """Return the connection that the policy selects for a call to `path`, or None if there is none."""
         return self.ready if self.balancer is None else self.balancer.pick(path, self.ready)
 
     def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
-        """Another connection to the endpoint of one that takes no more streams. None while there is none: `when_room`
-        then tells of it."""
+        """Return another connection to the endpoint of `full` that has capacity, or None (see `when_room`)."""
         return self._more.with_room(full)
 
     def when_room(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
-        """Calls once when a stream may be opened at that endpoint again, or the connection is over."""
+        """Call `call` once, when the endpoint of `full` may have capacity again or the connection has closed."""
         self._more.when_room(full, call)
 
     def when_ready(self, call: WhenReady) -> None:
-        """Calls once: with a connection, or with None at the end of a round without one."""
+        """Call `call` once at the end of the next round, with the connection or with None if the round failed."""
         self._waiting.append(call)
         self._wanted.set()
 
     async def run(self) -> None:
-        """Keeps a connection as long as it is not cancelled."""
+        """Maintain a connection to an endpoint until cancelled."""
         async with trio.open_nursery() as self._nursery:
             self._flusher.start(self._nursery)
             while True:
@@ -171,8 +170,11 @@ class Upstreams:
                     await self._wanted.wait()
 
     async def fail_over(self, left: UpstreamConnection, problem: str, *, is_silent: bool) -> None:
-        """Leaves the endpoint in use for a fit one, if there is any. From a silent one calls are taken away; who can
-        still answer may finish. A silent one may be reached anew, where its address has moved."""
+        """Replace the current connection `left` with one to a healthy endpoint, if there is any.
+
+        Calls on an unresponsive connection are aborted; otherwise they may finish. An unresponsive endpoint is also
+        dialled again, in case its name now resolves to another address.
+        """
         others = [target for target in self._order.to_try(trio.current_time()) if target != left.target]
         for target in [*others, left.target] if is_silent else others:
             try:
@@ -190,7 +192,7 @@ class Upstreams:
             return
 
     async def probe(self, target: Url) -> EndpointInfo:
-        """Who answers at an endpoint, by a connection that is of no other use."""
+        """Probe `target` over a temporary connection."""
         try:
             opened = await self._connect(target)
         except PeerError as error:
@@ -199,7 +201,7 @@ class Upstreams:
         return opened.info
 
     def leave(self, connection: UpstreamConnection, *, is_silent: bool, reason: str = "") -> None:
-        """No more calls there; nothing is waited for from a silent one: what waits is told the reason."""
+        """Stop using `connection`. If it is unresponsive, abort its calls with `reason`; otherwise let them finish."""
         if is_silent:
             connection.cut(reason)
         else:
@@ -248,12 +250,15 @@ class Upstreams:
         self._nursery.start_soon(connect)
 
     async def _round(self) -> UpstreamConnection | None:
-        """Tries every endpoint once. The one that is taken comes first from now on."""
+        """Try every endpoint once, and return a connection to the best one or None.
+
+        That endpoint moves to the front.
+        """
         problems = []
         unfit: Opened | None = None
         for target in self._order.to_try(trio.current_time()):
             if target not in self._order:
-                continue  # it has left meanwhile
+                continue  # removed during this round
             try:
                 opened = await self._connect(target)
             except PeerError as error:

@@ -1,11 +1,11 @@
-"""Does: asks the endpoints in use now and then whether they still serve, and looks for another one when one does not.
+"""Periodic health checks of the connected endpoints.
 
-A member that is frozen, or cut off, keeps its connection: nothing shows that it is gone until somebody asks. One that
-answers but has no leader, or has become a learner, is left as well, for another one that is fit; when there is none it
-serves as well as any. One that suddenly belongs to another cluster, or leads back here, is left at once.
+A frozen or partitioned member keeps its connection open, so only a probe reveals it. The proxy leaves an endpoint that
+is unresponsive, leaderless, draining or a learner if a healthy one exists. It immediately leaves one that belongs to
+another cluster or leads back to this proxy.
 
-A short silence of the only endpoint there is, is a pause, and waited for. A long one ends the connection, and with it
-all that waits there: nobody is left without an answer.
+If there is no other endpoint, a short silence is tolerated. A long one closes the connection and fails its calls, so
+that no request hangs.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.status.answers import TEXT, Answer
 
-#: Between two questions to the endpoint in use whether it still serves.
+#: The interval between health checks.
 PROXY_HEALTH_SECONDS: Final = 2.0
-#: The only endpoint there is may say nothing for so long: an election takes a second or two, and clients wait.
+#: How long the only endpoint may stay silent. An election takes a second or two, which clients should not notice.
 SILENCE_SECONDS: Final = 10.0
 
-#: Who is there now. Raises PeerError for somebody who must not be used.
+#: Probes a connection. Raises PeerError if the endpoint must not be used.
 Ask = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
 
 
@@ -42,14 +42,14 @@ def health(upstreams: Upstreams) -> Answer:
 
 
 class HealthChecker:
-    """Of one proxy; `run` is its task."""
+    """Probes the connected endpoints and triggers failover."""
 
     def __init__(self, upstreams: Upstreams, ask: Ask) -> None:
         self._upstreams = upstreams
         self._ask = ask
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Check all connections periodically until cancelled."""
         while True:
             await trio.sleep(PROXY_HEALTH_SECONDS)
             async with trio.open_nursery() as nursery:
@@ -58,7 +58,7 @@ class HealthChecker:
 
     async def _check(self, connection: UpstreamConnection) -> None:
         upstreams = self._upstreams
-        # Over another connection where this one has no room for a question.
+        # A connection without a free stream is probed through another connection to the same endpoint.
         asked = connection if connection.can_open_stream else upstreams.with_room(connection)
         try:
             info = await (upstreams.probe(connection.target) if asked is None else self._ask(asked))

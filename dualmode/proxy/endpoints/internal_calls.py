@@ -1,4 +1,4 @@
-"""Does: calls of the proxy's own to the endpoint in use, whichever that is just then. Nobody's token goes with them."""
+"""Calls that the proxy itself makes to the current endpoint."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dualmode.proxy.endpoints.probing import request_head
 
 
 class EndpointCalls:
-    """What a Channel is to one server, for the endpoints of a proxy: `client.etcd.Calls`."""
+    """An implementation of `client.etcd.Calls` that uses the proxy's current endpoint and adds no token."""
 
     def __init__(self, upstreams: Upstreams) -> None:
         self._upstreams = upstreams
@@ -32,7 +32,7 @@ class EndpointCalls:
         raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)
 
     async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
-        """See Channel.stream; the time covers the opening only."""
+        """Open a stream. `timeout` covers only the wait for a connection."""
         with trio.move_on_after(math.inf if timeout is None else timeout):
             connection = await ready_connection(self._upstreams)
             call = ClientStream(connection)
@@ -46,8 +46,10 @@ class EndpointCalls:
 
 
 async def ready_connection(upstreams: Upstreams, path: bytes = b"") -> UpstreamConnection:
-    """A connection on which a stream may be opened now: to the endpoint in use, or where a call to `path` is to go.
-    Raises CallError UNAVAILABLE while no endpoint can be reached."""
+    """Wait for a connection that can open a stream, selected by the policy if `path` is given.
+
+    Raises CallError (UNAVAILABLE) if no endpoint is reachable.
+    """
     while True:
         connection = upstreams.for_call(path) if path else upstreams.ready
         if connection is None:

@@ -1,7 +1,14 @@
-"""Does: keeps connections to all endpoints beside the one in use, for policies that spread calls over them.
+"""The policies that distribute calls over endpoints (`--endpoint-policy`), and the connections that they need.
 
-Each endpoint has a task, which connects again after a loss: not before `--proxy-failure-wait` is over, and after pauses
-that grow. What the health watch finds unfit (silent, or without a leader) gets no calls until it is well again.
+    stay             all calls to the current endpoint (the default)
+    round-robin      each call to the next endpoint
+    least-in-flight  to the endpoint with the fewest open calls
+    leader-first     possible writes to the leader, which saves a hop; everything else as with `stay`
+
+With any policy but `stay`, a client's serializable reads may reach members at different revisions.
+
+Each endpoint other than the current one has a task that reconnects after `--proxy-failure-wait` plus an exponential
+back-off. An endpoint that fails a health check gets no calls until it passes one.
 """
 
 from __future__ import annotations
@@ -21,7 +28,7 @@ from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.runtime import log
 from dualmode.urls import Url
 
-#: The longest pause before an endpoint beside the one in use is tried again: when it is back it should soon be used.
+#: The longest back-off before reconnecting, so that a recovered endpoint is used again soon.
 PROXY_LONGEST_RETRY_SECONDS: Final = 15.0
 
 _log = log.get("proxy")
@@ -30,21 +37,21 @@ Connect = Callable[[Url], Awaitable[Opened]]
 
 
 class Candidate(Protocol):
-    """A connection to an endpoint (`UpstreamConnection`, as far as it is needed)."""
+    """The part of `UpstreamConnection` that policies use."""
 
     @property
     def open_streams(self) -> int: ...
 
 
 class Choice:
-    """What a policy remembers between two calls."""
+    """The state that a policy keeps between calls."""
 
     def __init__(self) -> None:
         self.turn = 0
 
 
-#: Gives the index of the one to take. `leader`: the index of the leader's, None if it is not among them. The first
-#: candidate is the endpoint in use. Called with one candidate at least.
+#: Returns the index of the candidate to use. There is at least one candidate, and the first is the current endpoint.
+#: The last argument is the leader's index, or None if the leader is not a candidate.
 Policy = Callable[[Choice, bytes, Sequence[Candidate], int | None], int]
 
 
@@ -58,7 +65,7 @@ def _round_robin(choice: Choice, path: bytes, candidates: Sequence[Candidate], l
 
 
 def _least_in_flight(choice: Choice, path: bytes, candidates: Sequence[Candidate], leader: int | None) -> int:
-    """Of those that have equally few, each in turn."""
+    """Select the candidate with the fewest open streams, rotating among ties."""
     choice.turn += 1
     count = len(candidates)
     turns = [(choice.turn + number) % count for number in range(count)]
@@ -78,13 +85,13 @@ POLICIES: dict[str, Policy] = {
 
 
 def may_write(path: bytes) -> bool:
-    """Whether a gRPC call, or a request to the gateway, is not known to read only."""
+    """Return whether the gRPC or JSON request at `path` is not known to be read-only."""
     path = path.partition(b"?")[0]
     return path not in READING and not is_reading_post(path)
 
 
 class LoadBalancer:
-    """Of one `Upstreams`, which owns its tasks."""
+    """Distributes calls over the endpoints according to a policy. Its tasks run in the nursery of `Upstreams`."""
 
     def __init__(self, policy: Policy, failure_wait_seconds: float = 0.0) -> None:
         self._policy = policy
@@ -94,11 +101,11 @@ class LoadBalancer:
         self._connections: dict[Url, UpstreamConnection] = {}
         self._unfit: set[Url] = set()
         self.leader: Url | None = None
-        #: Connections beside the one in use that were lost, for the metrics.
+        #: The number of lost connections to endpoints other than the current one, for the metrics.
         self.lost = 0
 
     def pick(self, path: bytes, current: UpstreamConnection | None) -> UpstreamConnection | None:
-        """Where a call goes; None when no endpoint is connected."""
+        """Return the connection for a call to `path`, or None if no endpoint is connected."""
         candidates = self.candidates(current)
         if not candidates:
             return None
@@ -106,7 +113,7 @@ class LoadBalancer:
         return candidates[self._policy(self._choice, path, candidates, leader)]
 
     def candidates(self, current: UpstreamConnection | None) -> list[UpstreamConnection]:
-        """Those that take calls, the one in use first."""
+        """Return the healthy open connections, the current one first."""
         found = [] if current is None else [current]
         used = None if current is None else current.target
         for target, connection in self._connections.items():
@@ -115,11 +122,11 @@ class LoadBalancer:
         return found
 
     def connections(self) -> list[UpstreamConnection]:
-        """All that are kept, for the health watch."""
+        """Return the connections that the balancer maintains."""
         return list(self._connections.values())
 
     def judge(self, connection: UpstreamConnection, problem: str, is_leader: bool) -> None:
-        """What the health watch has found."""
+        """Record the result of a health check."""
         target = connection.target
         if problem:
             self._unfit.add(target)
@@ -131,7 +138,7 @@ class LoadBalancer:
             self.leader = None
 
     def keep(self, targets: list[Url], used: Url | None, nursery: trio.Nursery, connect: Connect) -> None:
-        """These are the endpoints from now on, and one of them is in use already."""
+        """Maintain a connection to each of `targets` except `used`, the current endpoint, and close all others."""
         wanted = [target for target in targets if target != used]
         for target in [target for target in self._keepers if target not in wanted]:
             self._keepers.pop(target).cancel()
@@ -166,6 +173,6 @@ class LoadBalancer:
                         endpoint=str(target),
                         reason=connection.reason,
                     )
-                spread_seconds = pause_seconds * random.uniform(0.5, 1.0)  # noqa: S311 - so that a fleet does not knock at once
+                spread_seconds = pause_seconds * random.uniform(0.5, 1.0)  # noqa: S311
                 await trio.sleep(self._failure_wait_seconds + spread_seconds)
                 pause_seconds = min(2 * pause_seconds, PROXY_LONGEST_RETRY_SECONDS)

@@ -1,13 +1,12 @@
-"""Does: finds out where the members are, at the start and from then on: members come and go without a restart.
+"""Discovery of the cluster's members, at start-up and continuously afterwards.
 
-The operator says it in one of four ways: endpoints by name; SRV records; peer URLs of members (--initial-cluster),
-whose /members names the client URLs; a discovery URL, where peers have registered. What the cluster file remembers
-takes the place of the last two, and of records that cannot be had.
+The initial endpoints come from `--endpoints`, SRV records, the /members page of the peer URLs in `--initial-cluster`,
+or the peers registered at a `--discovery` URL. The cluster file stands in for the last two, and for a failed SRV
+lookup.
 
-Then the cluster itself is asked: through the endpoint in use (MemberList), every few seconds and at once after an
-endpoint was lost, or at a peer URL. What it says are candidates: `EndpointRule` says which of them count. When no
-endpoint can be reached, records, the discovery URL and peers are asked again. (Names are looked up whenever they are
-dialled.)
+Afterwards the current endpoint is asked for the member list every few seconds and after each failover. `EndpointRule`
+decides which of the listed addresses may be used. While no endpoint is reachable, SRV records, the discovery URL and
+the peers are queried again. Host names are resolved at every dial.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url, parse_address
 
-#: Between two questions to a discovery URL, which is mostly somebody else's server.
+#: The minimum interval between queries of the discovery URL, which is usually a third party's server.
 PROXY_REGISTRY_PAUSE_SECONDS: Final = 5.0
 
 
@@ -43,7 +42,7 @@ _log = log.get("proxy")
 
 
 class PeerDiscovery:
-    """Of one proxy. `urls` are the peers that were heard of last."""
+    """Obtains the member list from the last known peer URLs (`urls`), or else from the configured ones."""
 
     def __init__(
         self,
@@ -59,11 +58,11 @@ class PeerDiscovery:
         self._asked_registry_at = -math.inf
         self._named = settings.member_peer_urls
         self.urls: tuple[Url, ...] = ()
-        #: Of peers that did not answer when they were asked last.
+        #: The last error of each peer that failed.
         self._problems: dict[Url, str] = {}
 
     async def look_up(self) -> None:
-        """Asks the discovery URL, if there is one. Raises StartError."""
+        """Refresh the peer URLs from the discovery URL, if one is configured. Raises StartError."""
         now = trio.current_time()
         if not self._discovery_url or now < self._asked_registry_at + PROXY_REGISTRY_PAUSE_SECONDS:
             return
@@ -74,12 +73,12 @@ class PeerDiscovery:
             raise StartError(f"cannot query the discovery URL {self._discovery_url}: {error}") from None
 
     async def members(self) -> list[Member]:
-        """As the first peer knows them that answers, and may be believed; nobody when there is none."""
+        """Return the members according to the first reachable peer of the right cluster, or an empty list."""
         for url in dict.fromkeys((*self.urls, *self._named)):
             try:
                 cluster_id, members = await self._client.members(str(url))
             except PeerError as error:
-                if self._problems.get(url) != str(error):  # said once: this is asked every second while nobody serves
+                if self._problems.get(url) != str(error):  # log once; this runs every second during an outage
                     _log.warning("could not get cluster response", url=str(url), error=str(error))
                 self._problems[url] = str(error)
                 continue
@@ -95,7 +94,7 @@ class PeerDiscovery:
 
 
 class MemberDiscovery:
-    """Of one proxy. `start` gives the first endpoints, `run` is its task. `rule` is what it fills."""
+    """Fills `rule` with endpoints: `start` returns the initial ones, and `run` keeps them up to date."""
 
     def __init__(
         self,
@@ -116,11 +115,13 @@ class MemberDiscovery:
         self._source = _source(settings)
         self._wake = WakeUp()
 
-    # --- At the start ----------------------------------------------------------------------------------------
+    # --- Start-up ---------------------------------------------------------------------------------------------
 
     async def start(self) -> list[Url]:
-        """Where to forward, in an order of this process's own, so that a fleet of proxies spreads. Raises StartError
-        when nobody says where the members are; when only nobody answers, the list may be empty for now."""
+        """Return the initial endpoints, shuffled so that a fleet of proxies spreads its load.
+
+        The list is empty if the peers are known but unreachable. Raises StartError if there is no source of endpoints.
+        """
         settings, rule = self._settings, self.rule
         known = self._remembered()
         self._peers.urls = known.peer_urls
@@ -147,7 +148,10 @@ class MemberDiscovery:
         return rule.addresses()
 
     def _remembered(self) -> KnownCluster:
-        """Of other names than today's nothing counts. A damaged file is a fault only for who depends on it."""
+        """Return the stored cluster, unless it was stored under other endpoint options.
+
+        A damaged file raises StartError only if there is no other source of endpoints.
+        """
         try:
             known = self._file.read()
         except StartError as error:
@@ -160,20 +164,20 @@ class MemberDiscovery:
     async def _look_up_srv(self) -> None:
         self.rule.name(in_order(await by_records(self._settings, self._lookup), random.randrange))
 
-    # --- From then on ----------------------------------------------------------------------------------------
+    # --- While running ----------------------------------------------------------------------------------------
 
     def refresh_now(self) -> None:
-        """An endpoint was lost, or found, or none can be: the members may be others."""
+        """Refresh the member list without waiting for the interval."""
         self._wake.set()
 
     def client_logged_in(self, token: str) -> None:
-        """Members have given this token to a client."""
+        """Use a client's new token for one member list request, if the proxy has no accepted credentials of its own."""
         if self._list.is_refused:
             self._list.borrowed_token = token
             self._wake.set()
 
     def remember(self) -> None:
-        """Writes down what is known, if anything is."""
+        """Write the known endpoints and cluster ID to the cluster file. A failure is only logged."""
         rule = self.rule
         if not (rule.learned or rule.cluster_id):
             return
@@ -188,7 +192,7 @@ class MemberDiscovery:
             )
 
     async def run(self, upstreams: Upstreams, itself: Asker) -> None:
-        """Keeps the endpoints of `upstreams` up to date until cancelled."""
+        """Keep the endpoints of `upstreams` up to date until cancelled."""
         interval = self._settings.refresh_seconds
         while True:
             with trio.move_on_after(interval if self.rule.addresses() else limits.PROXY_RETRY_SECONDS):
@@ -207,7 +211,7 @@ class MemberDiscovery:
             upstreams.set_targets(targets)
 
     async def _rediscover(self) -> None:
-        """No endpoint can be reached: whoever said where they are may know better by now."""
+        """Query SRV records, the discovery URL and the peers again, because no endpoint is reachable."""
         try:
             if self._settings.srv_domain:
                 await self._look_up_srv()
@@ -237,7 +241,7 @@ class MemberDiscovery:
 
 
 def _source(settings: ProxySettings) -> tuple[str, ...]:
-    """What the operator goes by, as texts; nothing where the cluster file may stand for it."""
+    """Return the configured source of endpoints as stored in the cluster file; empty if the file itself is the source."""
     if settings.srv_domain:
         return (f"srv:{settings.srv_name}:{settings.srv_domain}",)
     if settings.discovery_url:

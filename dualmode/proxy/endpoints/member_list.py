@@ -1,7 +1,8 @@
-"""Does: asks the endpoint in use who the members are, by MemberList.
+"""The MemberList call with which the proxy discovers members.
 
-Where members know users they tell users only, of whatever rights. The proxy asks as its own, if it was given one. Else
-it may ask once with the token of each client that logs in through it: that client could do so, too.
+When authentication is enabled, listing the members requires an authenticated user with any permissions. The proxy uses
+`--proxy-user` if it is set. Otherwise it makes one call with the token of each client that logs in through it, which
+that client could also do.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ from dualmode.urls import Url, parse_url
 
 _log = log.get("proxy")
 _MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
-#: They say nothing of who may ask.
+#: Errors that say nothing about the credentials.
 _NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.UNIMPLEMENTED)
 
 
 class Asker(Protocol):
-    """Who the proxy itself is to the members (`identity/own_user.py`)."""
+    """The proxy's own credentials (see `identity/proxy_user.py`)."""
 
     name: str
 
@@ -41,17 +42,17 @@ class Asker(Protocol):
 
 
 class MemberList:
-    """Of one proxy. `mark` is what it knows itself by."""
+    """Lists the members through an endpoint. `mark` is this proxy's ID for loop detection."""
 
     def __init__(self, mark: bytes) -> None:
         self._mark = mark
-        #: Members want a user, and we have none that they take.
+        #: Whether the members require authentication and the proxy has no credentials that they accept.
         self.is_refused = False
-        #: Of a client, to ask with once.
+        #: A client's token, to be used for one call.
         self.borrowed_token = ""
 
     async def ask(self, connection: UpstreamConnection, itself: Asker) -> list[Member]:
-        """The members, if the one that answers is served where it was asked; else nobody."""
+        """Return the members, or an empty list if the call fails or the endpoint is not itself a listed member."""
         call = UnaryCall(connection)
         token, self.borrowed_token = self.borrowed_token, ""
         try:
@@ -74,7 +75,7 @@ class MemberList:
         return [Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs)) for one in answer.members]
 
     def _refused(self, target: Url, itself: Asker, error: CallError) -> None:
-        """Said once: it is asked every few seconds."""
+        """Log an authentication failure once, since the call is repeated every few seconds."""
         if self.is_refused:
             return
         self.is_refused = True
@@ -89,7 +90,7 @@ class MemberList:
 
 
 async def _advertises_target(asked: Url, answer: Any) -> bool:
-    """Whether the member that answers is served where it was asked: else the list is of places behind the endpoint."""
+    """Return whether the responding member advertises the URL `asked`. If not, an intermediary is in between."""
     members = {one.ID: one for one in answer.members if one.ID}
     itself = members.get(answer.header.member_id)
     own = dialable(itself.clientURLs) if itself is not None else ()
@@ -97,7 +98,7 @@ async def _advertises_target(asked: Url, answer: Any) -> bool:
 
 
 def dialable(texts: Sequence[str]) -> tuple[Url, ...]:
-    """Those that can be dialled; members may say what they like of themselves."""
+    """Return the distinct URLs among `texts` that can be dialled. Members may advertise invalid ones."""
     found: list[Url] = []
     for text in texts:
         try:

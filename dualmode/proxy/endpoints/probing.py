@@ -1,11 +1,11 @@
-"""Does: asks who answers at the other end of a connection: which cluster, in what state, and whether it is ourselves.
+"""The probe that finds an endpoint's cluster ID and health, and detects proxy loops.
 
-Status says all of it. Where users are switched on it may be refused to one without a token; then a watch is asked for
-and given up at once: it is refused too, but its answer has the header, and a member without a leader, or a learner,
-says so instead (`hasleader`). So nobody's token is needed.
+Status returns everything needed, but may require a token when authentication is enabled. The probe then creates a watch
+instead. That is refused too, but the refusal carries a response header, and with `hasleader` a leaderless member or a
+learner returns its own error. No token is needed either way.
 
-The question carries the mark of this proxy. A proxy on the way adds its own to the answer (`proxy_loops.py`), and one
-that finds its own in the question has found a loop.
+Each probe carries the proxy's mark, a random ID. Every proxy on the path adds its own mark to the response, and one
+that finds its own mark in a request refuses it as a loop (see `guards/loop_guard.py`). Client calls carry no marks.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ _HEALTH_CHECK: Final = b"/grpc.health.v1.Health/Check"
 #: A serialized HealthCheckResponse with the status NOT_SERVING.
 _NOT_SERVING: Final = b"\x08\x02"
 _WATCH: Final = b"/etcdserverpb.Watch/Watch"
-#: What ends a call without anybody having answered it.
+#: The codes of calls that may have failed without a response from the server.
 _SILENCE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL)
-#: One key, watched for a moment.
+#: A request to watch one key.
 _CREATE: Final = etcdserverpb.WatchRequest(
     create_request=etcdserverpb.WatchCreateRequest(key=b"\0")
 ).SerializeToString()
 
 
 def marks(fields: Pairs) -> set[bytes]:
-    """Those of all proxies that an answer has passed."""
+    """Return the marks of all proxies that a response has passed through."""
     return {value for name, value in fields if name == MARK}
 
 
 async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> EndpointInfo:
-    """Never raises: who does not answer is silent."""
+    """Probe the endpoint of `connection`. Failures are reported in the result, never raised."""
     call = UnaryCall(connection)
     try:
         with trio.fail_after(limits.PROXY_LOOK_SECONDS):
@@ -81,7 +81,7 @@ async def is_draining(connection: UpstreamConnection) -> bool:
 
 
 async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointInfo:
-    """As one without a token sees it."""
+    """Probe an endpoint that refuses Status without a token, by creating a watch."""
     problem, cluster_id = "", 0
     for more in (((b"hasleader", b"true"),), ()):
         try:
@@ -92,7 +92,7 @@ async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointIn
         except CallError as error:
             if error.message == errors.NO_LEADER.message:
                 problem = NO_LEADER
-                continue  # it still says which cluster it belongs to
+                continue  # without `hasleader` it still reports its cluster ID
             if error.message == errors.NOT_SUPPORTED_FOR_LEARNER.message:
                 problem = A_LEARNER
             elif error.code in _SILENCE:
@@ -112,7 +112,7 @@ async def _cluster_id(connection: UpstreamConnection, head: Fields) -> int:
 
 
 def request_head(target: Url, path: bytes) -> Fields:
-    """Of a call of the proxy's own: nobody's token goes with it."""
+    """Return the request head of a gRPC call to `target`, without a token."""
     return Fields(
         (b":method", b"POST"),
         (b":scheme", b"https" if target.is_tls else b"http"),

@@ -1,8 +1,7 @@
-"""Does: tells whether two URLs are the same place, by the addresses that their names stand for.
+"""Comparison of URLs by their resolved addresses.
 
-So a proxy finds out that an endpoint is a listener of its own, which would forward to itself without end, and that a
-member is asked at an address which it advertises. A listener on all addresses of the machine is found under each of
-them.
+The proxy uses it to detect an endpoint that is its own listener, and to check that a member advertises the address at
+which it was reached. A wildcard listener matches every local address.
 """
 
 from __future__ import annotations
@@ -17,14 +16,14 @@ import trio
 from dualmode.errors import StartError
 from dualmode.urls import Url
 
-#: As `trio.socket.getaddrinfo`.
+#: The signature of `trio.socket.getaddrinfo`.
 Resolve = Callable[..., Awaitable[Iterable[tuple[Any, ...]]]]
 
 
 async def refuse_loops(
     endpoints: Iterable[Url], listen_urls: Iterable[Url], resolve: Resolve = trio.socket.getaddrinfo
 ) -> None:
-    """Raises StartError naming both. An endpoint whose name is not known is no loop."""
+    """Raise StartError if an endpoint is one of `listen_urls`. An endpoint whose name does not resolve is accepted."""
     own = list(listen_urls)
     for endpoint in endpoints:
         for listener in own:
@@ -33,7 +32,7 @@ async def refuse_loops(
 
 
 async def addresses_of(url: Url, resolve: Resolve = trio.socket.getaddrinfo) -> list[str]:
-    """Texts that two URLs have in common when they are the same place. The scheme does not count."""
+    """Return one string per resolved address of `url`, without the scheme. URLs of the same server share a string."""
     if url.is_unix:
         return [url.path]
     return [f"{address} {url.port}" for address in await _addresses(url, resolve) or {url.host.lower()}]
@@ -59,7 +58,7 @@ async def _addresses(url: Url, resolve: Resolve) -> set[str]:
 
 
 def _is_local(address: str) -> bool:
-    """Whether it is one of this machine: only those can be bound."""
+    """Return whether `address` belongs to this machine, by trying to bind it."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
         try:

@@ -1,7 +1,7 @@
-"""Decides: which of several servers is next, by the priorities and weights of their SRV records (RFC 2782).
+"""Lookup of SRV records, and selection among them by priority and weight (RFC 2782).
 
-Only those of the lowest priority number are picked. If any of them has a weight, each is picked as often as its weight
-says, those without one in one of a hundred picks; if none has, they take turns. Randomness is an argument.
+Only records with the lowest priority number are selected. If any has a weight, they are selected in proportion to it,
+and those without one get 1% of the selections. If none has a weight, they take turns.
 """
 
 from __future__ import annotations
@@ -15,16 +15,16 @@ from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError
 from dualmode.urls import Url
 
-#: A whole number from 0 to below its argument, each as likely: `random.randrange`.
+#: Returns a uniformly random integer from 0 to below its argument, like `random.randrange`.
 Draw = Callable[[int], int]
 
-#: One of so many picks goes to the remotes without weight, while others have one: RFC 2782 wants "a very small chance".
+#: Remotes without a weight get one in this many picks if others have one. RFC 2782 asks for "a very small chance".
 _PICKS_PER_WEIGHTLESS_PICK: Final = 100
 
 
 @dataclass(frozen=True, slots=True)
 class Remote:
-    """A place to connect to. Of its URL only the address counts: TLS passes through."""
+    """A server with its SRV priority and weight. TCP mode ignores the scheme of `url`."""
 
     url: Url
     priority: int = 0
@@ -35,7 +35,7 @@ class Remote:
 
 
 def pick(remotes: Sequence[Remote], draw: Draw, turn: int = 0) -> Remote:
-    """One of these, of which there is at least one. `turn` counts the picks of those without weight."""
+    """Select one of `remotes`, which must not be empty. `turn` rotates among those without a weight."""
     best = min(remote.priority for remote in remotes)
     candidates = [remote for remote in remotes if remote.priority == best]
     weighted = [remote for remote in candidates if remote.weight]
@@ -46,7 +46,7 @@ def pick(remotes: Sequence[Remote], draw: Draw, turn: int = 0) -> Remote:
 
 
 def in_order(remotes: Sequence[Remote], draw: Draw) -> list[Url]:
-    """All of them, drawn one by one."""
+    """Return the URLs of all `remotes` in the order in which repeated selection picks them."""
     left, drawn = list(remotes), list[Url]()
     while left:
         remote = pick(left, draw)
@@ -56,7 +56,7 @@ def in_order(remotes: Sequence[Remote], draw: Draw) -> list[Url]:
 
 
 def _by_weight(weighted: list[Remote], draw: Draw) -> Remote:
-    """Each owns a stretch of the numbers below the sum, as long as its weight."""
+    """Select a remote with a probability proportional to its weight."""
     place = draw(sum(remote.weight for remote in weighted))
     for remote in weighted:
         place -= remote.weight
@@ -66,7 +66,7 @@ def _by_weight(weighted: list[Remote], draw: Draw) -> Remote:
 
 
 async def by_records(settings: ProxySettings, lookup: RecordLookup) -> list[Remote]:
-    """Records of members that serve TLS; plain ones only when asked for. Raises StartError when there are none."""
+    """Look up the members' SRV records, including plaintext ones if allowed. Raises StartError if there are none."""
     found: list[Remote] = []
     problems: list[str] = []
     services = [("etcd-client-ssl", "https")]

@@ -1,4 +1,4 @@
-"""Does: TLS toward the members, loaded when the first endpoint asks for it: which may be long after the start."""
+"""The TLS configuration for connections to members."""
 
 from __future__ import annotations
 
@@ -14,8 +14,10 @@ _log = log.get("proxy")
 
 
 class EndpointTls(ClientTls):
-    """A ClientTls whose files are looked at when they are needed: proxies in front of plain members may be given
-    certificates that are of no use."""
+    """A `ClientTls` that loads its files on first use, which may be long after start-up.
+
+    A proxy in front of plaintext members therefore starts even if its certificate options are unusable.
+    """
 
     def __init__(
         self, settings: UpstreamTls, protocols: tuple[str, ...] = tuple(ALPN), *, is_nameless: bool = True
@@ -33,7 +35,7 @@ class EndpointTls(ClientTls):
         self._loaded: ClientTls | None = None
 
     def load(self) -> ClientTls:
-        """Raises StartError naming the file that cannot be used."""
+        """Load the files if necessary and return the configuration. Raises StartError if a file is unusable."""
         if self._loaded is None:
             try:
                 self._loaded = ClientTls(self.settings, _log.warning)
@@ -48,7 +50,7 @@ class EndpointTls(ClientTls):
         return self._loaded
 
     def context(self, now: float) -> ssl.SSLContext:
-        """See ClientTls. Raises PeerError: the start is over."""
+        """Return the current TLS context. Raises PeerError if a file is unusable."""
         try:
             return self.load().context(now)
         except StartError as error:

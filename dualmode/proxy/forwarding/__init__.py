@@ -1,1 +1,1 @@
-"""How a call or a request goes through a proxy: to a member and back, in time, and again where that is safe."""
+"""Forwarding of gRPC calls and HTTP requests to members, with deadlines and safe retries."""

@@ -1,4 +1,4 @@
-"""Decides: how a request whose body was gathered, to be looked into, goes on to a route that takes bodies in pieces."""
+"""Handing a request that was buffered for inspection to a route that may expect a streamed body."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dualmode.http.routing import Link, Route, Sink
 
 
 def pass_on(route: Route, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-    """Serves it there, or as it is where the route gathers bodies too; the bytes are credited already."""
+    """Serve a complete request on `route`, as a stream if the route needs one. The body is already acknowledged."""
     if route.body_limit != STREAMED and (body or route.body_limit != WHOLE_OR_STREAMED):
         return route.serve(link, stream_id, head, body)
     sink = route.serve(link, stream_id, head, b"")

@@ -1,7 +1,8 @@
-"""Does: ends calls that wait for their turn when their client has gone: what comes free would be given to nobody.
+"""Cancellation of Lock and Campaign calls whose HTTP/1.1 client has disconnected.
 
-Who closes an HTTP/1.1 connection may have closed its half only, so its call goes on for some seconds. A member asks in
-that time whether anyone still waits before it gives a lock away. It sees the proxy, so the proxy has to leave as well.
+A client that closes an HTTP/1.1 connection may only have half-closed it, so its call continues for a few seconds.
+During that time a member checks whether the caller is still there before it grants a lock. Its caller is the proxy, so
+the proxy must cancel the call, or the lock would go to a client that has left.
 """
 
 from __future__ import annotations
@@ -24,21 +25,20 @@ _PATHS: Final = frozenset(f"/{name}".encode() for name in _LOCKING_METHODS) | {
 
 
 def waits_for_lock(path: bytes) -> bool:
-    """Whether a call, or a request to the gateway, is answered when others have left."""
+    """Return whether the gRPC or JSON request at `path` waits for a lock or for leadership."""
     return plain(path.partition(b"?")[0]) in _PATHS
 
 
 class DepartedClients:
-    """Of one proxy. `run` is its task, which looks after all that wait: with a timer for each a thousand of them took a
-    third of a core."""
+    """Checks all waiting calls from one task, `run`. A timer per call cost a third of a core per 1,000 calls."""
 
     def __init__(self) -> None:
-        #: How to end each call that waits, and whether its client still does.
+        #: The cancel scope of each waiting call, and the function that tells whether its client is still there.
         self._waiting: dict[trio.CancelScope, Callable[[], bool]] = {}
         self._is_needed = WakeUp()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Cancel the calls of departed clients until cancelled."""
         while True:
             await self._is_needed.wait()
             while self._waiting:
@@ -50,7 +50,7 @@ class DepartedClients:
     async def while_awaited(
         self, is_awaited: Callable[[], bool], function: Callable[..., Awaitable[None]], *args: Any
     ) -> None:
-        """Runs it for as long as its client waits. Raises REQUEST_CANCELED when that one has gone."""
+        """Run `function(*args)` while `is_awaited()` is true. Raises REQUEST_CANCELED if the client leaves first."""
         with trio.CancelScope() as scope:
             self._waiting[scope] = is_awaited
             self._is_needed.set()

@@ -1,7 +1,7 @@
-"""Does: forwards calls message by message, for whoever has to look into them. What needs no look is `grpc_route`'s.
+"""Message-level forwarding, for calls that the proxy inspects or rewrites. `grpc_route.py` forwards the others.
 
-The rules are the same: metadata and deadline go along, a member's error comes back as it is, and a request that may
-have arrived is sent a second time only when it reads (`retry_rule.py`).
+The same rules apply: metadata and the deadline are forwarded, a member's error is returned unchanged, and a request
+that may have arrived is retried only if it is read-only (see `retry_rule.py`).
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from dualmode.urls import Url
 
 
 class _MemberLimit(LimitReached):
-    """A limit that was met at a member: its own words, and when to come back."""
+    """A member's rate limit error, with its original message and retry delay."""
 
     def __init__(self, error: CallError) -> None:
         RpcError.__init__(self, error.code, error.message)
@@ -37,21 +37,21 @@ class _MemberLimit(LimitReached):
 
 
 def client_error(error: CallError) -> RpcError:
-    """What a member has answered, for a client to hear."""
+    """Return a member's error in the form to send to a client, preserving any retry delay."""
     has_hint = any(name == RETRY_PUSHBACK for name, _ in error.trailers)
     return _MemberLimit(error) if has_hint else error
 
 
 class MessageForward:
-    """Calls of clients as calls of ours to the members."""
+    """Makes upstream calls on behalf of clients."""
 
     def __init__(self, upstreams: Upstreams, on_endpoint: Callable[[Url | None], None] = note_endpoint) -> None:
-        """`on_endpoint` hears where a call goes, for the access log, and None when that one is lost."""
+        """`on_endpoint` receives each call's endpoint for the access log, and None if that endpoint is lost."""
         self.upstreams = upstreams
         self._on_endpoint = on_endpoint
 
     async def unary(self, path: bytes, metadata: Metadata, message: bytes) -> bytes | bytearray:
-        """The answer; a long one as it came in. Raises `RpcError`; if cancelled, the member hears of it."""
+        """Forward a unary call and return the response. Raises `RpcError`. Cancelling it cancels the upstream call."""
         attempts = 0
         while True:
             connection = await ready_connection(self.upstreams, path)
@@ -71,7 +71,7 @@ class MessageForward:
                     raise RpcError(error.code, f"the endpoint was lost: {error.message}") from None
 
     async def stream(self, path: bytes, metadata: Metadata) -> ClientStream:
-        """A call with streams, begun. Raises UNAVAILABLE when there is no member."""
+        """Open a streaming call and return it. Raises UNAVAILABLE if no endpoint is reachable."""
         connection = await ready_connection(self.upstreams)
         self.upstreams.count(1)
         self._on_endpoint(connection.target)
@@ -85,5 +85,5 @@ class MessageForward:
 
 @lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
 def _head_of(target: Url, path: bytes, pairs: Pairs, is_gateway: bool) -> Fields:
-    """A client sends the same metadata with each call: kept, so that each head has its header block once."""
+    """Return the upstream request head. It is cached so that equal heads are encoded only once."""
     return request_head(target, path).plus(*headers.metadata(pairs, is_gateway))

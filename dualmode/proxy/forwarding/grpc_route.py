@@ -1,7 +1,7 @@
-"""Does: the route of every gRPC call, known or unknown: forwarded without looking into it and without a task for any.
+"""The route that forwards gRPC calls, known or unknown, without parsing them and without a task per call.
 
-Most calls are here as a whole with their first read and go by `grpc_whole_call.py`, the others by
-`grpc_streamed_call.py`.
+This is the proxy's hot path. Most requests arrive complete in one read and become a `BufferedCall`, which needs no flow
+control or queueing. Other requests, and responses that arrive in several reads, use a `StreamedCall`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dualmode.urls import Url
 
 
 class GrpcForwardRoute:
-    """The route of every gRPC call. Somebody else ticks `deadlines`."""
+    """The route of forwarded gRPC calls. The owner of `deadlines` must tick it."""
 
     body_limit = WHOLE_OR_STREAMED
 
@@ -39,11 +39,11 @@ class GrpcForwardRoute:
         return call.from_client
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Never called: bodies are streamed."""
+        """Do nothing; this route has no body limit."""
 
 
 class BufferedCall:
-    """One such call, as the member's connection sees it: a ResponseSink."""
+    """A forwarded call whose request arrived complete. It is the `ResponseSink` of the upstream stream."""
 
     __slots__ = (
         "_attempts",
@@ -65,21 +65,21 @@ class BufferedCall:
     ) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
-        #: 0: the client waits for ever.
+        #: Managed by `Deadlines`; 0 if the call has no deadline.
         self.deadline_seconds = 0.0
         self._link = link
         self._stream_id = stream_id
         self._head = head
         self._body = body
         self._attempts = 0
-        #: Takes over when the answer comes in pieces.
+        #: Takes over if the response arrives in several reads.
         self._rest: StreamedCall | None = None
         self.connection: UpstreamConnection | None = None
         self.server_stream = 0
         self.is_over = False
 
     def begin(self) -> None:
-        """Opens the stream to a member, now or when there is one."""
+        """Open the upstream stream, now or as soon as a connection has capacity."""
         chosen = self._upstreams.for_call(self._head.path)
         if chosen is None:
             self._upstreams.when_ready(self._on_ready)
@@ -109,7 +109,7 @@ class BufferedCall:
             self._fail(RpcError(Code.UNAVAILABLE, f"no endpoint is available: {self._upstreams.problem}"))
 
     def cancel(self) -> None:
-        """The client is gone."""
+        """Cancel the upstream call, because the client has left."""
         if self._rest is not None:
             self._rest.on_client_reset()
             return
@@ -118,19 +118,19 @@ class BufferedCall:
             self.connection.reset_stream(self.server_stream, ErrorCode.CANCEL)
 
     def expire(self) -> None:
-        """See timeouts.Parked: the client's time is over, wherever the call is."""
+        """Cancel the upstream call and fail the client's, because its deadline has passed."""
         self.cancel()
         self._fail(error_when_late(self._head.path))
 
     def drained(self) -> None:
-        """The client reads on."""
+        """Resume the response, because the client is reading again."""
         if self._rest is not None:
             self._rest.credit_server(0)
 
-    # --- The answer ------------------------------------------------------------------------------------------
+    # --- The response -----------------------------------------------------------------------------------------
 
     def on_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
-        """See ResponseSink: the hot path."""
+        """Pass a complete response to the client."""
         self.is_over = True
         if self.deadline_seconds:
             self._deadlines.forget(self)
@@ -139,7 +139,7 @@ class BufferedCall:
         )
 
     def on_head(self, status: int, fields: Pairs) -> None:
-        """See ResponseSink. From here on it is a call like others."""
+        """Hand the call over to a `StreamedCall`, because the response is incomplete."""
         self._streamed().on_server_head(status, fields)
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
@@ -162,7 +162,7 @@ class BufferedCall:
             self._link.reset_stream(self._stream_id, error_code)
 
     def on_drained(self) -> None:
-        """See ResponseSink. Nothing is credited to the client: its request was gathered."""
+        """Do nothing; the request is complete, so the client needs no more credit."""
 
     def _streamed(self) -> StreamedCall:
         rest = self._rest
@@ -184,7 +184,7 @@ class BufferedCall:
 
 
 class BufferedCallClient:
-    """The call as the client's connection sees it: a routing.Sink, which hears of the end and of room only."""
+    """The `routing.Sink` of a `BufferedCall`, which receives only resets and drain notifications."""
 
     __slots__ = ("_call",)
 
@@ -193,15 +193,15 @@ class BufferedCallClient:
 
     @property
     def endpoint(self) -> Url | None:
-        """Where the call was sent, for the access log."""
+        """The endpoint that the call was sent to, for the access log."""
         connection = self._call.connection
         return None if connection is None else connection.target
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """See routing.Sink. Never called: all of it was here."""
+        """Do nothing; the request was complete."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink. Never called."""
+        """Do nothing; the request was complete."""
 
     def on_reset(self, error_code: int) -> None:
         self._call.cancel()
@@ -213,7 +213,7 @@ class BufferedCallClient:
 def forward_buffered(
     upstreams: Upstreams, deadlines: Deadlines, link: Link, stream_id: int, head: ForwardedHead, body: bytes
 ) -> Sink | None:
-    """Sends it on; None when it is answered already."""
+    """Forward a complete request. Return its sink, or None if the call has already finished."""
     call = BufferedCall(upstreams, deadlines, link, stream_id, head, body)
     timeout_seconds = head.timeout_seconds
     if timeout_seconds is not None:

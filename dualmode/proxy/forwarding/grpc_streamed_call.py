@@ -1,11 +1,11 @@
-"""Does: one forwarded gRPC call in pieces: two streams tied together, one of a client, one to a member.
+"""A forwarded gRPC call whose request or response arrives in several reads.
 
-Heads, bytes and trailers pass as they come, a reset of one ends the other. Credit (flow control) passes too: bytes are
-acknowledged to their sender when the other side has taken them, so a slow reader holds its own sender back and nobody
-else, and a call holds a bounded amount.
+Headers, data and trailers are passed on as they arrive, and a reset of one stream ends the other. Flow control is end
+to end: data is acknowledged only when the other side has accepted it. A slow reader therefore holds back only its own
+sender, and the memory per call is bounded.
 
-While no answer has begun, the request is kept: if the member is lost, it goes to another one, but only a request that
-provably never arrived or one that only reads (`retry_rule.py`). The client's deadline counts for all of it together.
+The request is retained until the response begins, so that it can go to another member if `retry_rule.py` allows that.
+The client's deadline covers all attempts together.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from dualmode.urls import Url
 
 
 class StreamedCall:
-    """One forwarded call: what both halves share, and how it ends."""
+    """A client's stream joined to a stream at a member."""
 
     __slots__ = (
         "_body",
@@ -54,48 +54,48 @@ class StreamedCall:
     ) -> None:
         self._upstreams = upstreams
         self._deadlines = deadlines
-        #: 0: the client waits for ever.
+        #: Managed by `Deadlines`; 0 if the call has no deadline.
         self.deadline_seconds = 0.0
         self.link = link
         self.stream_id = stream_id
         self.head = head
         self.from_client = ClientSide(self)
         self.from_server = MemberSide(self)
-        #: Where it is to go.
+        #: The connection selected for the next attempt.
         self._chosen: UpstreamConnection | None = None
-        #: The member's side; None while the call waits for a connection.
+        #: The connection of the upstream stream; None while the call waits for one.
         self.connection: UpstreamConnection | None = None
         self.server_stream = 0
         self._request = RetainedRequest(head.path)
         self._is_client_done = False
         self._has_responded = False
         self._is_finished = False
-        #: Of the answer: what the read under way has brought. Mostly that is all of it, and leaves in one piece.
+        #: The response head and data from the current read. Usually that is the whole response, which is sent in one
+        #: piece.
         self._head: Fields | None = None
         self._body: list[bytes] = []
-        #: Not acknowledged yet, because the other side has not taken it.
+        #: Flow-control bytes withheld because the other side has not accepted the data yet.
         self._unacknowledged_client_bytes = 0
         self._unacknowledged_server_bytes = 0
 
     def adopt(self, connection: UpstreamConnection, server_stream: int) -> None:
-        """Takes over a call whose request has gone there as a whole, before anything of its answer."""
+        """Take over a call whose complete request was sent on `connection` and whose response has not begun."""
         self.connection = connection
         self.server_stream = server_stream
         self._request.drop()
         self._is_client_done = True
 
-    # --- To the member ---------------------------------------------------------------------------------------
+    # --- From the client to the member ------------------------------------------------------------------------
 
     def start(self) -> None:
-        """The head has come. From here on the client's time runs."""
+        """Start the deadline and begin forwarding."""
         timeout_seconds = self.head.timeout_seconds
         if timeout_seconds is not None:
             self._deadlines.park(self, timeout_seconds)
         self.begin()
 
     def begin(self) -> None:
-        """Opens the stream to a member when this read is handled (then a unary request is here as a whole), or when
-        there is a member."""
+        """Open the upstream stream after the current read, which may complete the request, or once connected."""
         chosen = self._chosen = self._upstreams.for_call(self.head.path)
         if chosen is None:
             self._upstreams.when_ready(self._on_ready)
@@ -134,28 +134,28 @@ class StreamedCall:
             self.credit_client(0)
 
     def on_client_data(self, data: bytes, flow_bytes: int) -> None:
-        """Body bytes of the request."""
+        """Forward a chunk of the request body."""
         self._request.add(data)
         if self.connection is None:
-            self._unacknowledged_client_bytes += flow_bytes  # the client's window bounds what is kept here
+            self._unacknowledged_client_bytes += flow_bytes  # the client's window limits how much is buffered
             return
         self.connection.send_data(self.server_stream, data)
         self.credit_client(flow_bytes)
 
     def on_client_end(self) -> None:
-        """The client has half-closed."""
+        """Forward the client's half-close."""
         self._is_client_done = True
         if self.connection is not None:
             self.connection.end_stream(self.server_stream)
 
     def on_client_reset(self) -> None:
-        """The client has given up, or is gone."""
+        """Cancel the upstream stream, because the client has cancelled or disconnected."""
         self._end()
         if self.connection is not None:
             self.connection.reset_stream(self.server_stream, ErrorCode.CANCEL)
 
     def credit_client(self, flow_bytes: int) -> None:
-        """The client may send on, unless the member does not take what is here."""
+        """Return flow-control credit to the client, unless too much data is waiting for the member."""
         self._unacknowledged_client_bytes += flow_bytes
         connection = self.connection
         if connection is None or connection.unsent_bytes(self.server_stream) > limits.PROXY_UNSENT_BYTES:
@@ -163,10 +163,10 @@ class StreamedCall:
         self.link.acknowledge(self.stream_id, self._unacknowledged_client_bytes)
         self._unacknowledged_client_bytes = 0
 
-    # --- To the client ---------------------------------------------------------------------------------------
+    # --- From the member to the client ------------------------------------------------------------------------
 
     def on_server_head(self, status: int, fields: Pairs) -> None:
-        """The answer begins."""
+        """Hold the response head until the current read has been processed."""
         assert self.connection is not None, "a response implies a connection"
         self._request.drop()
         self._has_responded = True
@@ -174,12 +174,12 @@ class StreamedCall:
         self.connection.after_read(self._pass_on)
 
     def on_server_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
-        """All of it at once."""
+        """Forward a complete response."""
         self._end()
         self.link.respond(self.stream_id, headers.grpc_response(status, fields), data, headers.grpc_trailers(trailers))
 
     def on_server_data(self, data: bytes, flow_bytes: int) -> None:
-        """Body bytes of the answer."""
+        """Forward a chunk of the response body, or hold it with the head."""
         if self._head is not None:
             self._body.append(data)
             self._unacknowledged_server_bytes += flow_bytes
@@ -188,7 +188,7 @@ class StreamedCall:
             self.credit_server(flow_bytes)
 
     def _pass_on(self) -> None:
-        """The read is over and the answer is not: what is here goes on its way."""
+        """Send the held part of a response that the current read did not complete."""
         head, self._head = self._head, None
         if head is None or self._is_finished:
             return
@@ -199,7 +199,7 @@ class StreamedCall:
             self.credit_server(0)
 
     def on_server_end(self, trailers: Pairs) -> None:
-        """The member has said all."""
+        """Finish the response with the member's trailers."""
         self._end()
         end = headers.grpc_trailers(trailers)
         if self._head is not None:
@@ -208,7 +208,7 @@ class StreamedCall:
             self.link.end_stream(self.stream_id, end)
 
     def on_server_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
-        """The member's stream is gone, or the member (`reason`)."""
+        """Retry or fail the call after its upstream stream was reset. `reason` is set if the connection was lost."""
         self._pass_on()
         self.connection = None
         if self._request.may_retry(may_have_left):
@@ -220,7 +220,7 @@ class StreamedCall:
             self.link.reset_stream(self.stream_id, error_code)
 
     def credit_server(self, flow_bytes: int) -> None:
-        """The member may send on, unless the client does not take what is here."""
+        """Return flow-control credit to the member, unless too much data is waiting for the client."""
         self._unacknowledged_server_bytes += flow_bytes
         connection = self.connection
         if connection is None or self.link.unsent_bytes(self.stream_id) > limits.PROXY_UNSENT_BYTES:
@@ -228,15 +228,15 @@ class StreamedCall:
         connection.acknowledge(self.server_stream, self._unacknowledged_server_bytes)
         self._unacknowledged_server_bytes = 0
 
-    # --- The end ---------------------------------------------------------------------------------------------
+    # --- Completion -------------------------------------------------------------------------------------------
 
     def expire(self) -> None:
-        """See timeouts.Parked: the client's time is over, wherever the call is."""
+        """Cancel the upstream call and fail the client's, because its deadline has passed."""
         self.on_client_reset()
         self._fail(error_when_late(self.head.path))
 
     def _fail(self, error: RpcError) -> None:
-        """Ends the call with a status of ours."""
+        """End the call with an error from the proxy."""
         self._end()
         if self._has_responded:
             self.link.end_stream(self.stream_id, error_trailers(error))
@@ -250,7 +250,7 @@ class StreamedCall:
 
 
 class ClientSide:
-    """The call as the client's connection sees it: a routing.Sink."""
+    """The `routing.Sink` through which the client's connection drives a `StreamedCall`."""
 
     __slots__ = ("_call",)
 
@@ -259,7 +259,7 @@ class ClientSide:
 
     @property
     def endpoint(self) -> Url | None:
-        """Where the call is, or was answered, for the access log."""
+        """The endpoint that the call was sent to, for the access log."""
         connection = self._call.connection
         return connection.target if connection is not None else None
 
@@ -267,7 +267,7 @@ class ClientSide:
         self._call.on_client_data(data, flow_bytes)
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink. gRPC knows no trailers of requests."""
+        """Forward the half-close. gRPC requests have no trailers."""
         self._call.on_client_end()
 
     def on_reset(self, error_code: int) -> None:
@@ -278,7 +278,7 @@ class ClientSide:
 
 
 class MemberSide:
-    """The call as the member's connection sees it: a ResponseSink."""
+    """The `ResponseSink` through which the member's connection drives a `StreamedCall`."""
 
     __slots__ = ("_call",)
 
@@ -305,20 +305,20 @@ class MemberSide:
 
 
 class RetainedRequest:
-    """Of one call whose request comes in pieces."""
+    """The body of a streamed request, kept for as long as it may have to be sent or resent."""
 
     __slots__ = ("_chunks", "_path", "_size_bytes", "attempts")
 
     def __init__(self, path: bytes) -> None:
         self._path = path
-        #: None when it is not to be sent any more.
+        #: None once the request can no longer be resent.
         self._chunks: list[bytes] | None = []
         self._size_bytes = 0
-        #: How many members it was sent to.
+        #: How many times the request has been sent.
         self.attempts = 0
 
     def add(self, data: bytes) -> None:
-        """What has come from the client. Before it was sent anywhere the client's window bounds what is here."""
+        """Retain a chunk, up to a limit. Before the first attempt, only the client's window limits the size."""
         if self._chunks is None:
             return
         self._chunks.append(data)
@@ -327,17 +327,17 @@ class RetainedRequest:
             self._chunks = None
 
     def drop(self) -> None:
-        """It has arrived."""
+        """Discard the request, because a member has received it."""
         self._chunks = None
 
     def take(self) -> bytes:
-        """All that is here, to be sent now."""
+        """Count an attempt and return the body received so far."""
         assert self._chunks is not None, "only a retained request is sent"
         self.attempts += 1
         return b"".join(self._chunks)
 
     def may_retry(self, may_have_left: bool) -> bool:
-        """Whether another member may get it, now that one was lost."""
+        """Return whether the request may be sent to another member after an attempt failed."""
         return self._chunks is not None and may_send_again(
             reads=call_reads(self._path), attempts=self.attempts, may_have_left=may_have_left
         )

@@ -1,4 +1,4 @@
-"""Decides: what becomes of headers on their way through the proxy (RFC 9110 section 7.6)."""
+"""The rewriting of header fields in forwarded requests and responses (RFC 9110 section 7.6)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import PeerIdentity
 from dualmode.rpc.timeouts import parse_timeout
 
-#: Of one connection only, never forwarded. `te: trailers` is put back for gRPC, which wants it from every client.
+#: Fields that apply to one connection and are never forwarded. `te: trailers` is added back for gRPC, which needs it.
 HOP_BY_HOP: Final = frozenset(
     {
         b"connection",
@@ -30,7 +30,7 @@ _NEXT_UNIT: Final = {b"n": b"u", b"u": b"m", b"m": b"S"}
 
 
 def end_to_end(fields: Pairs) -> Pairs:
-    """Without the fields of the connection, those that `connection` names included."""
+    """Return `fields` without the hop-by-hop ones, including those that `connection` names."""
     named = {
         name.strip().lower() for key, value in fields if key == b"connection" for name in value.split(b",") if name
     }
@@ -59,7 +59,7 @@ def forwarded_head(head: RequestHead, scheme: bytes) -> ForwardedHead:
 
 
 def timeout_of(head: RequestHead) -> float | None:
-    """`grpc-timeout`, which the JSON gateway has too. One that cannot be read is for the member to refuse."""
+    """Return the `grpc-timeout` of a gRPC or JSON request in seconds. A malformed value is left to the member."""
     value = head.get(b"grpc-timeout")
     try:
         return None if value is None else parse_timeout(value)
@@ -101,21 +101,21 @@ def _grpc_request(method: bytes, scheme: bytes, path: bytes, authority: bytes, f
 
 @lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
 def grpc_response(status: int, fields: Pairs) -> Fields:
-    """The head of a forwarded answer. Few shapes, sent often: kept, so that each has its header block once."""
+    """Return the head of a forwarded response. There are few distinct ones, so each is cached and encoded once."""
     return Fields((b":status", b"%d" % status), *end_to_end(fields))
 
 
 @lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
 def grpc_trailers(trailers: Pairs) -> Fields | None:
-    """The end of a forwarded answer."""
+    """Return the trailers of a forwarded response, or None if there are none."""
     return Fields(*trailers) if trailers else None
 
 
 def metadata(pairs: Pairs, is_gateway: bool) -> Pairs:
-    """A caller's metadata on a call that is made anew for them: without what describes messages or a connection.
+    """Return a caller's metadata for a new upstream call, without fields that describe the messages or the connection.
 
-    From JSON any name may come. A call of the JSON gateway says so, or a member would take the proxy's certificate for
-    the caller's.
+    A JSON request can supply any name, so pseudo-headers are dropped. A JSON call is marked as such; otherwise a member
+    would treat the proxy's certificate as the caller's.
     """
     kept = tuple(
         pair
@@ -125,7 +125,7 @@ def metadata(pairs: Pairs, is_gateway: bool) -> Pairs:
     return (*kept, GATEWAY_MARK) if is_gateway and all(name != GATEWAY_MARK[0] for name, _ in kept) else kept
 
 
-#: As etcd's gateway marks its calls.
+#: The field with which etcd's JSON gateway marks its calls.
 GATEWAY_MARK: Final = (b"grpcgateway-accept", b"*/*")
 _OF_THE_MESSAGES: Final = frozenset(
     {b"host", b"content-type", b"content-length", b"grpc-encoding", b"grpc-accept-encoding"}
@@ -133,7 +133,7 @@ _OF_THE_MESSAGES: Final = frozenset(
 
 
 def http_request(head: RequestHead, peer: PeerIdentity) -> list[tuple[bytes, bytes]]:
-    """Fields of a forwarded plain HTTP request. The host is the endpoint's; whom the client asked is told beside."""
+    """Return the fields of a forwarded HTTP request, without `host` and with the `x-forwarded-*` fields."""
     kept = [(name, value) for name, value in end_to_end(head.fields) if name not in _REWRITTEN]
     forwarded_for = [value for name, value in head.fields if name == b"x-forwarded-for"]
     client = peer.address.rpartition(":")[0].strip("[]")
@@ -146,22 +146,21 @@ def http_request(head: RequestHead, peer: PeerIdentity) -> list[tuple[bytes, byt
 
 
 def upgrade_request(fields: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
-    """The same for a WebSocket: the handshake goes on to the member. Whether the page that asks may do so was ours to
-    say, as CORS is."""
+    """Return the fields of a forwarded WebSocket handshake. `origin` is dropped because the proxy has checked it."""
     kept = [pair for pair in fields if pair[0] != b"origin"]
     return [*kept, (b"connection", b"Upgrade"), (b"upgrade", b"websocket")]
 
 
 def upgrade_response(fields: Pairs) -> Fields:
-    """The member's yes to a WebSocket."""
+    """Return the head of a forwarded response that accepts a WebSocket."""
     return http_response(101, fields).plus((b"connection", b"Upgrade"), (b"upgrade", b"websocket"))
 
 
-#: Written anew, or of the hop: `expect` is answered by us.
+#: Fields that the proxy replaces or, in the case of `expect`, handles itself.
 _REWRITTEN: Final = frozenset({b"host", b"expect", b"x-forwarded-for", b"x-forwarded-host", b"x-forwarded-proto"})
 
 
 def http_response(status: int, fields: Pairs) -> Fields:
-    """The head of a forwarded plain answer. CORS is the proxy's own matter: two opinions would void each other."""
+    """Return the head of a forwarded HTTP response. The member's CORS fields would conflict with the proxy's."""
     kept = (pair for pair in end_to_end(fields) if not pair[0].startswith(b"access-control-"))
     return Fields((b":status", b"%d" % status), *kept)

@@ -1,4 +1,4 @@
-"""Does: one forwarded plain HTTP request: its body there, the answer back; a WebSocket both ways."""
+"""The streaming of one forwarded HTTP request and its response, or of a WebSocket in both directions."""
 
 from __future__ import annotations
 
@@ -31,37 +31,37 @@ _BROKEN: Final = (httpx.TransportError, httpx.StreamError, httpcore.NetworkError
 
 
 class Exchange:
-    """One request on its way: the Sink of its body, and the answer."""
+    """One forwarded HTTP request. It is the `Sink` of the request body and writes the response."""
 
     def __init__(self, link: Link, stream_id: int, head: RequestHead) -> None:
         self.link = link
         self.stream_id = stream_id
         self.head = head
-        #: Where it was sent last, for the access log.
+        #: The endpoint of the latest attempt, for the access log.
         self.endpoint: Url | None = None
         self.scope = trio.CancelScope()
-        #: What comes after the head are frames, if the member agrees.
+        #: Whether the request asks for an upgrade to a WebSocket.
         self.is_websocket = wants_websocket(head)
-        #: What has gone to a member of a body that may have to be sent again; None when it may not.
+        #: The chunks sent so far, kept for a retry; None once a retry is impossible.
         self._sent: list[bytes] | None = []
         self._is_started = False
         self._chunks: deque[tuple[bytes, int]] = deque()
         self._is_ended = False
         self._changed = Signal()
 
-    # --- The request's body ----------------------------------------------------------------------------------
+    # --- The request body -------------------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         self._chunks.append((data, flow_bytes))
         self._changed.set()
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink. The end of an upgrade's own body is not that of its frames."""
+        """Note the end of the request body. WebSocket frames continue after the end of the handshake request."""
         self._is_ended = not self.is_websocket
         self._changed.set()
 
     def on_reset(self, error_code: int) -> None:
-        """See routing.Sink. The client is gone: so is the request."""
+        """Cancel the request, because the client has left."""
         self.scope.cancel()
 
     def on_drained(self) -> None:
@@ -69,16 +69,16 @@ class Exchange:
 
     @property
     def has_body(self) -> bool:
-        """Whether there is one, or may be: the end of a request without one comes with its head."""
+        """Whether the request has a body or may still get one. A request without a body ends together with its head."""
         return not self._is_ended or bool(self._chunks or self._sent)
 
     def is_awaited(self) -> bool:
-        """Whether the client still waits for the answer, as far as one can tell."""
+        """Return whether the client appears to be still waiting for the response."""
         return self.link.is_awaited(self.stream_id)
 
     @property
     def reads(self) -> bool:
-        """Whether it changes nothing."""
+        """Whether the request is read-only."""
         return request_reads(self.head.method, self.head.path)
 
     @property
@@ -88,11 +88,11 @@ class Exchange:
 
     @property
     def is_whole(self) -> bool:
-        """Whether all of it is still here, and nothing has been answered."""
+        """Whether the request can still be resent: its body is retained and no response has begun."""
         return self._sent is not None and not self._is_started
 
     async def body(self) -> AsyncIterator[bytes]:
-        """The body as it comes, from its beginning; the client may send on as the member takes it."""
+        """Yield the request body from its beginning, returning credit to the client as the member accepts it."""
         for data in self._sent or ():
             yield data
         while True:
@@ -111,10 +111,10 @@ class Exchange:
             if sum(map(len, self._sent)) > limits.PROXY_RETAINED_BYTES or self.is_websocket:
                 self._sent = None
 
-    # --- The answer ------------------------------------------------------------------------------------------
+    # --- The response -----------------------------------------------------------------------------------------
 
     async def answer(self, response: httpx.Response) -> None:
-        """Passes the member's answer on, as fast as the client takes it."""
+        """Stream the member's response to the client, as fast as the client reads it."""
         try:
             fields = tuple((name.lower(), value) for name, value in response.headers.raw)
             self._start(headers.http_response(response.status_code, fields))
@@ -135,7 +135,7 @@ class Exchange:
                 await response.aclose()
 
     async def tunnel(self, response: httpx.Response, write_timeout_seconds: float | None) -> None:
-        """The member has agreed to a WebSocket: bytes pass both ways until either end is over."""
+        """Relay an accepted WebSocket in both directions until either side closes it."""
         stream: Any = response.extensions["network_stream"]
         fields = tuple((name.lower(), value) for name, value in response.headers.raw)
         self._start(headers.upgrade_response(fields))
@@ -163,12 +163,12 @@ class Exchange:
         self.link.respond(self.stream_id, answer.head, answer.body)
 
     def refuse(self, status: int, message: str, code: Code = Code.UNAVAILABLE) -> None:
-        """An answer of our own, in the shape of the gateway's errors."""
+        """Respond with an error in the JSON gateway's format, or reset the stream if a response has begun."""
         if self._is_started:
             self.link.reset_stream(self.stream_id, ErrorCode.INTERNAL_ERROR)
             return
         body = error_body(RpcError(code, message))
-        if self.is_health_check:  # whose readers look for the health alone
+        if self.is_health_check:  # health checkers look only for the `health` field
             body = b'{"health":"false","reason":%b,%b' % (json.dumps(message).encode(), body[1:])
         head = Fields(
             (b":status", b"%d" % status),

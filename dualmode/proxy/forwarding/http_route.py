@@ -1,10 +1,10 @@
-"""Does: forwards plain HTTP (JSON, health, version, metrics) to the members, as HTTP/1.1 over httpx.
+"""The route that forwards plain HTTP (JSON, health, version, metrics) to members with httpx.
 
-HTTP/1.1 because etcd's members take nothing else for plain HTTP on a plain port. Bodies are streamed both ways with
-bounded memory. One task per request: these are the calls of people and scripts, the hot path is gRPC.
+It uses HTTP/1.1, the only version in which etcd serves these requests on a plaintext port. Bodies are streamed in both
+directions with bounded memory. Each request has a task, which is acceptable because the hot path is gRPC.
 
-A request goes only where a gRPC connection has passed all checks and still stands, and it ends with that connection: so
-it is left by the same signs, and what only reads goes on to the endpoint that calls go to then.
+A request goes only to an endpoint with a validated, open gRPC connection, and is aborted when that connection ends.
+Failover therefore follows the same health checks, and read-only requests are retried at the new endpoint.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from dualmode.rpc.tasks import scope_for
 from dualmode.runtime import log
 from dualmode.urls import Url
 
-#: How far apart the connections to one endpoint may break: until then a request on one counts as answered or lost.
+#: The time allowed between the failures of an endpoint's gRPC and HTTP connections.
 PROXY_LOSS_SECONDS: Final = 1.0
 
 #: Sent in place of this proxy's ID by probes that are not looking for loops.
@@ -44,7 +44,7 @@ _NOT_CONNECTED = (httpx.ConnectError, httpx.ConnectTimeout, PeerError)
 
 
 class HttpForwardRoute:
-    """The route of everything that is not gRPC."""
+    """The route of all forwarded requests other than gRPC."""
 
     body_limit = STREAMED
 
@@ -59,7 +59,7 @@ class HttpForwardRoute:
         return exchange
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Never called: bodies are streamed."""
+        """Do nothing; this route has no body limit."""
 
     async def _forward(self, exchange: Exchange) -> None:
         deadline = scope_for(headers.timeout_of(exchange.head))
@@ -69,13 +69,16 @@ class HttpForwardRoute:
                     await self._departed_clients.while_awaited(exchange.is_awaited, self._pass_on, exchange)
                 else:
                     await self._pass_on(exchange)
-            except RpcError as error:  # the client has gone, or has closed its half
+            except RpcError as error:  # the client has disconnected or half-closed
                 exchange.refuse(HTTP_STATUS[error.code], error.forget_raising().message, error.code)
         if deadline.cancelled_caught:
             exchange.refuse(504, DEADLINE_EXCEEDED.message, Code.DEADLINE_EXCEEDED)
 
     async def _pass_on(self, exchange: Exchange) -> None:
-        """Raises REQUEST_CANCELED for what may change something and was not begun while its client was there."""
+        """Forward the request, with retries.
+
+        Raises REQUEST_CANCELED if the client of a write leaves before it is sent.
+        """
         problems: list[str] = []
         may_have_left = False
         while may_send_again(reads=exchange.reads, attempts=len(problems), may_have_left=may_have_left):
@@ -100,7 +103,7 @@ class HttpForwardRoute:
             if exchange.is_health_check and await self._speaks_only_grpc(connection):
                 exchange.respond(health(self._upstreams))
                 return
-            # The connection for calls to the same place is about to break too, if the endpoint is gone.
+            # If the endpoint is down, its gRPC connection is about to fail too. Wait, so that the retry goes elsewhere.
             with trio.move_on_after(PROXY_LOSS_SECONDS):
                 await connection.leaving.wait()
         status = 502 if may_have_left and not exchange.reads else 503
@@ -111,13 +114,13 @@ class HttpForwardRoute:
         return connection.can_open_stream and not (await probe_endpoint(connection, _PROBE_MARK)).is_silent
 
     async def _attempt(self, exchange: Exchange, connection: UpstreamConnection) -> None:
-        """Raises what the transport does when there is no answer, or the endpoint is lost before there is one."""
+        """Make one attempt. Raises the transport's error if it fails or the endpoint is lost before it responds."""
         problem: Exception | None = None
 
         async def abort_on_loss(scope: trio.CancelScope) -> None:
             nonlocal problem
             await connection.ended.wait()
-            await trio.sleep(PROXY_LOSS_SECONDS)  # an orderly end leaves time for what is under way
+            await trio.sleep(PROXY_LOSS_SECONDS)  # after a graceful shutdown, the response may still arrive
             problem = httpx.ReadError(f"the endpoint was lost: {connection.reason}")
             scope.cancel()
 
@@ -146,7 +149,7 @@ class HttpForwardRoute:
         if exchange.is_websocket:
             fields = headers.upgrade_request(fields)
         host = "localhost" if target.is_unix else target.address
-        # The target goes beside the URL, in which httpx would tidy up dots: guards have judged it as it is.
+        # The path is passed as an extension because httpx would normalise it in the URL, after the guards checked it.
         url = f"{'https' if target.is_tls else 'http'}://{host}/"
         request = httpx.Request(
             head.method.decode("ascii"),
@@ -155,5 +158,5 @@ class HttpForwardRoute:
             content=exchange.body() if exchange.has_body and not exchange.is_websocket else None,
             extensions=self._transports.extensions | {"target": head.path},
         )
-        request.method = head.method.decode("ascii")  # httpx writes it in capitals: `post` is no POST to a member
+        request.method = head.method.decode("ascii")  # httpx would turn `post` into POST, which the guards did not see
         return await transport.handle_async_request(request)

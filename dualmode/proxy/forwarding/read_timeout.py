@@ -1,7 +1,7 @@
-"""Does: ends requests whose answer has not begun in time (`--proxy-read-timeout`): gRPC, JSON and pages alike.
+"""The pipeline stage that fails requests whose response has not begun in time (`--proxy-read-timeout`).
 
-The time counts from the end of the request: a stream on which a client may still say something is no request without an
-answer. It stands around the mux, as `telling/ended_calls.py` does; where nobody asks for it none of this is there.
+It applies to gRPC, JSON and other HTTP requests. The timer starts when the request is complete, so a stream on which
+the client may still send never times out.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from dualmode.rpc.timeouts import error_when_late
 
 
 class ReadTimeouts:
-    """A mux whose requests are answered within a time, by the proxy if by nobody else. `run` is its task."""
+    """An `edge.mux.Guard` that limits the wait for a response. `run` must be running."""
 
     def __init__(self, timeout_seconds: float) -> None:
         self.timeout_seconds = timeout_seconds
-        #: Requests that wait for an answer and until when, the first due first.
+        #: The deadline of each request that is waiting for its response, earliest first.
         self.waiting: dict[ReadTimeoutCall, float] = {}
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
         return _ReadTimeoutRoute(route, self)
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Expire overdue requests until cancelled."""
         while True:
             await trio.sleep(min(self.timeout_seconds / 4, limits.TICK_SECONDS))
             now = trio.current_time()
@@ -38,7 +38,7 @@ class ReadTimeouts:
 
 
 class _ReadTimeoutRoute:
-    """The route that was found, with an eye on the clock."""
+    """A route that applies the read timeout to another route."""
 
     def __init__(self, route: Route, timeouts: ReadTimeouts) -> None:
         self._route = route
@@ -57,7 +57,7 @@ class _ReadTimeoutRoute:
 
 
 class ReadTimeoutCall(LinkAround):
-    """One request: the Link that its route answers on, and the Sink that its connection feeds."""
+    """One request with a read timeout. It is the `Link` of the inner route and the `Sink` of the connection."""
 
     def __init__(self, link: Link, stream_id: int, head: RequestHead, timeouts: ReadTimeouts) -> None:
         super().__init__(link)
@@ -69,16 +69,16 @@ class ReadTimeoutCall(LinkAround):
 
     @property
     def endpoint(self) -> object:
-        """For the access log."""
+        """The endpoint that the request was sent to, for the access log."""
         return getattr(self.sink, "endpoint", None)
 
     def start_timer(self) -> None:
-        """The request is here as a whole."""
+        """Start the timeout, because the request is complete."""
         if not self.is_answered:
             self._timeouts.waiting[self] = trio.current_time() + self._timeouts.timeout_seconds
 
     def expire(self) -> None:
-        """The time is over: the member hears that nobody waits any more, and the client why."""
+        """Cancel the upstream request and send the client a timeout error."""
         self._mark_responded()
         self._is_expired = True
         if self.sink is not None:
@@ -91,7 +91,7 @@ class ReadTimeoutCall(LinkAround):
         self.is_answered = True
         self._timeouts.waiting.pop(self, None)
 
-    # --- The Link of the route -------------------------------------------------------------------------------
+    # --- As the inner route's Link ----------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
         self._mark_responded()
@@ -112,7 +112,7 @@ class ReadTimeoutCall(LinkAround):
             self._link.end_stream(stream_id, trailers)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """See routing.Link. What happens to the stream still comes by here."""
+        """Replace the inner sink, while this object stays the connection's sink."""
         self.sink = sink
         self._link.attach(stream_id, self)
 
@@ -121,7 +121,7 @@ class ReadTimeoutCall(LinkAround):
         if not self._is_expired:
             self._link.reset_stream(stream_id, error_code)
 
-    # --- The Sink of the connection --------------------------------------------------------------------------
+    # --- As the connection's Sink -----------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         if self.sink is not None and not self._is_expired:

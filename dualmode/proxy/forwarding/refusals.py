@@ -1,4 +1,4 @@
-"""Decides: how the proxy itself refuses a call or a request, in the form that its caller reads."""
+"""Error responses from the proxy itself, in the format of the caller's protocol."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.rpc.grpc.status import error_only
 
 
 def refuse(link: Link, stream_id: int, head: RequestHead, error: RpcError) -> None:
-    """As a status of gRPC, or as the gateway writes its errors."""
+    """Respond with `error` as a gRPC status or in the JSON gateway's format."""
     if is_grpc(head):
         link.respond(stream_id, error_only(error), b"")
     else:

@@ -1,9 +1,9 @@
-"""Decides: what is sent to another member when one was lost, how often, and which errors say that it was.
+"""The rules for retrying a request at another member.
 
-What only reads may go on. Everything else is sent a second time only when it provably never reached a server: a client
-that repeats writes breaks what etcd promises (Jepsen on jetcd 0.8.2, 2024), and a proxy that does it breaks it for all
-clients. An answer is an answer: what a member has said is passed on, errors too. Only streams that are to outlive their
-member go on where it has ended them with one of `SAID_AT_A_LOSS`.
+A read-only request may be retried. Any other is retried only if it provably never reached a server, because repeating
+writes breaks etcd's guarantees (see Jepsen's 2024 analysis of jetcd 0.8.2), and a proxy would break them for all its
+clients. A member's error is a response and is passed on. Only resumable streams continue after an error, and only if it
+means that the member is going away.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from dualmode.api.methods import REPEATABLE
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.gateway.json_paths import is_reading_post
 
-#: How many members get one request.
+#: The maximum number of attempts per request.
 ATTEMPTS: Final = 3
-#: What a member that is going away says, or what its connection makes of it. `UNKNOWN`: etcd's "raft: stopped".
+#: The codes that a stopping member or its connection produces. etcd reports "raft: stopped" as UNKNOWN.
 ENDPOINT_LOSS_CODES: Final = frozenset({Code.UNAVAILABLE, Code.CANCELLED, Code.INTERNAL, Code.UNKNOWN})
 #: The election service reports these as UNKNOWN.
 _REFUSAL_MESSAGES: Final = ("permission denied", "user name is empty")
@@ -38,16 +38,15 @@ def is_endpoint_loss(error: RpcError) -> bool:
 
 
 def may_send_again(*, reads: bool, attempts: int, may_have_left: bool) -> bool:
-    """Whether a call or request that got no answer may go to another endpoint, after so many."""
+    """Return whether a request that got no response after `attempts` attempts may go to another endpoint."""
     return attempts < ATTEMPTS and (reads or not may_have_left)
 
 
 def call_reads(path: bytes) -> bool:
-    """Whether a gRPC call only reads, and may be asked again."""
+    """Return whether the gRPC method at `path` is read-only and safe to repeat."""
     return path in REPEATABLE
 
 
 def request_reads(method: bytes, path: bytes) -> bool:
-    """The same of a plain request: methods that are safe by their definition (RFC 9110 section 9.2.1), and reads of the
-    gateway."""
+    """Return whether an HTTP request has a safe method (RFC 9110 section 9.2.1) or is a read of the JSON gateway."""
     return method in (b"GET", b"HEAD", b"OPTIONS") or is_reading_post(path.partition(b"?")[0])

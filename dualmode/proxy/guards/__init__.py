@@ -1,1 +1,1 @@
-"""What may pass a proxy at all."""
+"""The pipeline stages that refuse proxy loops and, in read-only mode, writes."""

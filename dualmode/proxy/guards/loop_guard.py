@@ -1,4 +1,4 @@
-"""Decides: what a proxy says to another one that asks who is there, so that a loop is told and not run."""
+"""The pipeline stage that marks responses to other proxies' probes and refuses this proxy's own."""
 
 from __future__ import annotations
 
@@ -14,19 +14,19 @@ LOOP_ERROR: Final = RpcError(Code.FAILED_PRECONDITION, "dualmode: this proxy's e
 
 
 class LoopGuard:
-    """An `edge.mux.Guard`. `mark` is this proxy's."""
+    """An `edge.mux.Guard` that detects proxy loops. `mark` is this proxy's ID."""
 
     def __init__(self, mark: bytes) -> None:
         self._mark = mark
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """The route itself for all but the questions of proxies."""
+        """Return `route` unchanged unless the request is a proxy's probe."""
         asker = head.get(MARK)
         return route if asker is None else _MarkedRoute(route, self._mark, is_loop=asker == self._mark)
 
 
 class _MarkedRoute:
-    """Another route, whose answers say that they have passed here."""
+    """A route that adds this proxy's mark to the response, and refuses the request if it is a loop."""
 
     def __init__(self, route: Route, mark: bytes, *, is_loop: bool) -> None:
         self._route = route

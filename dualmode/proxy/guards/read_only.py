@@ -1,8 +1,8 @@
-"""Decides: what a read-only proxy lets through: calls and requests that cannot change anything.
+"""The pipeline stage of a read-only proxy.
 
-What is not known to read only (`api/methods.py`) is refused, so that neither a method of a later release nor
-another way to write a path is a way around. A Txn is looked into: one that only reads passes. Watches pass; a lease, a
-lock, a login change something.
+It refuses everything that `api/methods.py` does not list as read-only, so that neither a newer method nor another
+spelling of a path gets through. A Txn is inspected and passes if it only reads. Watches and logins pass; lease and lock
+operations do not.
 """
 
 from __future__ import annotations
@@ -36,17 +36,17 @@ _JSON_TXNS: Final = frozenset(prefix + b"kv/txn" for prefix in GATEWAY_PREFIXES)
 
 
 class ReadOnlyGuard:
-    """An `edge.mux.Guard`: stands in front of every route."""
+    """An `edge.mux.Guard` that refuses requests that may write."""
 
     def __init__(self, forward_txn: Route, limit_bytes: int = RECEIVED_BYTES) -> None:
-        """`limit_bytes` is the longest transaction that is looked into."""
+        """`limit_bytes` is the size of the largest transaction that is inspected."""
         self._limit_bytes = limit_bytes
         self._txn = ReadOnlyTxnRoute(forward_txn, limit_bytes)
         self._grpc = RefusingRoute(is_grpc=True)
         self._http = RefusingRoute(is_grpc=False)
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """The route that was found, or a refusal."""
+        """Return `route`, a route that inspects the transaction first, or a refusal."""
         path = head.path.partition(b"?")[0]
         if is_grpc(head):
             if path == _TXN:
@@ -54,7 +54,7 @@ class ReadOnlyGuard:
             return route if path in READING or path == _LOGIN else self._grpc
         if plain(path) in _JSON_TXNS and head.method == b"POST":
             return ReadOnlyJsonTxnRoute(route, self._http, self._limit_bytes)
-        # A WebSocket begins as a GET and is a POST to the gateway.
+        # A WebSocket begins with a GET, but the JSON gateway treats it as a POST.
         is_read = head.method in (b"GET", b"HEAD", b"OPTIONS") and head.get(b"upgrade") is None
         if (
             is_reading_post(path)
@@ -66,7 +66,7 @@ class ReadOnlyGuard:
 
 
 class RefusingRoute:
-    """Answers everything with the refusal; plain HTTP with 501, as etcd's read-only proxy did."""
+    """A route that refuses every request. Plain HTTP gets status 501, as from etcd's read-only proxy."""
 
     body_limit = 0
 
@@ -81,12 +81,12 @@ class RefusingRoute:
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Whatever comes with it."""
+        """Refuse the request as read-only, whatever the size of its body."""
         self.serve(link, stream_id, head, b"")
 
 
 class ReadOnlyTxnRoute:
-    """Forwards a transaction when all of it only reads."""
+    """A route that forwards a gRPC transaction only if all its operations are reads."""
 
     def __init__(self, forward: Route, limit_bytes: int) -> None:
         self._forward = forward
@@ -103,8 +103,10 @@ class ReadOnlyTxnRoute:
 
 
 class ReadOnlyJsonTxnRoute:
-    """The same of one that comes as JSON. What goes on is written anew from what was looked into: a member might read a
-    doubtful text in another way."""
+    """A route that forwards a JSON transaction only if all its operations are reads.
+
+    It forwards the re-encoded request, because a member might parse ambiguous JSON differently.
+    """
 
     def __init__(self, forward: Route, refusal: Route, limit_bytes: int) -> None:
         self._forward = forward
@@ -133,7 +135,7 @@ def _with_length(head: RequestHead, size_bytes: int) -> RequestHead:
 
 
 def is_read_only_txn(body: bytes) -> bool:
-    """Whether the one message of a call is a TxnRequest that writes nothing. A compressed one cannot be looked into."""
+    """Return whether `body` is one TxnRequest without writes. A compressed message cannot be inspected and fails."""
     if len(body) < 5 or body[0] or int.from_bytes(body[1:5], "big") != len(body) - 5:
         return False
     try:

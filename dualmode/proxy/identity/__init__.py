@@ -1,1 +1,1 @@
-"""Who clients with certificates, and the proxy itself, are at members that know users."""
+"""Authentication at the members, on behalf of certificate users and of the proxy itself."""

@@ -1,12 +1,11 @@
-"""Does: gives the calls of clients that show a certificate the token of the user whom it names.
+"""The pipeline stage that adds a token to the calls of clients that authenticate with a certificate.
 
-A client's certificate ends at the proxy, and the proxy's own says nothing about clients. So the common name is taken
-for the name of a user, the proxy logs in as that user with a password of its own file, and the token goes with the call
-as if the client had brought it. A client that brings a token is left alone. A name that the file does not have is
-refused, unless the proxy is told to let such clients pass as nobody.
+TLS ends at the proxy, so members never see a client's certificate. The proxy treats its common name as a user name,
+logs in with the password from `--user-credentials`, and sends the token with the call. A client that sends its own
+token is left alone. A name that is not in the file is refused, unless `--unknown-users anonymous` is set.
 
-A token that the member refuses (it was restarted, users have changed) is replaced, and the call made once more: it was
-refused, so it did nothing.
+If a member refuses the token, for example after a restart or a change of users, the proxy logs in again and repeats the
+call once. That is safe because the refused call had no effect.
 """
 
 from __future__ import annotations
@@ -32,14 +31,14 @@ _HELD_ERROR_BYTES: Final = 4096
 
 
 class IdentityGuard:
-    """An `edge.mux.Guard`."""
+    """An `edge.mux.Guard` that authenticates certificate users."""
 
     def __init__(self, logins: Logins, *, lets_unknown_pass: bool) -> None:
         self._logins = logins
         self._lets_unknown_pass = lets_unknown_pass
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """The route itself for who names nobody, or says who they are; else one that goes with a token."""
+        """Return a route that adds a token, or `route` itself if the client has no common name or has its own token."""
         user = peer.common_name
         if not user or not _needs_user(head) or _has_token(head):
             return route
@@ -47,10 +46,10 @@ class IdentityGuard:
 
 
 class NamedRoute:
-    """Asks the file at each call: a connection keeps its routes, and outlives the file as it was."""
+    """The route of a certificate user. It checks the credentials on each call, because connections cache routes."""
 
     def __init__(self, route: Route, user: str, logins: Logins, *, lets_unknown_pass: bool) -> None:
-        #: Which route it is for who gives some of them a WebSocket.
+        #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
         self.behind = route
         self._known = LoggedInRoute(route, user, logins)
         self._unknown = route if lets_unknown_pass else None
@@ -76,7 +75,7 @@ class NamedRoute:
 
 
 class LoggedInRoute:
-    """Another route, whose calls carry the token of a user."""
+    """A route that adds a user's token to the calls of another route."""
 
     def __init__(self, route: Route, user: str, logins: Logins) -> None:
         self._route = route
@@ -94,7 +93,7 @@ class LoggedInRoute:
 
 
 class LoggedInCall(LinkAround):
-    """One call: the Sink that the client's connection feeds, and the Link that the route behind answers on."""
+    """One call of a certificate user. It is the `Sink` of the client's connection and the `Link` of the inner route."""
 
     __slots__ = (
         "_body",
@@ -128,10 +127,10 @@ class LoggedInCall(LinkAround):
         self._body = body
         self._token = ""
         self._sink: Sink | None = None
-        #: Of a streamed body: what has come, for as long as the call may have to be made (again).
+        #: The streamed body received so far; None once the call can no longer be repeated.
         self._chunks: list[bytes] | None = []
         self._retained_bytes = 0
-        #: Flow-control bytes of what no route has taken yet: the client's window bounds them.
+        #: Flow-control bytes of data that no route has received yet. The client's window limits them.
         self._untaken_bytes = 0
         self._may_repeat = True
         #: The start of an error response that has not been passed on yet.
@@ -141,11 +140,11 @@ class LoggedInCall(LinkAround):
 
     @property
     def endpoint(self) -> object:
-        """For the access log."""
+        """The endpoint that the call was sent to, for the access log."""
         return getattr(self._sink, "endpoint", None)
 
     def begin(self) -> None:
-        """Goes on when there is a token."""
+        """Obtain a token and then start the inner call."""
         if wants_websocket(self._head):
             self._link.spawn(self._go_with_valid_token)  # a refusal would be hidden inside the tunnel
         else:
@@ -183,7 +182,7 @@ class LoggedInCall(LinkAround):
         fields = (*head.fields, (name, self._token.encode()))
         return RequestHead(head.method, head.scheme, head.authority, head.path, fields, head.version)
 
-    # --- As a Sink -------------------------------------------------------------------------------------------
+    # --- As the connection's Sink -----------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         if self._chunks is not None:
@@ -210,7 +209,7 @@ class LoggedInCall(LinkAround):
         if self._sink is not None:
             self._sink.on_drained()
 
-    # --- As a Link -------------------------------------------------------------------------------------------
+    # --- As the inner route's Link ----------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
         """Pass a complete response on, or repeat the call if the response refuses the token."""
@@ -255,7 +254,7 @@ class LoggedInCall(LinkAround):
             self.respond(stream_id, head, body, trailers)
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """See routing.Link. What happens to the stream still comes by here."""
+        """Replace the inner sink, while this object stays the connection's sink."""
         self._sink = sink
         self._link.attach(stream_id, self)
 
@@ -265,7 +264,7 @@ class LoggedInCall(LinkAround):
 
 
 def _needs_user(head: RequestHead) -> bool:
-    """Calls and the gateway's paths; pages of health and metrics ask nobody who they are."""
+    """Return whether members authenticate this request. Health and metrics endpoints need no user."""
     return is_grpc(head) or resolved(head.path).startswith(_AUTHENTICATED_PATHS)
 
 

@@ -1,7 +1,7 @@
-"""Decides: under which name a proxy counts a call toward a limit.
+"""The key under which a proxy counts a call toward a rate limit.
 
-Its user, where the proxy knows by itself who that is: it has seen the login, or the certificate stands in its file.
-What a client only claims is not believed, so that nobody asks under the name of another: then the address counts.
+The key is the user if the proxy has verified it, by seeing the login or through the client's certificate. Otherwise it
+is the client's address. An unverified claim is ignored, so that no client can use up another's allowance.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dualmode.throttling.clients import Clients
 
 
 class LimitKeys:
-    """A `throttling.guard.NameOf`. `user_of` tells whose login a call shows, as far as that is known."""
+    """A `throttling.guard.NameOf` for proxies. `user_of` returns the user of a call's token, if it is known."""
 
     def __init__(self, clients: Clients, user_of: Callable[[Metadata], str | None], logins: Logins | None) -> None:
         self._clients = clients

@@ -1,9 +1,11 @@
-"""Does: logs in at the members for the users of a credentials file, and keeps their tokens while they are fresh.
+"""The credentials file (`--user-credentials`) and the tokens that the proxy holds for its users.
 
-One login of a user is under way at a time, whoever waits for it. A token is used for less than the shortest life that
-members give one by default (300 seconds, for simple tokens and JWT alike), and forgotten when a member refuses it. That
-nobody has to log in, and why a login failed, is remembered for a moment only: it costs a member much to check a
-password.
+The file has one `NAME:PASSWORD` per line, and lines that start with `#` are comments. NAME is both the common name of a
+certificate and a user of the cluster. Passwords may contain colons and spaces.
+
+Each user has at most one login in flight. A token is used for less than the members' default lifetime of 300 s, and is
+dropped when a member refuses it. A failed login, or the fact that authentication is disabled, is cached briefly,
+because password checks are expensive.
 """
 
 from __future__ import annotations
@@ -27,20 +29,20 @@ from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, is_wrong_pas
 from dualmode.proxy.sharing.token_users import TOKEN_PROBE, TokenUsers
 from dualmode.runtime import log
 
-#: Users in a proxy's credentials file: each may have a token and a login under way.
+#: The maximum number of users in the credentials file.
 PROXY_USERS: Final = 10_000
 
 
-#: How long it is remembered that a login failed, or that members ask nobody who they are.
+#: How long a failed login, or the fact that authentication is disabled, is cached.
 PROXY_LOGIN_FAILURE_SECONDS: Final = 1.0
-#: Between two looks whether the credentials file has changed.
+#: The interval between checks of the credentials file for changes.
 PROXY_CREDENTIALS_CHECK_SECONDS: Final = 1.0
 
 _log = log.get("proxy")
 
 
 def parse_credentials(text: str, file: str) -> Mapping[str, str]:
-    """User -> password. Raises StartError naming the line, never what is in it."""
+    """Return the password of each user. Raises StartError with a line number, but never the line's content."""
     found: dict[str, str] = {}
     for number, line in enumerate(text.splitlines(), 1):
         if not line.strip() or line.startswith("#"):
@@ -58,7 +60,7 @@ def parse_credentials(text: str, file: str) -> Mapping[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Login:
-    """What became of one: a token; no token and no error where members ask nobody who they are; or an error."""
+    """The result of a login: a token, an error, or neither if authentication is disabled."""
 
     token: str = ""
     error: RpcError | None = None
@@ -68,10 +70,10 @@ WhenLoggedIn = Callable[[Login], None]
 
 
 class Logins:
-    """Of one proxy. `run` owns the logins under way."""
+    """Logs in for the users of a credentials file and caches their tokens. `run` must be running."""
 
     def __init__(self, calls: EndpointCalls, file: Path, users: TokenUsers) -> None:
-        """Reads the file. `note` hears whose a token is. Raises StartError."""
+        """Read the file. Each new token is registered with `users`. Raises StartError."""
         self._calls = calls
         self._users = users
         self._file = file
@@ -82,16 +84,16 @@ class Logins:
         self._nursery: trio.Nursery | None = None
 
     def knows(self, user: str) -> bool:
-        """Whether the file names this user."""
+        """Return whether the credentials file contains `user`."""
         return user in self._passwords
 
     def fresh(self, user: str) -> Login | None:
-        """The login of this user that is good for now."""
+        """Return the cached login of `user`, unless it has expired."""
         known = self._known.get(user)
         return known[0] if known is not None and trio.current_time() < known[1] else None
 
     def ask(self, user: str, call: WhenLoggedIn) -> None:
-        """Calls once, perhaps at once."""
+        """Call `call` once with a login of `user`: immediately if one is cached, otherwise after logging in."""
         login = self.fresh(user)
         if login is not None:
             call(login)
@@ -139,13 +141,13 @@ class Logins:
         return False
 
     def forget(self, user: str, token: str) -> None:
-        """A member has refused this token."""
+        """Drop `token` if it is still the cached one, because a member has refused it."""
         known = self._known.get(user)
         if known is not None and known[0].token == token:
             del self._known[user]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Works until cancelled; looks now and then whether the file has changed."""
+        """Run the logins, and reload the file when it changes, until cancelled."""
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             while True:
@@ -204,7 +206,7 @@ def _file_version(file: Path) -> tuple[int, int]:
 
 
 def read_credentials(file: Path) -> dict[str, str]:
-    """Users and passwords, in whichever Unicode an editor has saved them. Raises StartError."""
+    """Read a credentials file in any common Unicode encoding and return each user's password. Raises StartError."""
     try:
         text = decode(file.read_bytes())
     except (OSError, ValueError) as error:

@@ -1,6 +1,6 @@
-"""Does: who the proxy itself is where members know users: calls of its own, with the token of a user (`--proxy-user`).
+"""The user for the proxy's own calls (`--proxy-user`).
 
-Without one its calls carry nobody's token, and members that want a user refuse them.
+Without one these calls carry no token, and members refuse them when authentication is enabled.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 
-#: How long a token that the proxy got for a user is used: less than the 300 s that members give one by default.
+#: How long the proxy uses a token. Members issue tokens for 300 s by default.
 PROXY_TOKEN_SECONDS: Final = 240.0
-#: A login that was refused is not tried again for so long: it costs a member much to check a password.
+#: The delay before a wrong password is tried again, because password checks are expensive.
 _REFUSED_SECONDS: Final = 30.0
-#: One login, with the wait for an endpoint: a member checks a password in some 60 ms, many at once in a queue.
+#: The timeout of a login, including the wait for an endpoint. A password check takes about 60 ms and may be queued.
 PROXY_LOGIN_SECONDS: Final = 10.0
 
 _AUTHENTICATE: Final = "/etcdserverpb.Auth/Authenticate"
 
 
 async def log_in(calls: Calls, user: str, password: str) -> str:
-    """The token; empty where members ask nobody who they are. Raises CallError."""
+    """Log in and return the token, or an empty string if authentication is disabled. Raises CallError."""
     request = etcdserverpb.AuthenticateRequest(name=user, password=password)
     try:
         answer = await calls.unary(_AUTHENTICATE, request.SerializeToString(), timeout=PROXY_LOGIN_SECONDS)
@@ -48,7 +48,7 @@ def is_wrong_password(error: CallError) -> bool:
 
 
 class ProxyUser:
-    """What `calls` is, with a token: `client.etcd.Calls`."""
+    """An implementation of `client.etcd.Calls` that adds the token of the proxy's user to `calls`."""
 
     def __init__(self, calls: Calls, user: str = "", password: str = "") -> None:
         self._calls = calls
@@ -56,11 +56,11 @@ class ProxyUser:
         self._password = password
         self._token = ""
         self._refusal: CallError | None = None
-        #: Until when either is believed.
+        #: When the cached token or refusal expires.
         self._good_until = 0.0
 
     async def token(self) -> str:
-        """What to show; empty for nobody. Raises CallError when the login fails."""
+        """Return the token, logging in if necessary; empty if there is no user. Raises CallError if the login fails."""
         now = trio.current_time()
         if self.name and (now >= self._good_until or not (self._token or self._refusal)):
             self._token, self._refusal = "", None
@@ -77,7 +77,10 @@ class ProxyUser:
         return self._token
 
     def is_stale(self, error: CallError) -> bool:
-        """Whether a call was refused for its token alone, which is forgotten: the next one brings another."""
+        """Return whether `error` refuses the current token.
+
+        If so, drop the token so that the next call logs in again.
+        """
         if not self._token or not is_stale_token(error.message):
             return False
         self._token = ""

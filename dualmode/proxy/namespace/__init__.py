@@ -1,1 +1,1 @@
-"""One prefix of all keys: clients see what is under it, without it, and nothing else."""
+"""The key prefix that `--namespace` adds to requests and removes from responses."""

@@ -1,10 +1,10 @@
-"""Decides: how the keys and intervals under one prefix look from inside, where nobody knows of the prefix.
+"""The mapping of keys and ranges between a client's view and the prefixed keys at the members.
 
-The mapping keeps the order of keys, and no two intervals become one, so what a client asks for is the same question
-about its own keys. As in etcd's namespaced client an interval without end ends with the namespace. Two differences:
+The mapping preserves order and never merges two ranges. As in etcd's namespaced client, an open-ended range ends with
+the namespace. There are two differences from etcd:
 
-- the end of a prefix that ends in 0xff is the next key behind all that have it (etcd's takes in keys that are outside);
-- an answer with a key outside is a fault of the member and never passed on.
+- A prefix that ends in 0xff ends after its last key, whereas etcd includes keys outside it.
+- A key outside the namespace in a response is an error and is never passed on.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from typing import Final
 from dualmode.api.key_range import TO_THE_END, prefix_end
 from dualmode.errors import Code, RpcError
 
-#: A range_end that means "all keys from `key` on".
+#: The error for a response that contains a key outside the namespace.
 OUTSIDE: Final = RpcError(Code.INTERNAL, "dualmode: the member returned a key outside the namespace")
 
 
 class KeySpace:
-    """The keys that begin with a prefix, which is not empty."""
+    """The keys that start with a non-empty prefix."""
 
     __slots__ = ("_end", "_length", "_prefix")
 
@@ -30,28 +30,31 @@ class KeySpace:
         self._end = prefix_end(prefix)
 
     def key_at_member(self, key: bytes) -> bytes:
-        """A client's key as the members have it."""
+        """Return a client's key with the prefix added."""
         return self._prefix + key
 
     def end_at_member(self, range_end: bytes) -> bytes:
-        """A client's range_end as the members have it. None stays none: the interval is one key."""
+        """Return a client's `range_end` as the members need it. An empty one, which means a single key, stays empty."""
         if range_end == TO_THE_END:
             return self._end
         return self._prefix + range_end if range_end else b""
 
     def key_for_client(self, key: bytes) -> bytes:
-        """A member's key as the client has it. Raises `RpcError` for one that is outside."""
+        """Return a member's key without the prefix. Raises `RpcError` if it is outside the namespace."""
         if not key.startswith(self._prefix):
             raise OUTSIDE
         return key[self._length :]
 
     def has(self, key: bytes) -> bool:
-        """Whether a member's key is inside."""
+        """Return whether a member's key is inside the namespace."""
         return key.startswith(self._prefix)
 
     def interval_for_client(self, key: bytes, range_end: bytes) -> tuple[bytes, bytes] | None:
-        """A member's interval as the client has it; None when it reaches outside, or when no client could have named
-        it (its end would mean something else without the prefix)."""
+        """Return a member's range as the client sees it.
+
+        Returns None if the range extends outside the namespace, or if its end would have another meaning without the
+        prefix.
+        """
         if not self.has(key):
             return None
         own_key = key[self._length :]

@@ -1,9 +1,8 @@
-"""Decides: what becomes of a long answer on its way out of a namespace, a bounded piece at a time.
+"""Incremental removal of the namespace prefix from a large response.
 
-`rewriting.py` has protobuf parse a message whole, which for a list of a hundred megabytes keeps everybody waiting, and
-takes its memory three times. Here it stays as it came, and is walked over twice: to see how long it is without the
-prefix, which gRPC says in front, then to send it. Of a record the key is looked at and the rest taken over. Fields that
-are not known are dropped, as they are there.
+`rewriting.py` parses a whole message, which for 100 MB would block the event loop and triple the memory. This module
+instead scans the serialized bytes twice: first to compute the new length, which gRPC sends before the message, and then
+to produce the chunks. Only the key of each KeyValue is parsed. Unknown fields are dropped, as in `rewriting.py`.
 """
 
 from __future__ import annotations
@@ -15,11 +14,11 @@ from dualmode.errors import Code, RpcError, StorageError
 from dualmode.proxy.namespace.key_space import OUTSIDE, KeySpace
 from dualmode.runtime.varints import read_varint, varint
 
-#: Fields and bytes in one step: half a millisecond, or less.
+#: The number of fields and bytes per step, which takes at most about 0.5 ms.
 STEP_FIELDS: Final = 256
 STEP_BYTES: Final = 128 * 1024
 
-#: A message by its fields' tags: what has no keys is kept, a record has one, anything else is a message that may.
+#: A `Shape` maps each field's tag to its handling: copy it, rewrite it as a KeyValue, or descend into a nested shape.
 _KEPT: Final = "kept"
 _RECORD: Final = "record"
 Shape: TypeAlias = "Mapping[int, str | Shape]"
@@ -35,32 +34,35 @@ _KEY: Final = 0x0A
 _WIRE_TYPE: Final = 7
 _VARINT: Final = 0
 _LENGTH_DELIMITED: Final = 2
-#: Two numbers, at their longest.
+#: The maximum size of a tag and a length, which are two varints.
 _HEAD_BYTES: Final = 20
-#: (tag, where the field begins, where what it holds begins, where it ends)
+#: A field's tag, and the offsets of its start, its content and its end.
 _Field = tuple[int, int, int, int]
 
 
 class LargeResponse:
-    """A message of that shape for clients of a namespace: `measure` it, then `pieces` are the message."""
+    """A serialized response to be stripped of the prefix. Exhaust `measure` before calling `chunks`."""
 
     def __init__(self, space: KeySpace, shape: Shape, data: bytes | bytearray) -> None:
         self._space = space
         self._shape = shape
         self._data = data
         self.size_bytes = 0
-        #: Of each message within it, by where it begins.
+        #: The new size of each nested message, by its offset.
         self._sizes: dict[int, int] = {}
 
     def measure(self) -> Iterator[None]:
-        """Finds `size_bytes`, a step at a time. Raises `RpcError` for a key outside, and for what is no answer."""
+        """Compute `size_bytes`, yielding after each step.
+
+        Raises `RpcError` for an outside key or a malformed message.
+        """
         try:
             self.size_bytes = yield from self._measured(self._shape, 0, len(self._data))
         except (IndexError, StorageError) as error:
             raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed response: {error}") from None
 
     def chunks(self) -> Iterator[bytes]:
-        """A step in each."""
+        """Yield the rewritten message, one chunk per step."""
         return self._chunks(self._shape, 0, len(self._data))
 
     def _measured(self, shape: Shape, at: int, end: int) -> Generator[None, None, int]:
@@ -120,7 +122,7 @@ class LargeResponse:
             at = behind
 
     def _record_head(self, tag: int, start: int, behind: int) -> tuple[bytes, int]:
-        """What a record begins with for the client, up to its key, and where the rest of it stands."""
+        """Return the rewritten start of a KeyValue, up to the end of its key, and the offset of its remaining fields."""
         data = self._data
         if start == behind or data[start] != _KEY:
             raise OUTSIDE

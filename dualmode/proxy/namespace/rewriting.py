@@ -1,8 +1,8 @@
-"""Decides: what becomes of each message on its way into a namespace and out of it.
+"""The rewriting of each method's requests and responses for a namespace.
 
-`api/methods.py` says of each method whether its keys are rewritten, it has none and is forwarded as it is, or it is
-refused. One that is not there, of a later release, is refused too: it may carry keys. For the same reason fields that
-are not known are dropped from messages that are rewritten, as a server that does not know them would.
+`api/methods.py` says whether a method is rewritten, forwarded unchanged because it has no keys, or refused. An unknown
+method is refused, because it may carry keys. For the same reason unknown fields are dropped from rewritten messages, as
+an older server would drop them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SNAPSHOT_REFUSED: Final = RpcError(
 
 @dataclass(frozen=True, slots=True)
 class Rewriting:
-    """Of one method. Both change the parsed message in place; they raise `RpcError` for one that must not pass."""
+    """The rewriters of one method. Both modify the message in place and raise `RpcError` if it must not pass."""
 
     request: Rewrite
     response: Rewrite
@@ -36,10 +36,10 @@ class Rewriting:
 
 
 def _interval(space: KeySpace, message: Any) -> None:
-    """`key` and `range_end`. From the empty key on to the end is all of the namespace.
+    """Add the prefix to `key` and `range_end`. The range from the empty key to the end is the whole namespace.
 
-    Else the empty key is none: it stays, alone, so that the member refuses it with all that it looks at before. Where
-    one did not, it would be the empty key, which no store has.
+    In any other range the empty key is invalid. It is sent as a single empty key, so that the member reports the error
+    in its usual order of checks. A member that accepted it would find nothing, because no store contains the empty key.
     """
     if message.key or message.range_end == TO_THE_END:
         message.key = space.key_at_member(message.key)
@@ -49,7 +49,7 @@ def _interval(space: KeySpace, message: Any) -> None:
 
 
 def _key(space: KeySpace, message: Any) -> None:
-    if message.key:  # as above
+    if message.key:  # an empty key stays empty, so that the member refuses it
         message.key = space.key_at_member(message.key)
 
 
@@ -58,7 +58,7 @@ def _name(space: KeySpace, message: Any) -> None:
 
 
 def _leader_to_member(space: KeySpace, message: Any) -> None:
-    if message.HasField("leader"):  # else the member says what is missing
+    if message.HasField("leader"):  # otherwise the member reports the missing field
         _name(space, message.leader)
         _key(space, message.leader)
 
@@ -81,7 +81,7 @@ _OPERATIONS: Final[dict[str, Rewrite]] = {
 
 
 def watch_create(space: KeySpace, message: Any) -> None:
-    """A WatchCreateRequest. The empty key means the first one, as etcd has it."""
+    """Add the prefix to a WatchCreateRequest. As in etcd, the empty key means the smallest key."""
     message.DiscardUnknownFields()
     if not message.key and message.range_end != TO_THE_END:
         message.key = b"\0"
@@ -95,14 +95,14 @@ def _watch(space: KeySpace, message: Any) -> None:
 
 def _grant(space: KeySpace, message: Any) -> None:
     if not message.HasField("perm"):
-        return  # the member says what is missing
+        return  # the member reports the missing field
     if not message.perm.key and message.perm.range_end != TO_THE_END:
         raise errors.INVALID_AUTH_MANAGEMENT
     _interval(space, message.perm)
 
 
 def _revoke(space: KeySpace, message: Any) -> None:
-    """Whatever it names: what was not granted cannot be revoked, and what RoleGet shows can."""
+    """Add the prefix even to an empty key, so that every permission that RoleGet shows can be revoked."""
     message.key = space.key_at_member(message.key)
     message.range_end = space.end_at_member(message.range_end)
 
@@ -111,11 +111,11 @@ def _revoke(space: KeySpace, message: Any) -> None:
 
 
 def _no_keys(space: KeySpace, message: Any) -> None:
-    """No key in it."""
+    """Leave a message that contains no keys unchanged."""
 
 
 def _own(space: KeySpace, message: Any) -> None:
-    """`key`, of a KeyValue or where else a member says one."""
+    """Remove the prefix from the `key` field of a message."""
     message.key = space.key_for_client(message.key)
 
 
@@ -162,7 +162,7 @@ _ANSWERS: Final[dict[str, Rewrite]] = {
 
 
 def watch_response(space: KeySpace, message: Any) -> None:
-    """A WatchResponse."""
+    """Remove the prefix from the events of a WatchResponse."""
     message.DiscardUnknownFields()
     for event in message.events:
         _kv(space, event)
@@ -170,7 +170,7 @@ def watch_response(space: KeySpace, message: Any) -> None:
 
 
 def _keys_of_lease(space: KeySpace, message: Any) -> None:
-    """A lease may have keys outside as well."""
+    """Keep only those keys of a lease that are inside the namespace, and remove their prefix."""
     own = [space.key_for_client(key) for key in message.keys if space.has(key)]
     del message.keys[:]
     message.keys.extend(own)
@@ -183,7 +183,7 @@ def _leader_for_client(space: KeySpace, message: Any) -> None:
 
 
 def _permissions(space: KeySpace, message: Any) -> None:
-    """A role may have permissions that reach outside: they are nobody's business here."""
+    """Keep only those permissions of a role that are inside the namespace, and remove their prefix."""
     given = list(message.perm)
     del message.perm[:]
     for permission in given:

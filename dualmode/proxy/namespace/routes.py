@@ -1,4 +1,4 @@
-"""Does: what a namespaced proxy answers: gRPC and JSON by handlers of its own, some pages of the members, no more."""
+"""The routes of a namespaced proxy: its own gRPC and JSON handlers, and the members' endpoints that expose no keys."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class NamespaceRoutes:
         receive_limit_bytes: int,
         departed_clients: DepartedClients,
     ) -> None:
-        """`own` are methods that the proxy answers, whatever they are to a member."""
+        """`own` are methods that the proxy implements itself; they replace the forwarding handlers."""
         service = NamespaceService(space, MessageForward(upstreams), departed_clients)
         methods = {method.path: method for method in service.methods()}
         methods |= {method.path: method for method in own}
@@ -45,11 +45,11 @@ class NamespaceRoutes:
 
     @property
     def txn(self) -> Route:
-        """Where transactions go."""
+        """The route of gRPC transactions."""
         return self._grpc[_TXN]
 
     def add_to(self, builder: MuxBuilder, forward_grpc: Route, forward_http: Route, has_json: bool) -> None:
-        """Registers all of them; `forward_grpc` and `forward_http` take what has no keys."""
+        """Add the routes to `builder`. Requests without keys go to `forward_grpc` and `forward_http`."""
         for path, route in self._grpc.items():
             is_free = path[1:].decode() in WITHOUT_KEYS and path not in self._own
             builder.grpc(path, forward_grpc if is_free else route)

@@ -1,4 +1,4 @@
-"""Does: the methods of a namespaced proxy, for gRPC and JSON: rewrite the request, ask a member, rewrite its answer."""
+"""The handlers of a namespaced proxy, which rewrite a request, call a member and rewrite the response."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _KINDS: Final = {
     (True, True): Kind.BIDI,
 }
 
-#: Whose answers may be long.
+#: The methods whose responses may be large.
 _LONG: Final[dict[str, Shape]] = {
     "etcdserverpb.KV/Range": large_responses.RANGE,
     "etcdserverpb.KV/DeleteRange": large_responses.DELETE_RANGE,
@@ -43,7 +43,7 @@ _LONG: Final[dict[str, Shape]] = {
 
 
 class NamespaceService:
-    """All methods that a namespaced proxy has."""
+    """The gRPC and JSON methods of a namespaced proxy."""
 
     def __init__(self, space: KeySpace, forward: MessageForward, departed_clients: DepartedClients) -> None:
         self._space = space
@@ -51,7 +51,7 @@ class NamespaceService:
         self._departed_clients = departed_clients
 
     def methods(self) -> Iterator[Method]:
-        """What the method table takes."""
+        """Yield the methods for the method table."""
         for name in sorted({*REWRITTEN, *WITHOUT_KEYS, *REFUSED}):
             yield self._method(name)
 
@@ -81,19 +81,19 @@ class NamespaceService:
 
 @dataclass(frozen=True, slots=True)
 class _Forwarded:
-    """One method: where it goes, and what becomes of its messages on the way in and out."""
+    """The handler of one forwarded method. `inward` rewrites requests and `outward` rewrites responses."""
 
     forward: MessageForward
     path: bytes
     inward: Pass
     outward: Pass
-    #: The same as `outward` for an answer that is long, if it may be.
+    #: Replaces `outward` for large responses; None if the method has none.
     long: Callable[[bytes | bytearray], LargeResponse] | None = None
-    #: Where it waits for others to leave.
+    #: Set for methods that wait for a lock or for leadership.
     departed_clients: DepartedClients | None = None
 
     def unary(self, call: UnaryCall, message: bytes) -> None:
-        """A `calls.UnaryHandler`."""
+        """Forward a unary call."""
         request = self.inward(message)
         if self.departed_clients is None:
             call.spawn(self._respond, call, request)
@@ -111,7 +111,7 @@ class _Forwarded:
         await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
 
     async def stream(self, stream: ServerStream) -> None:
-        """A `calls.StreamHandler`: until the member has said all, or the client is gone."""
+        """Forward a streaming call until the member ends it or the client leaves."""
         with await self.forward.stream(self.path, stream.metadata) as member:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._pass_requests, stream, member)
@@ -125,12 +125,12 @@ class _Forwarded:
             try:
                 await member.send(request)
             except CallError:
-                return  # who reads the answers hears of it too
+                return  # the task that reads the responses gets the same error
         await member.close_send()
 
 
 class NamespacedWatches:
-    """A `watch_service.WatchRewriting`."""
+    """The `watch_service.WatchRewriting` of a namespace."""
 
     def __init__(self, space: KeySpace) -> None:
         self._space = space

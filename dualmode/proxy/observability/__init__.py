@@ -1,1 +1,1 @@
-"""What a proxy tells of the calls that have ended: the access log and the metrics."""
+"""The proxy's access log and per-call metrics."""

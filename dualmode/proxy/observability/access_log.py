@@ -1,7 +1,4 @@
-"""Decides: the line in the log for a call that has ended (`--access-log`).
-
-Never of bodies, tokens or header values, nor of what stands behind the question mark of a path.
-"""
+"""The access log (`--access-log`). It never contains bodies, tokens, header values or query strings."""
 
 from __future__ import annotations
 
@@ -12,14 +9,14 @@ from dualmode.errors import Code
 from dualmode.proxy.observability.observed_calls import ObservedCall
 from dualmode.runtime import log
 
-#: Of a path, as much as the access log prints: etcd's are shorter, and a client may send long ones without end.
+#: Paths are truncated to this length. etcd's paths are shorter, but a client can send any.
 ACCESS_LOG_PATH_BYTES: Final = 256
 
 _log = log.get("access")
 
 
 def write_line(call: ObservedCall) -> None:
-    """An `observed.Observer`."""
+    """Log one finished call."""
     head = call.head
     fields: dict[str, Any] = {"status": int(call.http_status or 0)}
     if is_grpc(head):
@@ -42,12 +39,12 @@ def write_line(call: ObservedCall) -> None:
 
 
 def code_name(status: bytes) -> str:
-    """`OK`, `NOT_FOUND` ...; a member's own number as it is."""
+    """Return the name of a gRPC status, such as `NOT_FOUND`, or the value itself if it is unknown."""
     text = _text(status)
     known = text.isdigit() and len(text) < 3 and int(text) in Code.__members__.values()
     return Code(int(text)).name if known else text
 
 
 def _text(data: bytes) -> str:
-    """What a client has sent, as far as it is printed: it may be long, and hold anything."""
+    """Return untrusted bytes truncated and escaped for the log."""
     return ascii(data[:ACCESS_LOG_PATH_BYTES].decode("latin-1"))[1:-1]

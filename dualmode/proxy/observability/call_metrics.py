@@ -1,6 +1,6 @@
-"""Decides: what is counted of calls that have ended (`--metrics extensive`): by method and code, and their time.
+"""Call counts and durations by method and status (`--metrics extensive`).
 
-Methods are those known by name, gRPC or JSON; all others are one, so that clients cannot make the numbers many.
+All unknown methods share one label value, so that clients cannot increase the number of series.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from dualmode.status.rpc_metrics import Bindings
 
 _OTHER: Final = "other"
 _NO_ANSWER: Final = "none"
-#: What may stand in a label: members may say any number.
+#: The permitted values of the code label. A member could return any number.
 _CODES: Final = frozenset((_NO_ANSWER, *Code.__members__, *(str(status.value) for status in HTTPStatus)))
-#: 0.1 ms to 26 s.
+#: Buckets from 0.1 ms to 26 s.
 _BOUNDS_SECONDS: Final = exponential_buckets(0.0001, 4, 10)
 
 
 class CallMetrics:
-    """Of one proxy."""
+    """The counters and histograms of finished calls."""
 
     def __init__(self) -> None:
         self._known = frozenset(path for row in ROWS for path in (f"/{row.name}", *row.json_paths))
@@ -33,7 +33,7 @@ class CallMetrics:
         self._seconds: dict[tuple[str, ...], Histogram] = {}
 
     def note(self, call: ObservedCall) -> None:
-        """An `observed.Observer`."""
+        """Record one finished call."""
         path = call.head.path.partition(b"?")[0].decode("latin-1")
         method = path if path in self._known else _OTHER
         if call.problem:
@@ -50,7 +50,7 @@ class CallMetrics:
         histogram.observe(call.duration_seconds)
 
     def bindings(self) -> Bindings:
-        """For the page."""
+        """Return the bindings for the metrics page."""
         return {
             "dualmode_proxy_calls_ended_total": lambda: self._counts,
             "dualmode_proxy_call_seconds": lambda: self._seconds,

@@ -1,7 +1,6 @@
-"""Does: tells of every call and request that has ended, whatever answered it: to the access log, to the metrics.
+"""The outermost pipeline stage, which reports every finished request to the access log and the metrics.
 
-It stands around the mux, and around the link of every call it gives away: who serves a call sends what it has to say
-through that link, and what is told is made of what passes. Where nobody asks for it none of this is there.
+It wraps the link of each call and records what is sent through it, whichever route serves the call.
 """
 
 from __future__ import annotations
@@ -13,17 +12,17 @@ from typing import Any, Final
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 
-#: How a call has ended, where it was not with an answer.
+#: The ways in which a call can end without a complete response.
 CLIENT_LEFT = "the client gave up or went away"
 RESET = "reset by the proxy"
 FAULT = "a fault of the proxy"
 
-#: Called once for each call, when it has ended.
+#: Called once for each finished call.
 Observer = Callable[["ObservedCall"], None]
 
 
 class EndpointHolder:
-    """Whom a call was passed on to by its own task, which has no sink that could say so."""
+    """The endpoint of a call that is forwarded by a task and therefore has no sink that could report it."""
 
     __slots__ = ("endpoint",)
 
@@ -31,19 +30,19 @@ class EndpointHolder:
         self.endpoint: object = None
 
 
-#: Of the call whose task is running; None where nobody is told of calls.
+#: The holder for the call whose task is running; None if calls are not observed.
 _CURRENT_ENDPOINT: Final[ContextVar[EndpointHolder | None]] = ContextVar("endpoint", default=None)
 
 
 def note_endpoint(endpoint: object) -> None:
-    """The running task has passed its call on to this one; None: that one was lost."""
+    """Record the endpoint to which the running task has forwarded its call, or None if that endpoint was lost."""
     holder = _CURRENT_ENDPOINT.get()
     if holder is not None:
         holder.endpoint = endpoint
 
 
 class CallObservers:
-    """A mux whose calls are told of when they have ended. `now` is the clock, in seconds."""
+    """An `edge.mux.Guard` that reports finished calls to `observers`. `now` returns the time in seconds."""
 
     def __init__(self, now: Callable[[], float], observers: Sequence[Observer]) -> None:
         self._now = now
@@ -54,7 +53,7 @@ class CallObservers:
 
 
 class _ObservedRoute:
-    """The route that was found, and word of it when it has done its work."""
+    """A route that observes the calls of another route."""
 
     def __init__(self, route: Route, now: Callable[[], float], observers: Sequence[Observer]) -> None:
         self._route = route
@@ -77,7 +76,7 @@ class _ObservedRoute:
 
 
 class ObservedCall(LinkAround):
-    """One call: the Link that its route sends on, and the Sink that its connection feeds. Observers read it."""
+    """The record of one call. It is the `Link` of the inner route and the `Sink` of the connection."""
 
     def __init__(
         self,
@@ -96,7 +95,7 @@ class ObservedCall(LinkAround):
         self.sent_bytes = 0
         self.http_status = b""
         self.grpc_status = b""
-        #: How it ended, where it was not with an answer.
+        #: How the call ended if it got no complete response; otherwise empty.
         self.problem = ""
         self.duration_seconds = 0.0
         self.sink: Sink | None = None
@@ -105,11 +104,11 @@ class ObservedCall(LinkAround):
 
     @property
     def endpoint(self) -> str:
-        """Where it was forwarded to: the sinks of what is forwarded know, or the task of the call has said it."""
+        """The endpoint that the call was forwarded to, or an empty string if the proxy served it itself."""
         return str(getattr(self.sink, "endpoint", None) or self._holder.endpoint or "")
 
     def finish(self, problem: str = "") -> None:
-        """Tells of it, once. `fault` is how it ended, when not with an answer."""
+        """Notify the observers, only once. `problem` says how the call ended if it got no complete response."""
         if self.is_over:
             return
         self.is_over = True
@@ -123,7 +122,7 @@ class ObservedCall(LinkAround):
             self.http_status = fields.get(b":status") or self.http_status
             self.grpc_status = fields.get(b"grpc-status") or self.grpc_status
 
-    # --- The Link of the route -------------------------------------------------------------------------------
+    # --- As the inner route's Link ----------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
         self._link.respond(stream_id, head, body, trailers)
@@ -148,7 +147,7 @@ class ObservedCall(LinkAround):
         self.finish()
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """See routing.Link. What happens to the stream still comes by here."""
+        """Replace the inner sink, while this object stays the connection's sink."""
         self.sink = sink
         self._link.attach(stream_id, self)
 
@@ -157,7 +156,7 @@ class ObservedCall(LinkAround):
         self.finish(RESET)
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """See routing.Link. The task may say whom it asks."""
+        """Start a task in which `note_endpoint` applies to this call."""
 
         async def run() -> None:
             _CURRENT_ENDPOINT.set(self._holder)
@@ -165,7 +164,7 @@ class ObservedCall(LinkAround):
 
         self._link.spawn(run)
 
-    # --- The Sink of the connection --------------------------------------------------------------------------
+    # --- As the connection's Sink -----------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         self.received_bytes += len(data)

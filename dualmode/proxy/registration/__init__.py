@@ -1,1 +1,1 @@
-"""A proxy announces itself under a key of the cluster, sees the others that do, and names them as the members."""
+"""Registration of proxies under a key prefix, and the MemberList response that lists them."""

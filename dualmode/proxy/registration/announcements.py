@@ -1,8 +1,8 @@
-"""Decides: what a proxy writes to announce itself, what it reads of others, and what MemberList says then.
+"""The format of proxy registrations, and the MemberList response built from them.
 
-An announcement is a key `<prefix>/<address>` under a lease, with the value that etcd's client writes for gRPC naming
-(`client/v3/naming/endpoints`), such as `{"Op":0,"Addr":"10.0.0.1:23790","Metadata":"{\"name\":\"host\"}"}`. So etcd's
-proxies and ours see each other, and grpc resolvers find both. All keys that begin with the prefix count, as with etcd.
+A registration is the key `<prefix>/<address>`, attached to a lease. Its value is the JSON that etcd's client writes for
+gRPC naming (`client/v3/naming/endpoints`), with the fields `Op`, `Addr` and `Metadata`. etcd and dualmode proxies
+therefore see each other, and gRPC resolvers find both. As in etcd, every key that starts with the prefix counts.
 """
 
 from __future__ import annotations
@@ -14,19 +14,21 @@ from typing import Any, Final
 from dualmode import limits
 from dualmode.api import etcdserverpb, mvccpb
 
-#: The value of an announcement: an address and a name. Longer ones are none.
+#: The maximum size of a registration's value. Larger values are ignored.
 PROXY_ANNOUNCEMENT_BYTES: Final = 2 * 1024
 
 
 def announcement(prefix: bytes, address: str, hostname: str) -> tuple[bytes, bytes]:
-    """The key and the value for one address, which stays the text it was given as."""
+    """Return the key and the value that register `address`, which is used exactly as given."""
     metadata = _json({"name": hostname})
     return prefix + b"/" + address.encode(), _json({"Op": 0, "Addr": address, "Metadata": metadata}).encode()
 
 
 def announced(value: bytes) -> Any | None:
-    """What a value announces, as an etcdserverpb.Member with a name and one client URL. None when it announces nothing:
-    anybody who may write under the prefix may write anything."""
+    """Parse a registration into a Member with a name and one client URL.
+
+    Returns None for any other value, since every user with write permission for the prefix can store anything there.
+    """
     if len(value) > PROXY_ANNOUNCEMENT_BYTES:
         return None
     found = _parsed(value)
@@ -38,30 +40,32 @@ def announced(value: bytes) -> Any | None:
     try:
         return etcdserverpb.Member(name=name if isinstance(name, str) else "", clientURLs=[address])
     except (UnicodeError, ValueError):
-        return None  # JSON can spell half a character
+        return None  # JSON can encode an unpaired surrogate
 
 
 def member_list(others: Sequence[Any], addresses: Sequence[str], hostname: str) -> Any:
-    """The answer of MemberList: the proxies that are announced, or this one while none is known. It has no header, and
-    members without ids, as etcd's proxy has it."""
+    """Return the MemberList response: the registered proxies, or only this one if none is known.
+
+    As from etcd's proxy, the response has no header and the members have no IDs.
+    """
     own = etcdserverpb.Member(name=hostname, clientURLs=addresses)
     return etcdserverpb.MemberListResponse(members=others or [own])
 
 
 class Announcements:
-    """Who is announced under a prefix: filled by a range, kept up to date by the events of a watch."""
+    """The proxies registered under a prefix, loaded by a Range and updated by watch events."""
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, Any] = {}
 
     def fill(self, kvs: Iterable[Any]) -> None:
-        """Takes everything under the prefix, as it is now."""
+        """Replace the contents with the key-values under the prefix."""
         self._by_key.clear()
         for kv in kvs:
             self._put(kv)
 
     def apply(self, events: Iterable[Any]) -> None:
-        """Takes what has changed."""
+        """Apply watch events."""
         for event in events:
             if event.type == mvccpb.Event.DELETE:
                 self._by_key.pop(event.kv.key, None)
@@ -69,7 +73,7 @@ class Announcements:
                 self._put(event.kv)
 
     def members(self) -> list[Any]:
-        """In the order of their keys."""
+        """Return the registered proxies in the order of their keys."""
         return [member for _, member in sorted(self._by_key.items())]
 
     def __len__(self) -> int:
@@ -88,7 +92,7 @@ def _json(value: dict[str, Any]) -> str:
 
 
 def _parsed(text: bytes | str) -> dict[str, Any]:
-    """A JSON object; an empty one for everything else."""
+    """Parse a JSON object; return an empty one for any other input."""
     try:
         found = json.loads(text)
     except (ValueError, RecursionError):

@@ -1,6 +1,6 @@
-"""Does: keeps the announcement of this proxy in the cluster as long as it runs, and takes it down at the end.
+"""The task that keeps this proxy registered while it runs, and deregisters it at shutdown.
 
-Ids of leases are chosen here: then a lease can be taken back also when nobody knows whether the grant has arrived.
+The proxy chooses its lease IDs, so it can revoke a lease even if the response to the grant was lost.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime import log
 
-#: A proxy that could not announce itself tries again after this (etcd: one try a second), and after ever longer pauses
-#: up to the second number: a cluster that refuses it, for want of rights, is not to be filled with tries.
+#: The first and the longest delay between failed registrations. etcd retries every second; the back-off spares a
+#: cluster that keeps refusing, for example for lack of permissions.
 PROXY_REGISTER_PAUSE_SECONDS: Final = 1.0
 PROXY_REGISTER_PAUSE_LONGEST_SECONDS: Final = 10.0
 
@@ -27,7 +27,7 @@ _log = log.get("proxy")
 
 
 class LeaseTimer:
-    """One lease as who holds it sees it. Times are seconds of one clock."""
+    """The expiry and renewal times of a lease as its holder sees them. Times are seconds on any one clock."""
 
     def __init__(self, ttl_seconds: float, now: float) -> None:
         self._ttl_seconds = ttl_seconds
@@ -35,38 +35,38 @@ class LeaseTimer:
         self._is_refused = False
 
     def answered(self, ttl_seconds: float, now: float) -> None:
-        """A renewal was answered with what is left of the lease; 0 says that there is none any more. `now` is when it
-        was asked for: the member has counted from no earlier."""
+        """Record the response to a renewal. A TTL of 0 means that the lease no longer exists.
+
+        `now` is when the request was sent, because the member started counting no earlier than that.
+        """
         self._is_refused = ttl_seconds <= 0
         if not self._is_refused:
             self._ttl_seconds = ttl_seconds
             self._ends_at = now + ttl_seconds
 
     def is_lost(self, now: float) -> bool:
-        """Whether the member has said so, or must have let it expire by now."""
+        """Return whether the member has reported the lease as gone, or it must have expired by now."""
         return self._is_refused or now >= self._ends_at
 
     def pause_seconds(self, was_answered: bool) -> float:
-        """Until the next renewal: a third of the life, as etcd's client has it; sooner behind one that failed."""
+        """Return the delay before the next renewal: a third of the TTL, as in etcd's client, or less after a failure."""
         regular = self._ttl_seconds / 3
         return regular if was_answered else min(regular, PROXY_REGISTER_PAUSE_SECONDS)
 
 
 def pause_seconds(failures: int, chance: float) -> float:
-    """Behind so many failures in a row: twice as long every time, up to a bound, and between half and all of that, by
-    `chance` (0 to 1), so that a fleet of proxies does not come all at once."""
     longest = PROXY_REGISTER_PAUSE_LONGEST_SECONDS
     doubled: float = min(PROXY_REGISTER_PAUSE_SECONDS * 2.0 ** min(failures - 1, 16), longest)
     return doubled * (0.5 + chance / 2)
 
 
 def random_lease_id() -> int:
-    """A positive 63-bit number."""
+    """Return a random positive 63-bit integer."""
     return random.getrandbits(63) or 1
 
 
 class Announcer:
-    """Of one proxy. `run` is its task."""
+    """Registers this proxy and keeps the registration's lease alive."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Announcer:
         draw: Callable[[], float] = random.random,
         new_lease_id: Callable[[], int] = random_lease_id,
     ) -> None:
-        """`keys` are what to write, with the values."""
+        """`keys` are the keys and values to write."""
         self._client = EtcdClient(calls, timeout=limits.PROXY_LOOK_SECONDS)
         self._keys = keys
         self._ttl_seconds = ttl_seconds
@@ -88,7 +88,7 @@ class Announcer:
         self.is_registered = False
 
     async def run(self) -> None:
-        """Announces, and again whenever that was lost, until cancelled or `withdraw`."""
+        """Register, and register again whenever the lease is lost, until cancelled or `withdraw` is called."""
         failures = 0
         with self._scope:
             while True:
@@ -108,13 +108,13 @@ class Announcer:
                 _log.warning("this proxy's registration was lost; registering again")
 
     async def withdraw(self) -> None:
-        """Takes the announcement down. When that fails it ends by itself, with its lease."""
+        """Stop `run` and deregister. If that fails, the registration expires with its lease."""
         self._scope.cancel()
         self.is_registered = False
         await self._revoke()
 
     async def _register(self) -> LeaseTimer:
-        """Raises CallError."""
+        """Grant a lease and write the keys. Raises CallError."""
         begun = trio.current_time()
         self._lease_id = self._new_lease_id()
         granted = await self._client.grant(self._ttl_seconds, self._lease_id)
@@ -123,7 +123,7 @@ class Announcer:
         return LeaseTimer(granted.TTL, begun)
 
     async def _keep_alive(self, life: LeaseTimer) -> None:
-        """Until the lease is lost."""
+        """Renew the lease until it is lost."""
         was_answered = True
         while not life.is_lost(trio.current_time()):
             await trio.sleep(life.pause_seconds(was_answered))

@@ -1,4 +1,4 @@
-"""Does: MemberList of a proxy that has an address to advertise, and the tasks behind it."""
+"""The MemberList handler of a proxy with `--advertise-client-url`, and the tasks that keep its data current."""
 
 from __future__ import annotations
 
@@ -24,18 +24,21 @@ _log = log.get("proxy")
 
 
 class AnnouncementWatcher:
-    """Of one proxy. `run` is its task; `announcements` has what it knows."""
+    """Keeps `announcements` up to date with a Range followed by a watch.
+
+    The last known registrations are kept during an outage, because losing an endpoint says nothing about other proxies.
+    """
 
     def __init__(self, calls: Calls, prefix: bytes, *, draw: Callable[[], float] = random.random) -> None:
         self._client = EtcdClient(calls, timeout=limits.PROXY_LOOK_SECONDS)
-        # A member that is cut off from its leader would keep the watch open and say nothing.
+        # Without `hasleader`, a partitioned member would keep the watch open and send nothing.
         self._watching = EtcdClient(calls, metadata=[("hasleader", "true")])
         self._prefix = prefix
         self._draw = draw
         self.announcements = Announcements()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Follow the registrations until cancelled."""
         failures = 0
         while True:
             try:
@@ -48,13 +51,13 @@ class AnnouncementWatcher:
             await trio.sleep(pause_seconds(max(failures, 1), self._draw()))
 
     async def _read(self) -> int:
-        """The revision at which it was read. Raises CallError."""
+        """Load the registrations and return the revision of the read. Raises CallError."""
         answer = await self._client.range(self._prefix, prefix_end(self._prefix), limit=limits.PROXY_ANNOUNCEMENTS)
         self.announcements.fill(answer.kvs)
         return int(answer.header.revision)
 
     async def _watch(self, revision: int) -> None:
-        """Until the watch is over, however that comes. Raises CallError."""
+        """Apply events from `revision` on, until the watch ends. Raises CallError."""
         with await self._watching.watch(self._prefix, prefix_end(self._prefix), start_revision=revision) as watch:
             if watch.created.canceled:
                 return
@@ -65,7 +68,10 @@ class AnnouncementWatcher:
 
 
 class RegistrationService:
-    """The handler of `etcdserverpb.Cluster/MemberList` in a proxy. `run` is its task."""
+    """The proxy's implementation of `etcdserverpb.Cluster/MemberList`.
+
+    With `announces=False` it lists the registered proxies without registering this one.
+    """
 
     def __init__(self, settings: ProxySettings, calls: Calls, *, announces: bool = True) -> None:
         self._addresses = settings.advertise_client_urls
@@ -73,42 +79,42 @@ class RegistrationService:
         self._announcer: Announcer | None = None
         self._watcher: AnnouncementWatcher | None = None
         if settings.resolver_prefix:
-            # As with etcd, the announcement lies in the namespace that the proxy's clients see.
+            # As in etcd, the registration is inside the namespace that the proxy's clients see.
             prefix = settings.namespace + settings.resolver_prefix.encode()
             keys = [announcement(prefix, address, self._hostname) for address in self._addresses]
             self._announcer = Announcer(calls, keys, settings.resolver_ttl_seconds) if announces else None
             self._watcher = AnnouncementWatcher(calls, prefix)
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = etcdserverpb
         kind, request, response = Kind.UNARY, pb.MemberListRequest, pb.MemberListResponse
         return [Method("etcdserverpb.Cluster", "MemberList", kind, request, response, self.member_list)]
 
     @property
     def is_registered(self) -> bool:
-        """Whether this proxy is announced, as far as it knows."""
+        """Whether this process believes that its registration exists."""
         return self._announcer is not None and self._announcer.is_registered
 
     @property
     def announced_proxies(self) -> int:
-        """How many are known under the prefix, with this one."""
+        """The number of proxies registered under the prefix, including this one."""
         return len(self._watcher.announcements) if self._watcher is not None else 0
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Register this proxy and follow the registrations until cancelled."""
         async with trio.open_nursery() as nursery:
             for part in (self._announcer, self._watcher):
                 if part is not None:
                     nursery.start_soon(part.run)
 
     async def withdraw(self) -> None:
-        """At the end, while there is still a way to the members: no client is to find this proxy any more."""
+        """Deregister this proxy. Call it at shutdown, while the members are still reachable."""
         if self._announcer is not None:
             await self._announcer.withdraw()
 
     def member_list(self, call: UnaryCall, message: bytes) -> None:
-        """The handler: from what is known, without asking anybody. Raises RpcError."""
+        """Respond to MemberList from the known registrations, without calling a member. Raises RpcError."""
         decode(etcdserverpb.MemberListRequest, message)
         others = self._watcher.announcements.members() if self._watcher is not None else []
         call.reply(member_list(others, self._addresses, self._hostname).SerializeToString())

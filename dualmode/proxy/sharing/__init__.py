@@ -1,1 +1,1 @@
-"""Watches of several clients that ride on one upstream watch."""
+"""Watches, keep-alives and election observers that share upstream streams and survive the loss of a member."""

@@ -1,6 +1,7 @@
-"""Decides: what a client is sent of one response of the member: everything that it has not heard, once, in one piece.
+"""The fan-out of one upstream watch response to client watches.
 
-A client that does not read is not sent anything more: the watch is **paused** by who owns it.
+Each client receives the events it has not seen, exactly once and in one write. The watch of a client that is not
+reading is paused.
 """
 
 from __future__ import annotations
@@ -13,21 +14,23 @@ from dualmode.proxy.sharing.responses import Response
 from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, WatchBatch
 from dualmode.rpc.grpc.framing import frame
 
-#: At most, with the frame around its message.
+#: The maximum size of a `watch_id` field plus the gRPC frame header.
 _ID_FIELD_BYTES: Final = 16
 
 
 class Delivery:
-    """Of the watches on one upstream stream. `pause` is told of a watch whose client does not read."""
+    """Delivers the responses of one upstream stream. `pause` is called for a watch whose client is not reading."""
 
     def __init__(self, pause: Callable[[ClientWatch], None]) -> None:
         self._pause = pause
-        #: Clients that the response at hand has something for.
+        #: The clients with output queued for the current response.
         self._addressed: list[ClientStream] = []
 
     def deliver_to_all(self, batch: WatchBatch, response: Response) -> bool:
-        """The hot path: to all watches of one client in one piece. False, with nothing done, where one of them is a
-        case of its own."""
+        """Queue `response` for all of one client's watches at once. This is the fast path.
+
+        Returns False, without doing anything, if any of the watches needs individual handling.
+        """
         stream, watches = batch.stream, batch.watches
         oldest, newest = response.oldest, response.newest
         shared = response.shared
@@ -46,13 +49,14 @@ class Delivery:
         return True
 
     def hand(self, watch: ClientWatch, response: Response, is_whole: bool = True) -> None:
-        """To one client, unless it does not read. It is sent with what else this response has for that client.
+        """Queue `response` for one watch, or pause the watch if its client is not reading.
 
-        Of a response in fragments the rest has to follow. Where that is lost with the member, the next one begins the
-        response anew: `known_events` of it are here already."""
+        A fragmented response is never interrupted by a pause. If its member is lost, the next one resends it from the
+        start, and the watch's `known_events` are skipped.
+        """
         stream = watch.stream
         if not stream.outgoing or stream.room < 0:
-            stream.send_outgoing()  # what is gathered shows as unsent only then
+            stream.send_outgoing()  # queued output counts as unsent only once it is written
             stream.room = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
         if stream.room < 0 and not watch.sent_events:
             self._pause(watch)
@@ -70,7 +74,7 @@ class Delivery:
             watch.floor = response.newest
 
     def send_all(self) -> None:
-        """What was gathered leaves."""
+        """Write the queued output of all clients."""
         if self._addressed:
             addressed, self._addressed = self._addressed, []
             for stream in addressed:

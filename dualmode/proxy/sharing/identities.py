@@ -1,6 +1,6 @@
-"""Decides: whose calls may share a stream at the members: callers whose rights are equal, since they show the same.
+"""The identity that decides which callers may share an upstream stream.
 
-Two tokens are two callers, unless it is known that they are of one user (`token_users.py`).
+Callers share only if they send the same credentials, or tokens known to belong to one user (see `token_users.py`).
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ from dualmode.proxy.forwarding import headers
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.metadata import CallMetadata
 
-#: Metadata that makes two callers different: who they are, and what they want to be told.
+#: The metadata that distinguishes callers: their credentials, and the options that affect their responses.
 _IDENTIFYING: Final = ("token", "authorization", "hasleader", "client-api-version")
-#: Made for a call of the JSON gateway, so that a member takes it for what it is.
+#: Present for JSON callers, so that a member authenticates the call as one from a JSON gateway.
 _GATEWAY: Final = headers.GATEWAY_MARK[0].decode()
 Identity = tuple[str | None, ...]
 #: Returns a currently valid token for the same user. Raises RpcError.
@@ -23,19 +23,19 @@ Renew = Callable[[], Awaitable[str]]
 
 
 def identity_of(head: RequestHead) -> Identity:
-    """Who makes a call, by its head."""
+    """Return the identity of a gRPC request head."""
     values = [head.get(name.encode()) for name in _IDENTIFYING]
     return (*(value if value is None else value.decode("utf-8", "surrogateescape") for value in values), None)
 
 
 def identity_in(metadata: Metadata) -> Identity:
-    """The same by the metadata of a call that is served."""
+    """Return the identity in a call's metadata."""
     gateway = headers.GATEWAY_MARK[1].decode() if metadata.is_gateway else None
     return (*(metadata.get(name) for name in _IDENTIFYING), gateway)
 
 
 def metadata_of(identity: Identity) -> Pairs:
-    """What a call of ours shows in their place."""
+    """Return the metadata for an upstream call on behalf of `identity`."""
     return tuple(
         (name.encode(), value.encode("utf-8", "surrogateescape"))
         for name, value in zip((*_IDENTIFYING, _GATEWAY), identity, strict=True)
@@ -54,11 +54,11 @@ def identity_from(metadata: Pairs) -> Identity:
 
 
 def token_in(identity: Identity) -> str:
-    """What a caller shows for a login, bare; empty when nothing."""
+    """Return the token of `identity` without a "Bearer " prefix, or an empty string."""
     token, authorization = identity[:2]
     return (token or authorization or "").removeprefix("Bearer ")
 
 
 def of_user(identity: Identity, user: str) -> Identity:
-    """The same for all logins of a user. It is longer than what any caller can show."""
+    """Return the identity shared by all tokens of `user`. It has an extra element, so no caller can forge it."""
     return (None, None, *identity[2:], user)

@@ -1,4 +1,4 @@
-"""Does: the proxy's own LeaseKeepAlive call: clients' streams on one side, one stream for each user on the other."""
+"""The proxy's LeaseKeepAlive handler, which multiplexes client streams onto one upstream stream per identity."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _PATH: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 class KeepAliveService:
-    """The handler of `etcdserverpb.Lease/LeaseKeepAlive` in a proxy. `run` owns the streams at the members."""
+    """The proxy's implementation of `etcdserverpb.Lease/LeaseKeepAlive`. `run` must be running."""
 
     def __init__(self, upstreams: Upstreams, users: TokenUsers) -> None:
         self._upstreams = upstreams
@@ -34,20 +34,22 @@ class KeepAliveService:
         self._nursery: trio.Nursery | None = None
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = etcdserverpb
         request, response = pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse
         return [Method("etcdserverpb.Lease", "LeaseKeepAlive", Kind.BIDI, request, response, self.keep_alive)]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Works until cancelled."""
+        """Run the upstream streams until cancelled."""
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             await trio.sleep_forever()
 
     async def keep_alive(self, stream: ServerStream) -> None:
-        """Serves one client until it has been told everything, or is gone. Raises UNAVAILABLE while there is no
-        endpoint."""
+        """Serve one client until it leaves, or has half-closed and received all its responses.
+
+        Raises UNAVAILABLE if no endpoint is reachable.
+        """
         shared = await self._for(identity_in(stream.metadata))
         shared.clients[stream] = None
         stream.on_gone(shared.answered.set)
@@ -66,7 +68,7 @@ class KeepAliveService:
         shared = self._shared.get(identity)
         if shared is None:
             connection = await ready_connection(self._upstreams)
-            shared = self._shared.get(identity)  # somebody may have been quicker
+            shared = self._shared.get(identity)  # another task may have opened it meanwhile
         if shared is None:
             assert self._nursery is not None, "run() has started"
             shared = self._shared[identity] = _SharedStream(self, identity, connection)
@@ -74,18 +76,18 @@ class KeepAliveService:
         return shared
 
     def open_stream(self, identity: Identity, connection: UpstreamConnection, owner: _SharedStream) -> ResumableCall:
-        """At the members."""
+        """Open an upstream keep-alive stream for `identity`."""
         return ResumableCall(
             self._upstreams, _PATH, metadata_of(identity), connection, owner, renew=self._users.renewal_of(identity)
         )
 
     def forget(self, identity: Identity) -> None:
-        """Its stream is over."""
+        """Remove the stream of `identity`, which has ended."""
         self._shared.pop(identity, None)
 
 
 class _SharedStream:
-    """One user's: a `resumed_stream.Owner`."""
+    """The upstream keep-alive stream of one identity, and its clients. It is a `resumable_call.Owner`."""
 
     def __init__(self, service: KeepAliveService, identity: Identity, connection: UpstreamConnection) -> None:
         self._service = service
@@ -96,7 +98,7 @@ class _SharedStream:
         self.keep_alives = KeepAlives(self.call.send)
 
     def leave(self, client: ServerStream) -> None:
-        """The stream ends with the last one."""
+        """Remove a client, and end the stream if it was the last."""
         self.keep_alives.leave(client)
         self.clients.pop(client, None)
         if not self.clients:
@@ -118,7 +120,7 @@ class _SharedStream:
         return True
 
     def on_loss(self, error: RpcError) -> None:
-        """See resumed_stream.Owner. Clients wait for answers as long as their leases live."""
+        """Do nothing; clients keep waiting, and their renewals are resent after the reconnection."""
 
     def on_reconnect(self) -> None:
         self.keep_alives.resend()

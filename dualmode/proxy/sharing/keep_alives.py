@@ -1,7 +1,7 @@
-"""Decides: whom the answer to a keep-alive is for, where many clients keep leases alive on one stream.
+"""The matching of keep-alive responses to the clients that share an upstream stream.
 
-A lease that is asked for while an answer is on its way is not asked for again: that answer is for all who wait. When
-the member is lost, what is not answered is asked at the next one; to renew a lease twice does no harm.
+A lease with a renewal in flight is not renewed again; the one response goes to all clients that wait for it. If the
+member is lost, unanswered renewals are resent, which is harmless.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dualmode.errors import RpcError
 
 
 class Client(Protocol):
-    """One client's stream (`rpc.calls.ServerStream`, as far as it is needed)."""
+    """The part of `rpc.calls.ServerStream` that is needed here."""
 
     def send_now(self, message: bytes) -> None: ...
 
@@ -23,7 +23,7 @@ class Client(Protocol):
 
 
 class _Renewal:
-    """One request of a client."""
+    """One keep-alive request of a client, and its response once that has arrived."""
 
     __slots__ = ("answer", "client")
 
@@ -33,19 +33,19 @@ class _Renewal:
 
 
 class KeepAlives:
-    """Of one user. `send` takes LeaseKeepAliveRequests for the stream at the member."""
+    """The renewals in flight on one upstream stream. `send` writes a serialized LeaseKeepAliveRequest to it."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
-        #: By lease: the requests that its next answer is for.
+        #: The requests that wait for the next response, by lease ID.
         self._waiting: dict[int, list[_Renewal]] = {}
-        #: By client, oldest first: answers leave in the order of the requests, as members have it.
+        #: Each client's requests, oldest first. Responses are sent in this order, as a member sends them.
         self._asked: dict[Client, deque[_Renewal]] = {}
         #: After a refusal: the leases that are renewed one at a time to find the refused one. The first is in flight.
         self._suspects: deque[int] = deque()
 
     def ask(self, client: Client, lease_id: int) -> None:
-        """A client keeps a lease alive."""
+        """Renew a lease for `client`."""
         asked = _Renewal(client)
         self._asked.setdefault(client, deque()).append(asked)
         waiting = self._waiting.get(lease_id)
@@ -57,11 +57,11 @@ class KeepAlives:
             waiting.append(asked)
 
     def awaits(self, client: Client) -> bool:
-        """Whether an answer to this client is still to come."""
+        """Return whether `client` is still owed a response."""
         return client in self._asked
 
     def on_response(self, message: bytes) -> None:
-        """A LeaseKeepAliveResponse has come. Raises DecodeError when it is none."""
+        """Deliver a serialized LeaseKeepAliveResponse. Raises DecodeError if it is malformed."""
         lease_id = etcdserverpb.LeaseKeepAliveResponse.FromString(message).ID
         answered = self._waiting.pop(lease_id, [])
         for asked in answered:
@@ -96,12 +96,12 @@ class KeepAlives:
         return refused
 
     def resend(self) -> None:
-        """There is another member."""
+        """Send the unanswered renewals, or only the next suspect while searching for a refused lease."""
         for lease_id in [self._suspects[0]] if self._suspects else self._waiting:
             self._send_for(lease_id)
 
     def leave(self, client: Client) -> None:
-        """A client is gone. Who else waits for the same answer still gets it."""
+        """Remove the requests of `client`. Other clients that wait for the same leases still get their responses."""
         self._asked.pop(client, None)
         for waiting in self._waiting.values():
             waiting[:] = [asked for asked in waiting if asked.client is not client]

@@ -1,8 +1,8 @@
-"""Does: the proxy's own Observe call: who leads an election, told on when the member that tells it is lost.
+"""The proxy's Election.Observe handler, which resumes at another member if its member is lost.
 
-A member begins with the leader of now. What a client has heard already, or what is older, is left out: who leads has
-the oldest key there is, so a later leader's key was made later, though it may have been written before the last word of
-the one who led. (An observer is not promised every leader there was, at a member neither, but always the newest one.)
+A new member starts with the current leader, so responses that are not newer than the last one are dropped. They are
+ordered by creation revision first: a later leader's key was created later, but may have been modified before the
+previous leader's last proclamation. As at a member, an observer may miss a leader but always receives the latest.
 """
 
 from __future__ import annotations
@@ -23,12 +23,15 @@ from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.calls import Kind, Method, ServerStream
 
 PATH: Final = b"/v3electionpb.Election/Observe"
-#: A serialised message as it goes on. Raises `RpcError`.
+#: Rewrites a serialized message. Raises `RpcError`.
 Pass = Callable[[bytes], bytes]
 
 
 class ObserveService:
-    """The handler of `v3electionpb.Election/Observe`. `inward` and `outward` may rewrite requests and answers."""
+    """The proxy's implementation of `v3electionpb.Election/Observe`.
+
+    `inward` and `outward` rewrite the request and the responses.
+    """
 
     def __init__(self, upstreams: Upstreams, users: TokenUsers, inward: Pass = bytes, outward: Pass = bytes) -> None:
         self._upstreams = upstreams
@@ -37,7 +40,7 @@ class ObserveService:
         self._outward = outward
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = v3electionpb
         return [
             Method(
@@ -51,7 +54,7 @@ class ObserveService:
         ]
 
     async def observe(self, stream: ServerStream) -> None:
-        """Serves one client until it is gone. Raises what the members refuse it with."""
+        """Serve one client until it leaves. Raises the member's error if the call is refused."""
         request = await stream.receive()
         observer = _Observer(stream, self._inward(request or b""), self._outward)
         metadata = headers.metadata(stream.metadata.pairs, stream.metadata.is_gateway)
@@ -72,7 +75,7 @@ class ObserveService:
 
 
 class _Observer:
-    """One client: a `resumed_stream.Owner`."""
+    """One observing client. It is a `resumable_call.Owner`."""
 
     call: ResumableCall
 
@@ -80,7 +83,7 @@ class _Observer:
         self._stream = stream
         self._request = request
         self._outward = outward
-        #: Of the leader that was told last: when its key was made, and when it was written.
+        #: The creation and modification revisions of the last leader key that was sent.
         self._told = (0, 0)
         self._is_resuming = False
         self.error: RpcError | None = None

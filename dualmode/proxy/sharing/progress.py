@@ -1,12 +1,12 @@
-"""Decides: who is told how far everything is, and when: questions of progress on one upstream stream.
+"""Progress requests of several clients on one upstream watch stream.
 
-Members drop a question while a watch is behind, so answers cannot be told apart; but they keep their order: the n-th
-answer is to the n-th question or a later one. A client is told by an answer that is certainly to its own question, or
-to one behind it. What has no answer after a second was dropped, and counts as answered: else each one that was dropped
-would keep all later ones waiting for a second more.
+A member drops a progress request while any watch is behind, so responses cannot be matched to requests exactly. They do
+keep their order: the n-th response answers the n-th request or a later one. A client receives only a response that is
+certain to answer its own request or a later one. A request that is unanswered after a second counts as dropped;
+otherwise each dropped request would delay all later ones.
 
-Whatever an answer is to, it speaks of the watches that the member had confirmed before. So a client with one that is
-not confirmed yet, or begun again and not confirmed since, is told by a later answer.
+A response covers only the watches that the member had confirmed before it. A client with an unconfirmed watch therefore
+waits for a later response.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from dualmode.proxy.sharing.watches import ClientStream
 
 
 class Progress:
-    """Of one upstream stream; `send` takes WatchRequests for it."""
+    """The progress requests of one upstream stream. `send` writes a serialized WatchRequest to it."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
         self._requests_sent = self._responses_received = 0
-        #: The last question that was asked a second ago.
+        #: The number of the last request that had been sent at the previous `retry_progress`.
         self._previous_request = 0
-        #: Everything up to here has been brought, by the newest answer.
+        #: The revision of the latest response. All events up to it have been received.
         self.revision = 0
 
     def ask(self, stream: ClientStream) -> None:
-        """Passes a client's question on; one that does not read has not been sent everything, and waits."""
+        """Forward a client's progress request, or defer it while the client has paused watches."""
         if stream.paused:
             stream.is_progress_deferred = True
             return
@@ -39,15 +39,19 @@ class Progress:
         stream.progress_requests.append(self._requests_sent)
 
     def repeat_requests(self, stream: ClientStream) -> None:
-        """Its watches have begun again, here or on another stream: an answer to what was asked before would come before
-        what they still bring."""
+        """Resend a client's pending request after its watches were recreated.
+
+        A response to the earlier request could arrive before the events that those watches still have to deliver.
+        """
         if stream.progress_requests or stream.is_progress_deferred:
             stream.progress_requests.clear()
             self.ask(stream)
 
     def retry_progress(self, streams: Iterable[ClientStream]) -> list[ClientStream]:
-        """To be called every second: what was dropped is asked once more, while somebody waits. Gives those who have
-        waited since the last time."""
+        """Repeat a request that the member may have dropped. Call this every second.
+
+        Returns the clients that have been waiting since the previous call.
+        """
         waiting = [stream for stream in streams if stream.progress_requests]
         kept_waiting = [stream for stream in waiting if stream.progress_requests[0] <= self._previous_request]
         self._responses_received = max(self._responses_received, self._previous_request)
@@ -57,7 +61,7 @@ class Progress:
         return kept_waiting
 
     def request_internally(self) -> None:
-        """Nobody waits for it; so not while another answer is on its way."""
+        """Request progress for the proxy's own use, unless a request is already in flight."""
         if self._responses_received == self._requests_sent:
             self._ask()
 
@@ -67,7 +71,7 @@ class Progress:
         self._send(request.SerializeToString())
 
     def on_answer(self, response: Response, streams: Iterable[ClientStream]) -> None:
-        """Tells those whose question this is certainly an answer to."""
+        """Send a progress response to each client whose request it certainly answers."""
         self._responses_received = min(self._responses_received + 1, self._requests_sent)
         self.revision = response.revision
         for stream in streams:

@@ -1,6 +1,6 @@
-"""Decides: the bytes of watch responses on their way from one upstream watch to the watches of several clients.
+"""The encoding of one upstream watch response for many client watches.
 
-What is the same for all is put together once: header, then (each client's own) watch_id, then the rest.
+The shared parts are serialized once. Each client's message is the header, its own `watch_id`, and the remaining fields.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from dualmode.runtime.varints import varint
 
 CREATED: Final = b"\x18\x01"
 CANCELED: Final = b"\x20\x01"
-#: The watch_id of answers that belong to no watch.
+#: The `watch_id` of a response that belongs to no watch.
 NO_WATCH: Final = -1
 
 
 class Response:
-    """One response of a member, read once. `oldest` and `newest` are the revisions of its events, 0 without any."""
+    """A parsed WatchResponse. `oldest` and `newest` are the revisions of its events, or 0 if it has none."""
 
     __slots__ = ("_head", "_message", "_shared", "compacted", "newest", "oldest", "revision")
 
     def __init__(self, message: Any) -> None:
         self.revision: int = message.header.revision
-        #: What is older than this is gone, where that has ended the watch.
+        #: The compaction revision if a compaction cancelled the watch, otherwise 0.
         self.compacted: int = message.compact_revision
         revisions = [event.kv.mod_revision for event in message.events]
         self.oldest = min(revisions, default=0)
@@ -36,7 +36,7 @@ class Response:
 
     @property
     def shared(self) -> SharedMessage:
-        """It for any watches: their ids are the middle."""
+        """The serialized response, split around the position of `watch_id`."""
         if self._shared is None:
             rest = etcdserverpb.WatchResponse()
             rest.CopyFrom(self._message)
@@ -46,16 +46,15 @@ class Response:
         return self._shared
 
     def addressed(self, watch_id: int) -> bytes:
-        """The whole response, as for this watch."""
+        """Return the serialized response with the given `watch_id`."""
         return self._head + id_field(watch_id) + self.shared.tail
 
     def events_above(self, floor: int) -> int:
-        """How many of its events have a greater revision."""
+        """Return the number of events with a revision above `floor`."""
         return sum(event.kv.mod_revision > floor for event in self._message.events)
 
     def addressed_above(self, watch_id: int, floor: int, known_events: int = 0) -> bytes:
-        """The same without events at or below a revision, and without so many of those behind it; b"" when none is
-        left."""
+        """Return the response without the events up to `floor` and the `known_events` after them; empty if none remain."""
         if floor >= self.newest:
             return b""
         if floor < self.oldest and not known_events:
@@ -72,16 +71,16 @@ class Response:
 
     @property
     def head(self) -> bytes:
-        """Its header, as field 1."""
+        """The serialized header field."""
         return self._head
 
 
 def id_field(watch_id: int) -> bytes:
-    """watch_id, field 2; 0 is left out."""
+    """Return the serialized `watch_id` field, which is empty for 0."""
     return b"\x10" + varint(watch_id) if watch_id else b""
 
 
 def refused(head: bytes, reason: str) -> bytes:
-    """A creation that fails without anybody being asked."""
+    """Return a serialized response that refuses the creation of a watch for `reason`."""
     text = reason.encode()
     return head + id_field(NO_WATCH) + CREATED + CANCELED + b"\x32" + varint(len(text)) + text

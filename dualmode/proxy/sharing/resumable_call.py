@@ -1,7 +1,7 @@
-"""Does: a streaming call to the members that outlives each of them: when one is lost, it goes on at another one.
+"""An upstream streaming call that is reopened at another member when its member is lost.
 
-Who owns it says what has to be sent anew. It ends for good when a member refuses it, or when none has taken it for a
-while: then it has the error that clients would have had.
+Its owner resends whatever is needed. The call ends, with the error that a direct client would have received, if a
+member refuses it or if no member accepts it in time.
 """
 
 from __future__ import annotations
@@ -25,35 +25,38 @@ from dualmode.proxy.forwarding.retry_rule import is_endpoint_loss, is_stale_toke
 from dualmode.proxy.sharing.identities import Renew, with_token
 from dualmode.runtime.waking import Signal, WakeUp
 
-#: How long a client's stream is held when its member is lost and no other one takes it; for a client that wants to hear
-#: when there is no leader (`hasleader`), about as long as a member would let it wait.
+#: How long a stream waits for another member. A client that set `hasleader` waits about as long as it would at a
+#: leaderless member.
 PROXY_STREAM_LOST_SECONDS: Final = 60.0
 PROXY_STREAM_LEADERLESS_SECONDS: Final = 10.0
-#: Between two tries to go on with a stream.
+#: The delay before each attempt to reopen a stream.
 PROXY_STREAM_PAUSE_SECONDS: Final = 0.1
 
 
 class Owner(Protocol):
-    """Who reads what the members say."""
+    """The receiver of a resumable call's messages and state changes."""
 
     def on_message(self, message: bytes) -> None:
-        """May raise RpcError: then the call is over."""
+        """Handle a message from the member. Raising RpcError ends the call."""
 
     def survives(self, error: RpcError) -> bool:
         """Handle a member's refusal, and return whether the call should be reopened in spite of it."""
 
     def on_loss(self, error: RpcError) -> None:
-        """The member was lost; whatever was sent and not answered is lost too."""
+        """Handle the loss of the upstream stream, including all unanswered requests."""
 
     def on_reconnect(self) -> None:
-        """There is another one: what is sent from now on goes there."""
+        """Resend whatever the new upstream stream needs."""
 
     def on_end(self, error: RpcError) -> None:
-        """It is over for good. Called once."""
+        """Handle the final end of the call. Called once."""
 
 
 class ResumableCall:
-    """`run` is its task. What is sent while there is no member is dropped when there is one: its owner sends anew."""
+    """A streaming call that survives the loss of members. `run` drives it.
+
+    Messages queued while there is no member are dropped at the reconnection; the owner resends what it needs.
+    """
 
     def __init__(
         self,
@@ -66,7 +69,7 @@ class ResumableCall:
         renew: Renew | None = None,
         has_one_request: bool = False,
     ) -> None:
-        """Begun on a connection on which a stream may be opened now."""
+        """Start the call on `connection`, which must be able to open a stream."""
         self._has_one_request = has_one_request
         self._upstreams = upstreams
         self._cluster_generation = upstreams.cluster_generation
@@ -80,7 +83,7 @@ class ResumableCall:
         self._room = Signal()
         self._scope = trio.CancelScope()
         self.is_over = False
-        #: Since when no member has said anything.
+        #: When the current outage began; infinite once a member has sent a message.
         self._lost_at = math.inf
         self.connection = connection
         self._call = self._begin(connection)
@@ -91,17 +94,17 @@ class ResumableCall:
         return call
 
     def send(self, message: bytes) -> None:
-        """Queues it. Who asks for much waits for room."""
+        """Queue a message. Callers apply back-pressure with `wait_for_room`."""
         self._unsent.append(message)
         self._wake.set()
 
     async def wait_for_room(self) -> None:
-        """Until what was queued has gone out, more or less."""
+        """Wait until the queue is below its limit or the call has ended."""
         while len(self._unsent) > limits.PROXY_WATCH_REQUESTS and not self.is_over:
             await self._room.wait()
 
     def end(self, error: RpcError) -> None:
-        """Nobody needs it any more, or it cannot go on."""
+        """End the call permanently and notify the owner."""
         if not self.is_over:
             self.is_over = True
             self._room.set()
@@ -110,7 +113,7 @@ class ResumableCall:
             self._owner.on_end(error)
 
     async def run(self) -> None:
-        """Until it is over, however that comes."""
+        """Drive the call, reopening it as necessary, until it ends permanently."""
         error = RpcError(Code.CANCELLED, "the proxy is closing")
         try:
             with self._scope:
@@ -125,7 +128,7 @@ class ResumableCall:
             self.end(error)
 
     async def _serve(self) -> tuple[RpcError, bool]:
-        """Reads and writes at one member to the end. Gives why it came, and whether it is that of the member only."""
+        """Exchange messages until the upstream stream ends. Return the error and whether the call can be resumed."""
         error, is_lost = RpcError(Code.UNAVAILABLE, "the endpoint has ended the stream"), True
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._write)
@@ -136,7 +139,7 @@ class ResumableCall:
                     self._owner.on_message(message)
             except CallError as cause:
                 error, is_lost = client_error(cause), self._can_resume(cause)
-            except RpcError as cause:  # a message that must not pass
+            except RpcError as cause:  # the owner has rejected a message
                 error, is_lost = cause, False
             nursery.cancel_scope.cancel()
         if is_lost and not self.connection.is_open:
@@ -149,7 +152,7 @@ class ResumableCall:
         return is_endpoint_loss(error) or self._owner.survives(error)
 
     async def _leave(self, scope: trio.CancelScope) -> None:
-        """With the endpoint, also where that could still finish what is open."""
+        """Cancel `scope` when the proxy leaves the endpoint, even if the endpoint would keep the stream open."""
         await self.connection.leaving.wait()
         scope.cancel()
 
@@ -165,16 +168,16 @@ class ResumableCall:
                     if self._has_one_request:
                         await self._call.close_send()
         except CallError:
-            return  # the reader hears of it too
+            return  # the reading task gets the same error
 
     async def _resume(self) -> bool:
-        """Whether another member has taken it."""
+        """Reopen the call at the current endpoint, and return whether that succeeded in time."""
         wants_leader = any(name == b"hasleader" for name, _ in self.metadata)
         seconds = PROXY_STREAM_LEADERLESS_SECONDS if wants_leader else PROXY_STREAM_LOST_SECONDS
         self._lost_at = min(self._lost_at, trio.current_time())
         with trio.move_on_at(self._lost_at + seconds):
             while True:
-                # So that one member that refuses is not asked without a pause.
+                # The delay keeps a member that refuses the call from being retried in a tight loop.
                 await trio.sleep(PROXY_STREAM_PAUSE_SECONDS)
                 try:
                     if self.renew is not None:

@@ -1,4 +1,4 @@
-"""Does: one stream of watches at the members, and the clients of one user whose watches ride on it."""
+"""One upstream watch stream and the clients that share it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _PATH: Final = b"/etcdserverpb.Watch/Watch"
 
 
 class SharedStream:
-    """One user's watches, and the stream at the members that they ride on: a `resumed_stream.Owner`."""
+    """One user's watches and the resumable upstream stream that carries them. It is a `resumable_call.Owner`."""
 
     def __init__(
         self,
@@ -30,28 +30,28 @@ class SharedStream:
         on_end: Callable[[], None],
         on_message: Callable[[Any], None] | None,
     ) -> None:
-        #: What the member is shown, and what the next one will be.
+        #: The identity with which the current upstream stream was opened.
         self.identity = identity
         self._is_resuming = False
-        #: Under which those who join it look for it; None: nobody does.
+        #: The key under which new clients find this stream; None if it was private from the start.
         self.key: Identity | None = None
         self.call = ResumableCall(upstreams, _PATH, metadata_of(identity), connection, self, renew=renew)
         self._on_end = on_end
         self.watches = SharedWatches(self.call.send, on_message)
 
     def use_on_resume(self, identity: Identity, renew: Renew | None) -> None:
-        """Members take this login of the user, too, and it is newer."""
+        """Use `identity`, a newer valid login of the same user, the next time the stream is reopened."""
         self.call.renew = renew or self.call.renew
         self.call.metadata = metadata_of(identity)
 
     def leave(self, client: ClientStream) -> None:
-        """A client is gone; the stream ends with the last one."""
+        """Remove a client, and end the stream if it was the last."""
         self.watches.close(client)
         if self.watches.is_empty:
             self.end()
 
     def end(self) -> None:
-        """Nobody is left."""
+        """End the stream, which has no clients left."""
         self.call.end(RpcError(Code.CANCELLED, "the last watch client has left"))
 
     def on_message(self, message: bytes) -> None:

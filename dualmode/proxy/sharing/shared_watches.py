@@ -1,29 +1,29 @@
-"""Decides: which client watches ride on which upstream watch, so that each client hears exactly what it would alone.
+"""The coalescing of client watches, such that each client receives exactly what it would without sharing.
 
-All watches of one user go over one upstream stream. A client's watch always begins as an upstream watch of its own: the
-member checks it, says at which revision it was made (R), and sends what is older if that was asked for. When the watch
-wants the events behind R and nothing older, and there is a **group** (an upstream watch with the same range, filters
-and flags) it joins the group and its own upstream watch is cancelled; without one it becomes the group. It hears of
-events above its **floor**, R at first. The group cannot have passed R before this creation was asked for, so what it
-brought since then is kept, and what of that is above the floor is handed to the one who joins.
+All watches of one user use one upstream stream. Every client watch begins as its own upstream watch: the member
+authorizes it, reports its creation revision R, and sends any older events that were requested. A *group* is an upstream
+watch with a given range, filters and flags. A watch that wants only events after R joins the matching group and its own
+upstream watch is cancelled; if there is no group, it becomes one. A watch receives the events above its *floor*,
+initially R. The group cannot have passed R before the creation was requested, so its responses since then are buffered
+and replayed to the joining watch.
 
-A watch that starts in the past stays on its own until it and the group, or another one on its own, have both ended with
-the same revision: then both have brought everything up to there.
+A watch that starts at an older revision stays separate until it has reached the same revision as the group or as
+another separate watch. Both have then delivered everything up to that revision and can merge.
 
-A watch that is behind, or whose start is still to come, holds back the member's answers to questions of progress, for
-all of its stream. So who is kept waiting goes on with all its watches on a stream of its own (`take_over`), and so does
-a client with a watch whose start is still to come, which `on_future` is told of.
+A watch that is behind, or starts at a future revision, blocks progress responses for its whole upstream stream. A
+client that is kept waiting by this, or that creates such a future watch (`on_future`), is moved to a private stream
+with `take_over`.
 
-What the proxy answers by itself (a cancel while others ride on, an id that is taken) has the revision of now in its
-header, as the member's own answer would: it asks by making a watch and cancelling it at once.
+Responses that the proxy generates itself, such as the cancellation of a shared watch or a duplicate ID error, need the
+current revision in their header. The proxy obtains it by creating a watch and cancelling it immediately.
 
-A client that does not read is **paused**: its watches leave their groups, and begin again behind what it was sent when
-it reads on. So nobody is held up by another, and nothing is lost, doubled or out of order.
+A client that is not reading is *paused*: its watches leave their groups, and are recreated after the last delivered
+revision when it reads again. No client delays another, and no event is lost, duplicated or reordered.
 
-When the member is lost everything goes on at another one (`begin_again`): each upstream watch once, for all who ride on
-it, from the first revision that one of them has not heard. Where nothing happened for long that may have been compacted
-since: so members are asked now and then how far everything is (`note_progress`), and the answer before the last one
-counts. (Not the last one: etcd before 3.5.8 may give it before the events that it speaks of.)
+When the member is lost, `resend` recreates each upstream watch at another member, from the first revision that any of
+its subscribers lacks. For an idle watch that revision may have been compacted, so the proxy requests progress
+periodically (`note_progress`). It relies on the second-latest response, because etcd before 3.5.8 may send a progress
+response before the events that it covers.
 """
 
 from __future__ import annotations
@@ -44,13 +44,16 @@ _TOO_MANY: Final = "dualmode: too many watches on one stream"
 
 
 class SharedWatches:
-    """The watches of one user. `send` takes WatchRequests for the upstream stream. `on_message` may change a
-    WatchResponse before anybody sees it."""
+    """The watches of one user.
+
+    `send` writes a serialized WatchRequest to the upstream stream. `on_message` may modify each WatchResponse before it
+    is delivered.
+    """
 
     def __init__(self, send: Callable[[bytes], None], on_message: Callable[[Any], None] | None = None) -> None:
         self._subscriptions = Subscriptions(send)
         self.answers = UpstreamResponses(self._subscriptions, on_message)
-        #: A client's stream is opened, closed, moved; the member is lost, and there is another one.
+        #: These operations are delegated unchanged.
         self.open, self.close = self._subscriptions.open, self._subscriptions.close
         self.interrupt, self.resend = self._subscriptions.interrupt, self._subscriptions.resend
         self.note_progress = self._subscriptions.note_progress
@@ -58,12 +61,12 @@ class SharedWatches:
 
     @property
     def upstream_watches(self) -> int:
-        """How many the member has for us."""
+        """The number of watches at the member."""
         return len(self._subscriptions.upstream.by_id)
 
     @property
     def client_watches(self) -> int:
-        """How many the clients have."""
+        """The number of client watches."""
         return sum(
             watch.upstream is not None or watch in stream.paused
             for stream in self._subscriptions.streams
@@ -77,17 +80,17 @@ class SharedWatches:
 
     @property
     def has_one_client(self) -> bool:
-        """Whether nobody shares anything here."""
+        """Whether exactly one client uses the stream."""
         return len(self._subscriptions.streams) == 1
 
     def take_over(self, other: SharedWatches, stream: ClientStream) -> None:
-        """A client goes on here, with its watches and all that it waits for."""
+        """Move a client from `other` to this stream, with its watches and pending responses."""
         other._subscriptions.release(stream)
         self._subscriptions.take_over_answers(other._subscriptions, stream)
         self._subscriptions.adopt(stream)
 
     def create(self, stream: ClientStream, request: Any) -> None:
-        """Does a WatchCreateRequest."""
+        """Handle a WatchCreateRequest."""
         if request.watch_id and request.watch_id in stream.watches:
             self._subscriptions.answer(stream, request, lambda head: refused(head, _DUPLICATE_ID))
             return
@@ -100,11 +103,11 @@ class SharedWatches:
         self._subscriptions.begin(watch, request.start_revision)
 
     def refuse(self, stream: ClientStream, request: Any, error: RpcError) -> None:
-        """Answers a WatchCreateRequest as a member does that refuses the caller."""
+        """Refuse a WatchCreateRequest with `error`, in the form that a member uses."""
         self._subscriptions.answer(stream, request, lambda head: refused(head, str(error)))
 
     def cancel(self, stream: ClientStream, watch_id: int) -> None:
-        """Does a WatchCancelRequest; one for an unknown id is not answered."""
+        """Handle a WatchCancelRequest. An unknown ID gets no response."""
         watch = stream.watches.get(watch_id)
         if watch is None:
             return
@@ -119,34 +122,35 @@ class SharedWatches:
         self._subscriptions.drop(watch)
 
     def forget(self, stream: ClientStream, watch_id: int) -> None:
-        """Ends a watch whose client wants no answer to that."""
+        """Cancel a watch without sending its client a response."""
         watch = stream.watches.get(watch_id)
         if watch is not None:
             self._subscriptions.drop(watch)
 
     def request_progress(self, stream: ClientStream) -> None:
-        """Does a WatchProgressRequest: answered when the member says how far everything is; a stream without watches is
-        not answered."""
+        """Handle a WatchProgressRequest. A stream without watches gets no response."""
         if stream.watches and len(stream.progress_requests) < limits.PROXY_WATCH_REQUESTS:
             self._subscriptions.progress.ask(stream)
 
     def retry_progress(self) -> list[ClientStream]:
-        """To be called every second: a member may have dropped a question of progress. Gives those who have waited for
-        an answer since the last time."""
+        """Repeat dropped progress requests, and return the clients waiting since the last call.
+
+        Call this every second.
+        """
         return self._subscriptions.progress.retry_progress(self._subscriptions.streams)
 
     def drained(self, stream: ClientStream) -> None:
-        """A client reads on: its paused watches begin again behind what it was sent."""
+        """Recreate the paused watches of a client that is reading again."""
         if stream.client.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
             return
         paused, stream.paused = stream.paused, {}
         for watch in paused:
             self._subscriptions.restart_watch(watch)
-        if paused or stream.is_progress_deferred:  # what was paused may have been cancelled since
+        if paused or stream.is_progress_deferred:  # the paused watches may all have been cancelled
             self._subscriptions.progress.repeat_requests(stream)
 
     def lost(self, error: RpcError) -> None:
-        """The upstream stream is over for good: so are the clients', who begin again wherever they get a connection."""
+        """End all client streams with `error`, because the upstream stream has ended permanently."""
         streams, self._subscriptions.streams = self._subscriptions.streams, {}
         for stream in streams:
             stream.is_gone = True

@@ -1,6 +1,6 @@
-"""Decides: who rides on which upstream watch, and what becomes of that when a client or the member is gone.
+"""The subscriptions of client watches to the upstream watches of one stream.
 
-Of one upstream stream. How watches come together is said in `shared_watches.py`.
+`shared_watches.py` describes how watches are coalesced.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from dualmode.proxy.sharing.responses import CANCELED, id_field
 from dualmode.proxy.sharing.upstream_table import UpstreamTable, resume_revision
 from dualmode.proxy.sharing.watches import Client, ClientStream, ClientWatch, UpstreamWatch
 
-#: Of a watch that nobody can join.
+#: The kind of an upstream watch that no other watch can join.
 _NO_KIND: Final = b""
 
 
 class Subscriptions:
-    """The clients, and the watches at the member. `send` takes WatchRequests for the upstream stream."""
+    """The clients and upstream watches of one stream. `send` writes a serialized WatchRequest to it."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
@@ -28,13 +28,13 @@ class Subscriptions:
         self.streams: dict[ClientStream, None] = {}
 
     def open(self, client: Client) -> ClientStream:
-        """A client has opened a stream."""
+        """Add a client and return its stream state."""
         stream = ClientStream(client)
         self.streams[stream] = None
         return stream
 
     def close(self, stream: ClientStream) -> None:
-        """It is gone, with all its watches. May be called twice."""
+        """Remove a client and all its watches. Calling this twice is harmless."""
         if stream not in self.streams:
             return
         stream.is_gone = True
@@ -43,22 +43,22 @@ class Subscriptions:
         stream.paused.clear()
 
     def end_stream(self, stream: ClientStream, error: RpcError) -> None:
-        """Its client has to begin again itself."""
+        """Remove a client and end its stream with `error`."""
         self.close(stream)
         stream.client.end(error)
 
     def release(self, stream: ClientStream) -> None:
-        """Lets a client go with its watches, for somebody else to adopt."""
+        """Detach a client and its watches, so that another upstream stream can adopt them."""
         del self.streams[stream]
         for watch in stream.watches.values():
             self.leave(watch)
 
     def adopt(self, stream: ClientStream) -> None:
-        """Takes a client whose watches ride nowhere: each goes on behind what it was sent."""
+        """Attach a released client, and recreate each of its watches after the last delivered revision."""
         self.streams[stream] = None
         for watch in stream.watches.values():
             if watch in stream.paused:
-                continue  # until the client reads on
+                continue  # recreated when the client reads again
             if watch.is_confirmed:
                 self.restart_watch(watch)
             elif not watch.is_ended:
@@ -66,7 +66,7 @@ class Subscriptions:
         self.progress.repeat_requests(stream)
 
     def begin(self, watch: ClientWatch, start_revision: int) -> None:
-        """Asks the member for a watch of its own."""
+        """Create a separate upstream watch for `watch`."""
         upstream = self.upstream.create(watch.kind, watch.request, start_revision)
         upstream.take(watch)
         watch.upstream = upstream
@@ -74,41 +74,43 @@ class Subscriptions:
             self.upstream.send_cancel(upstream)
 
     def cancel_unconfirmed(self, watch: ClientWatch) -> None:
-        """The member's word to its creation comes first, and that to its end in the order in which it was asked."""
+        """Cancel a watch whose creation is unconfirmed. The member then sends both responses, in request order."""
         if not watch.is_cancel_requested:
             watch.is_cancel_requested = True
             assert watch.upstream is not None, "an unconfirmed watch has an upstream watch"
             self.upstream.send_cancel(watch.upstream)
 
     def restart_watch(self, watch: ClientWatch) -> None:
-        """The same for one whose client was told of its creation, and of everything up to its floor."""
+        """Recreate a confirmed watch after its floor, without sending its client a second confirmation."""
         watch.is_silent = True
         self.begin(watch, resume_revision(watch.floor))
 
     def drop(self, watch: ClientWatch) -> None:
-        """Its client has it no more."""
+        """Remove a watch from its client and from its upstream watch."""
         del watch.stream.watches[watch.watch_id]
         watch.stream.paused.pop(watch, None)
         self.leave(watch)
 
     def leave(self, watch: ClientWatch) -> None:
-        """The upstream watch goes with the last who rides on it."""
+        """Unsubscribe a watch, and cancel its upstream watch if that has no subscribers left."""
         upstream, watch.upstream = watch.upstream, None
         if upstream is None:
             return
-        watch.floor = max(watch.floor, upstream.progress[0])  # it may go on elsewhere when the past is compacted
+        watch.floor = max(watch.floor, upstream.progress[0])  # lets it resume after a compaction
         upstream.drop(watch)
         if not upstream.members and upstream.is_created:
             self.upstream.cancel(upstream)
 
     def pause(self, watch: ClientWatch) -> None:
-        """Its client does not read: it rides nowhere until then."""
+        """Unsubscribe a watch until its client reads again."""
         self.leave(watch)
         watch.stream.paused[watch] = None
 
     def answer(self, stream: ClientStream, request: Any, make: Callable[[bytes], bytes]) -> None:
-        """Sends what is made of a header of now. Answers keep their order: the member gives them in the order it was
-        asked in."""
+        """Send the client `make(header)`, where the header has the current revision.
+
+        Responses keep their order, because the member answers requests in order.
+        """
 
         def on_head(head: bytes) -> None:
             if not stream.is_gone:
@@ -117,22 +119,22 @@ class Subscriptions:
         self.request_header(stream, request, on_head)
 
     def request_header(self, stream: ClientStream, request: Any, on_head: Callable[[bytes], None]) -> None:
-        """Calls once with the header of an answer to a watch like this, on behalf of a client."""
+        """Create and cancel a watch like `request`, and call `on_head` once with the header of the response."""
         upstream = self.upstream.create(_NO_KIND, request, 0)
         upstream.on_head, upstream.head_for = on_head, stream
         self.upstream.send_cancel(upstream)
 
     def send_canceled(self, stream: ClientStream, watch_id: int, request: Any) -> None:
-        """The member's part in a cancel that it did not do."""
+        """Confirm to a client a cancellation that the member did not perform."""
         self.answer(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 
     def interrupt(self, error: RpcError) -> None:
-        """The member was lost, and there is no other yet: only who has to know of it is told."""
+        """Handle the loss of the member: end the streams of clients that must know about any gap in delivery."""
         for stream in [one for one in self.streams if one.ends_with_member]:
             self.end_stream(stream, error)
 
     def note_progress(self) -> None:
-        """To be called every few seconds."""
+        """Advance each watch's known progress and request more. Call this every few seconds."""
         for upstream in self.upstream.by_id.values():
             if upstream.is_created:
                 newest = upstream.progress[1]
@@ -142,7 +144,7 @@ class Subscriptions:
             self.progress.request_internally()
 
     def resend(self) -> None:
-        """The member was lost, and what is sent from now on goes to another one, which knows nothing yet."""
+        """Recreate all watches and pending requests on a new upstream stream."""
         before, self.upstream, self.progress = self.upstream, UpstreamTable(self._send), Progress(self._send)
         for upstream in before.by_id.values():
             if upstream.on_head is not None and upstream.head_for is not None:
@@ -161,7 +163,7 @@ class Subscriptions:
             self.progress.repeat_requests(stream)
 
     def take_over_answers(self, other: Subscriptions, stream: ClientStream) -> None:
-        """What a client that comes from there still waits for it hears from here, before all that it asks for later."""
+        """Take over the responses that `other` still owes a client, so that they precede those to its later requests."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:
                 self.request_header(stream, upstream.request, upstream.on_head)
@@ -173,10 +175,10 @@ class Subscriptions:
                 self._confirm_cancel(upstream)
 
     def _confirm_cancel(self, upstream: UpstreamWatch) -> None:
-        """One whose answer will not come any more from where it was asked for."""
+        """Confirm a cancellation whose response will no longer arrive from the stream on which it was requested."""
         assert upstream.canceled_for is not None, "a client requested the cancellation"
         self.send_canceled(*upstream.canceled_for, upstream.request)
 
 
 def _ignore_header(head: bytes) -> None:
-    """Nobody waits for it here."""
+    """Discard a header that another stream now provides."""

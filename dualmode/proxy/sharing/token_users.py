@@ -1,10 +1,11 @@
-"""Does: knows whose the tokens are that clients bring, so that all logins of one user may share a stream.
+"""The mapping from tokens to users, which lets all logins of one user share a stream.
 
-A member's answer to a login says it, so logins pass through here. A token that somebody else has given out, or that was
-given before this proxy began, is nobody's: its watches are shared with those who show the same one.
+The proxy learns the mapping by handling Authenticate. A token issued elsewhere, or before the proxy started, has no
+known user, and shares only with callers that send the same token.
 
-Whether members still take a token is for them to say, whenever a watch is to go over the stream of another login: it
-may have ended, and a new password or the end of a user voids it. The question is a read that they answer by themselves.
+Before a watch is created on a stream opened with another login, a member is asked whether it still accepts the caller's
+token. The token may have expired, or a password change or the deletion of the user may have invalidated it. The check
+is a serializable read.
 """
 
 from __future__ import annotations
@@ -23,42 +24,42 @@ from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.metadata import CallMetadata
 
-#: Tokens whose users are remembered; the oldest go first.
+#: The maximum number of tokens in the mapping. The oldest are evicted first.
 _TOKENS: Final = 10_000
-#: What members have said of a token is believed for so long, as with answers that are kept for a user.
+#: How long a successful token check is cached. This equals the maximum age of a cached response.
 _ACCEPTED_SECONDS: Final = 5.0
 #: How often a token check is tried while a member's rate limit refuses it.
 _RATE_LIMITED_ATTEMPTS: Final = 10
 _AUTHENTICATE: Final = b"/etcdserverpb.Auth/Authenticate"
 _RANGE: Final = b"/etcdserverpb.KV/Range"
-#: Allowed or not: who asks is looked at first.
+#: A cheap request that a member authenticates before it checks permissions.
 TOKEN_PROBE: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, count_only=True).SerializeToString()
 
 _NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
 
 class TokenUsers:
-    """Of one proxy. Handles `etcdserverpb.Auth/Authenticate`."""
+    """The users of known tokens, and the proxy's implementation of `etcdserverpb.Auth/Authenticate`."""
 
     def __init__(self, upstreams: Upstreams, on_login: Callable[[str], None] = lambda token: None) -> None:
-        """`on_login` is told the token of each login of a client."""
+        """`on_login` is called with the token of each client login."""
         self._on_login = on_login
         self._forward = MessageForward(upstreams)
-        #: For questions of the proxy's own, which are nobody's call.
+        #: Token checks are not client calls, so they record no endpoint in the access log.
         self._own = MessageForward(upstreams, on_endpoint=lambda endpoint: None)
         self._users: dict[str, str] = {}
         self._renewals: dict[str, Renew] = {}
-        #: When members have last taken a token.
+        #: When a member last accepted each token.
         self._accepted_at: dict[str, float] = {}
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = etcdserverpb
         request, response = pb.AuthenticateRequest, pb.AuthenticateResponse
         return [Method("etcdserverpb.Auth", "Authenticate", Kind.UNARY, request, response, self.authenticate)]
 
     def authenticate(self, call: UnaryCall, message: bytes) -> None:
-        """The handler."""
+        """Forward a login and record the user of the new token."""
         call.spawn(self._log_in, call, message)
 
     async def _log_in(self, call: UnaryCall, message: bytes) -> None:
@@ -69,7 +70,10 @@ class TokenUsers:
         self._on_login(token)
 
     def note(self, user: str, token: str, renew: Renew | None = None) -> None:
-        """A member has given this token to that user, perhaps because it takes the ones before no more."""
+        """Record a new token of `user`, and forget checks of the user's older tokens, which may have become invalid.
+
+        `renew` is given if the proxy logged in itself.
+        """
         for taken in [taken for taken in self._accepted_at if self._users.get(taken) == user]:
             del self._accepted_at[taken]
         self._users[token] = user
@@ -82,7 +86,7 @@ class TokenUsers:
             self._renewals.pop(oldest, None)
 
     def user_of(self, identity: Identity) -> str | None:
-        """Whose login a caller shows, as far as that is known."""
+        """Return the user of the caller's token, if it is known."""
         return self._users.get(token_in(identity))
 
     def renewal_of(self, identity: Identity) -> Renew | None:
@@ -90,8 +94,10 @@ class TokenUsers:
         return self._renewals.get(token_in(identity))
 
     async def refusal(self, identity: Identity, attempts: int = _RATE_LIMITED_ATTEMPTS) -> RpcError | None:
-        """What members say to the token of a caller whose user is known; None when they take it. Raises RpcError when
-        none answers."""
+        """Return the error with which a member refuses the caller's token, or None if it accepts it.
+
+        Raises RpcError if no member responds.
+        """
         token = token_in(identity)
         now = trio.current_time()
         if now - self._accepted_at.get(token, -_ACCEPTED_SECONDS) < _ACCEPTED_SECONDS:

@@ -1,4 +1,4 @@
-"""Decides: what the member's answers mean for the clients' watches: made, joined to others, given events, ended."""
+"""The handling of a member's watch responses: confirmations, group joins, events and cancellations."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, UpstreamWa
 
 
 class UpstreamResponses:
-    """Of one upstream stream. `on_message` may change a WatchResponse before anybody sees it."""
+    """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered."""
 
     def __init__(self, subscriptions: Subscriptions, on_message: Callable[[Any], None] | None) -> None:
         self._subscriptions = subscriptions
         self._on_message = on_message
         self._delivery = Delivery(subscriptions.pause)
-        #: Told of a client that asks for what is still to come; None where nobody else is on the stream.
+        #: Called for a client that watches from a future revision; None on a private stream.
         self.on_future: Callable[[ClientStream], None] | None = None
 
     def on_response(self, data: bytes) -> None:
-        """A WatchResponse has come. Raises `DecodeError` when it is none, and what `on_message` raises."""
+        """Handle a serialized WatchResponse. Raises `DecodeError` if it is malformed, and any error of `on_message`."""
         message = etcdserverpb.WatchResponse.FromString(data)
         if self._on_message is not None:
             self._on_message(message)
@@ -58,7 +58,7 @@ class UpstreamResponses:
         if message.canceled:
             self._subscriptions.upstream.forget(upstream)
             if upstream.is_resumed or (watch is not None and watch.is_silent):
-                # Their token may have ended, say. They know how to get another one, and begin again themselves.
+                # The token may have expired. Clients can obtain a new one and recreate their watches.
                 for stream in {watch.stream for watch in upstream.members}:
                     self._subscriptions.end_stream(
                         stream, RpcError(Code.UNAVAILABLE, f"the endpoint was lost: {message.cancel_reason}")
@@ -71,13 +71,13 @@ class UpstreamResponses:
             upstream.is_created = True
             upstream.position = response.revision
             if watch is None:
-                self._subscriptions.upstream.cancel(upstream)  # its client has gone meanwhile
+                self._subscriptions.upstream.cancel(upstream)  # its client has left
             else:
                 self._place(upstream, watch, response)
         self._subscriptions.upstream.forget_recent(upstream.kind)
 
     def _place(self, upstream: UpstreamWatch, watch: ClientWatch, response: Response) -> None:
-        is_known = watch.is_silent  # then this member is merely behind the one before
+        is_known = watch.is_silent  # a future revision then only means that this member lags
         start = watch.floor + 1 if is_known else watch.request.start_revision
         if not watch.is_silent:
             watch.stream.client.send_now(response.addressed(watch.watch_id))
@@ -93,13 +93,13 @@ class UpstreamResponses:
             return
         group = self._subscriptions.upstream.groups.get(upstream.kind)
         if start and start != response.revision + 1:
-            upstream.position = start - 1  # it has brought nothing yet of what is older than its creation
+            upstream.position = start - 1  # the older events have not arrived yet
             self._subscriptions.upstream.mark_ungrouped(upstream)
             if start > response.revision + 1 and self.on_future is not None and not is_known:
                 self.on_future(watch.stream)
         elif group is not None and group.resumed_after > response.revision:
-            self._subscriptions.upstream.mark_ungrouped(upstream)  # this member is behind the one that the group was at
-        elif group is None and start and not is_known:  # else nobody hears of progress until something happens
+            self._subscriptions.upstream.mark_ungrouped(upstream)  # this member lags behind the group's previous member
+        elif group is None and start and not is_known:  # a future start would block progress responses
             self._subscriptions.leave(watch)
             self._subscriptions.restart_watch(watch)
         elif group is None:
@@ -118,7 +118,7 @@ class UpstreamResponses:
     def _on_events(self, upstream: UpstreamWatch, response: Response, is_whole: bool) -> None:
         if not response.newest:
             upstream.position = max(upstream.position, response.revision)
-            for watch in upstream.members:  # a notification of progress
+            for watch in upstream.members:  # a progress notification
                 if watch.floor <= response.revision:
                     watch.stream.client.send_now(response.addressed(watch.watch_id))
             return
@@ -136,10 +136,10 @@ class UpstreamResponses:
 
     def _on_canceled(self, upstream: UpstreamWatch, response: Response) -> None:
         self._subscriptions.upstream.forget(upstream)
-        if response.compacted:  # the member has it until it is cancelled, and tells nobody of progress
+        if response.compacted:  # until cancelled, it stays at the member and blocks progress responses
             self._subscriptions.upstream.send_cancel(upstream)
         for watch in list(upstream.members):
-            if 0 < response.compacted <= watch.floor + 1:  # what it has heard is gone, and nothing else
+            if 0 < response.compacted <= watch.floor + 1:  # only delivered events were compacted
                 watch.is_silent = True
                 self._subscriptions.begin(watch, watch.floor + 1)
             else:
@@ -152,8 +152,10 @@ class UpstreamResponses:
             stream.client.send_now(response.head + id_field(watch_id) + CANCELED)
 
     def _end(self, watch: ClientWatch, message: bytes, is_id_free: bool = True) -> None:
-        """The member has ended it. Of one whose past was compacted the id stays taken until its client cancels it, as
-        in etcd."""
+        """End a watch that the member has cancelled.
+
+        As in etcd, the ID of a compacted watch stays in use until its client cancels it.
+        """
         watch.upstream = None
         watch.is_confirmed, watch.is_ended = False, True
         if is_id_free:

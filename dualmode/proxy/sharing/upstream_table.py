@@ -1,4 +1,4 @@
-"""Decides: the watches that one upstream stream has at its member: made, confirmed, grouped, cancelled."""
+"""The table of the watches that one upstream stream has at its member."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from dualmode.proxy.sharing.watches import Kind, UpstreamWatch
 
 
 def kind_of(request: Any) -> Kind:
-    """Of a WatchCreateRequest."""
+    """Return the key that is equal for WatchCreateRequests that can share an upstream watch."""
     kind = etcdserverpb.WatchCreateRequest()
     kind.CopyFrom(request)
     kind.ClearField("watch_id")
@@ -22,30 +22,31 @@ def kind_of(request: Any) -> Kind:
 
 
 def resume_revision(revision: int) -> int:
-    """Where to begin a watch that is to bring what is behind a revision: with that one, which riders have heard.
+    """Return the start revision for a watch that needs the events after `revision`.
 
-    Members answer no question of progress on a stream with a watch whose first revision is still to come.
+    It starts one revision early, and subscribers skip that revision. Members send no progress responses on a stream
+    with a watch that starts in the future.
     """
     return max(revision, 1)
 
 
 class UpstreamTable:
-    """Of one upstream stream; `send` takes WatchRequests for it."""
+    """The upstream watches of one stream. `send` writes a serialized WatchRequest to it."""
 
     def __init__(self, send: Callable[[bytes], None]) -> None:
         self._send = send
         self._next_id = 1
         self.by_id: dict[int, UpstreamWatch] = {}
         self.groups: dict[Kind, UpstreamWatch] = {}
-        #: Watches on their own, by kind: they may meet their group.
+        #: The watches outside their kind's group, which may still merge with it or with each other.
         self.alone: dict[Kind, dict[UpstreamWatch, None]] = {}
-        #: Creations that the member has not answered yet, oldest first (it answers in order).
+        #: The unanswered creations, oldest first, which is the order in which the member answers.
         self.creating: dict[UpstreamWatch, None] = {}
-        #: Cancels on their way to the member, by id, that a client waits for.
+        #: The cancellations in flight that a client waits for, by upstream watch ID.
         self.ending: dict[int, UpstreamWatch] = {}
 
     def create(self, kind: Kind, request: Any, start_revision: int) -> UpstreamWatch:
-        """Asks the member for a watch as a client's WatchCreateRequest has it, from a revision on."""
+        """Create an upstream watch like the client's `request`, starting at `start_revision`."""
         upstream = UpstreamWatch(self._next_id, kind, request)
         self._next_id += 1
         self.by_id[upstream.id] = upstream
@@ -58,7 +59,10 @@ class UpstreamTable:
         return upstream
 
     def take_created(self, watch_id: int, is_refused: bool) -> UpstreamWatch | None:
-        """Whose creation is answered; a refusal names no watch. None for an answer to nothing we asked."""
+        """Return the watch that a creation response belongs to, or None if the response is unexpected.
+
+        A refusal names no watch, so it belongs to the oldest unanswered creation.
+        """
         upstream = self.by_id.get(watch_id)
         if upstream is None or upstream not in self.creating:
             if not is_refused or not self.creating:
@@ -68,27 +72,27 @@ class UpstreamTable:
         return upstream
 
     def is_awaited(self, kind: Kind) -> bool:
-        """Whether somebody is about to join this kind."""
+        """Return whether a watch of this kind is being created and may join the group."""
         return any(one.kind == kind for one in self.creating)
 
     def cancel(self, upstream: UpstreamWatch) -> None:
-        """Ends one, which is known no more."""
+        """Cancel a watch at the member and remove it from the table."""
         self.await_end(upstream)
         self.send_cancel(upstream)
 
     def await_end(self, upstream: UpstreamWatch) -> None:
-        """The member was asked to end it."""
+        """Remove a watch whose cancellation was requested, and wait for the response if a client needs it."""
         self.forget(upstream)
         if upstream.canceled_for is not None:
             self.ending[upstream.id] = upstream
 
     def send_cancel(self, upstream: UpstreamWatch) -> None:
-        """Asks the member to end one, whatever becomes of it here."""
+        """Send the cancellation of a watch without changing the table."""
         cancel = etcdserverpb.WatchCancelRequest(watch_id=upstream.id)
         self._send(etcdserverpb.WatchRequest(cancel_request=cancel).SerializeToString())
 
     def forget(self, upstream: UpstreamWatch) -> None:
-        """It is over at the member, or will be."""
+        """Remove a watch from the table."""
         self.by_id.pop(upstream.id, None)
         if self.groups.get(upstream.kind) is upstream:
             del self.groups[upstream.kind]
@@ -99,13 +103,13 @@ class UpstreamTable:
                 del self.alone[upstream.kind]
 
     def mark_ungrouped(self, upstream: UpstreamWatch) -> None:
-        """It is not where others of its kind are."""
+        """Record that a watch is at a different revision than its kind's group."""
         self.alone.setdefault(upstream.kind, {})[upstream] = None
 
     def meet(self, arrived: UpstreamWatch) -> None:
-        """Those on their own that have come to the same revision go on as one, with their group if that is there."""
+        """Merge the separate watches that are at the same revision as `arrived`, into the group if it is there too."""
         alone = self.alone.get(arrived.kind)
-        if not alone or arrived.id not in self.by_id:  # nobody rides on it any more
+        if not alone or arrived.id not in self.by_id:  # it has no subscribers left
             return
         group = self.groups.get(arrived.kind)
         host = group if group is not None and group.position == arrived.position else arrived
@@ -117,7 +121,7 @@ class UpstreamTable:
             self.cancel(upstream)
 
     def resume(self, before: UpstreamWatch) -> None:
-        """Asks another member for what one at a lost member had, from the first revision that somebody on it lacks."""
+        """Recreate a watch of a lost member, from the first revision that any of its subscribers lacks."""
         watches = list(before.members)
         if not watches:
             return
@@ -132,7 +136,7 @@ class UpstreamTable:
             upstream.take(watch)
 
     def confirm_resumed(self, upstream: UpstreamWatch) -> None:
-        """The member has it: who rides on it was told so long ago."""
+        """Activate a resumed watch that the member has confirmed. Its subscribers get no second confirmation."""
         upstream.is_created = True
         for watch in upstream.members:
             watch.is_silent = False
@@ -144,7 +148,7 @@ class UpstreamTable:
             self.groups[upstream.kind] = upstream
 
     def forget_recent(self, kind: Kind) -> None:
-        """What a group has kept for those about to join is of no use when nobody is."""
+        """Discard a group's buffered responses if no watch is waiting to join it."""
         group = self.groups.get(kind)
         if group is not None and group.recent and not self.is_awaited(kind):
             group.recent.clear()

@@ -1,4 +1,4 @@
-"""Does: the proxy's own Watch call: clients' streams on one side, one upstream stream for each user on the other."""
+"""The proxy's Watch handler, which multiplexes client streams onto one upstream stream per user."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ from dualmode.rpc.calls import Kind, Method, ServerStream
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal
 
-#: Between two questions how far the watches are, so that they can go on elsewhere though the past is compacted.
+#: The interval between the progress requests that let idle watches resume at another member after a compaction.
 PROXY_PROGRESS_SECONDS: Final = 10.0
-#: Between two questions of progress while somebody waits for an answer: members drop those that come too early.
+#: The interval between repeated progress requests while a client waits. Members drop those that arrive too early.
 PROXY_PROGRESS_RETRY_SECONDS: Final = 1.0
 
 
 class WatchRewriting(Protocol):
-    """What changes messages on their way. Both change them in place; an `RpcError` ends the stream."""
+    """Modifies watch messages in place. Raising `RpcError` ends the stream."""
 
     def on_create(self, create_request: Any) -> None: ...
 
@@ -44,35 +44,37 @@ class WatchRewriting(Protocol):
 
 
 class SharedWatchService:
-    """The handler of `etcdserverpb.Watch/Watch` in a proxy. `run` owns the upstream streams. `inside` rewrites what is
-    asked for, and each answer of a member once, whoever it is for."""
+    """The proxy's implementation of `etcdserverpb.Watch/Watch`. `run` must be running.
+
+    `inside` rewrites each creation request, and each upstream response once for all its recipients.
+    """
 
     def __init__(
         self, upstreams: Upstreams, users: TokenUsers, inside: WatchRewriting | None = None, *, shares: bool = True
     ) -> None:
-        """`shares`: equal watches of several clients are one at the member. Else each client has a stream there."""
+        """With `shares=False`, every client stream gets its own upstream stream."""
         self._shares = shares
         self._upstreams = upstreams
         self._users = users
         self._inside = inside
         self._shared: dict[Identity, SharedStream] = {}
-        #: Streams that nobody joins, mostly of one client each; and where each client is.
+        #: The streams that no new client may join. Most have a single client.
         self._private: set[SharedStream] = set()
         self._attachments: dict[ClientStream, _Attachment] = {}
         self._nursery: trio.Nursery | None = None
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = etcdserverpb
         return [Method("etcdserverpb.Watch", "Watch", Kind.BIDI, pb.WatchRequest, pb.WatchResponse, self.watch)]
 
     def counts(self) -> tuple[int, int]:
-        """(watches of clients, watches at the members), for the metrics."""
+        """Return the number of client watches and the number of upstream watches."""
         shared = [one.watches for one in (*self._shared.values(), *self._private)]
         return sum(one.client_watches for one in shared), sum(one.upstream_watches for one in shared)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Works until cancelled."""
+        """Run the upstream streams and their progress requests until cancelled."""
         async with trio.open_nursery() as self._nursery:
             task_status.started()
             noted_at = trio.current_time()
@@ -87,7 +89,7 @@ class SharedWatchService:
                         shared.watches.note_progress()
 
     async def watch(self, stream: ServerStream) -> None:
-        """Serves one client until it is gone. Raises UNAVAILABLE while there is no endpoint."""
+        """Serve one client until it leaves. Raises UNAVAILABLE if no endpoint is reachable."""
         identity = identity_in(stream.metadata)
         shared = await self._for(identity)
         client = shared.watches.open(stream)
@@ -104,7 +106,7 @@ class SharedWatchService:
             while (message := await stream.receive()) is not None:
                 await self._handle(attachment, client, message)
                 await attachment.shared.call.wait_for_room()
-                # A client that asks and does not read the answers is not read from either.
+                # Stop reading the requests of a client that is not reading the responses.
                 while stream.is_open and stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await changed.wait()
             while stream.is_open:
@@ -114,8 +116,10 @@ class SharedWatchService:
             attachment.shared.leave(client)
 
     async def _isolate_if_authenticated(self, client: ClientStream) -> None:
-        """For one whom others keep waiting. A token that has ended is good for the watches there are, not for new
-        ones."""
+        """Isolate a client whose progress request is blocked by others, if its token is still valid.
+
+        An expired token keeps its existing watches but could not recreate them.
+        """
         attachment = self._attachments.get(client)
         if attachment is None or attachment.shared.watches.has_one_client:
             return
@@ -125,10 +129,13 @@ class SharedWatchService:
                 self._isolate(client)
 
     def _isolate(self, client: ClientStream) -> None:
-        """Gives it a stream of its own: nobody joins the one where it is alone, and from others it goes to a new one on
-        the same connection. Where there is no room for one it stays."""
+        """Give a client a private upstream stream.
+
+        If the client is alone on its stream, that stream becomes private. Otherwise the client moves to a new stream on
+        the same connection, or stays if the connection has no capacity.
+        """
         attachment = self._attachments.get(client)
-        if attachment is None or client.is_gone:  # the task that serves it may not know yet that its stream has ended
+        if attachment is None or client.is_gone:  # its task may not have noticed the end yet
             return
         shared = attachment.shared
         if shared.watches.has_one_client:
@@ -138,7 +145,7 @@ class SharedWatchService:
             private.watches.take_over(shared.watches, client)
 
     def _open_private(self, identity: Identity, connection: UpstreamConnection) -> SharedStream:
-        """A stream that no other client joins."""
+        """Open an upstream stream that no other client joins."""
         assert self._nursery is not None, "run() has started"
         private = self._stream(connection, identity)
         self._private.add(private)
@@ -162,8 +169,10 @@ class SharedWatchService:
             attachment.shared.watches.request_progress(client)
 
     async def _refusal(self, attachment: _Attachment, client: ClientStream) -> RpcError | None:
-        """Why nothing may be asked for with the token of another login of the same user; None when it may. With its own
-        the member looks itself."""
+        """Return why a client may not create a watch on a stream opened with another token, or None if it may.
+
+        If the stream uses the client's own token, the member does the check.
+        """
         await attachment.renew_token()
         shared, shown = attachment.shared, attachment.shared.identity
         if shown == attachment.identity:
@@ -176,8 +185,11 @@ class SharedWatchService:
         return refusal
 
     async def _move_to_current_login(self, attachment: _Attachment, client: ClientStream) -> None:
-        """Takes a client to where its own login is shown. The watches of the others outlive a login that has ended, at
-        the member as well: made anew they might not get what is compacted by now."""
+        """Move a client from a stream whose token has expired to one with a valid token.
+
+        The other clients stay. Their watches outlive the token, as they would at a member, and recreating them could
+        fail because of a compaction.
+        """
         if client.is_gone:
             return
         old = attachment.shared
@@ -198,13 +210,13 @@ class SharedWatchService:
         shared = self._shared.get(key)
         if shared is None or shared.call.is_over:
             connection = await ready_connection(self._upstreams)
-            shared = self._shared.get(key)  # somebody may have been quicker
+            shared = self._shared.get(key)  # another task may have opened it meanwhile
             if shared is None or shared.call.is_over:
                 shared = self._open(key, identity, connection)
         return shared
 
     def shared_now(self, identity: Identity) -> SharedStream | None:
-        """The stream of this identity, opened if that needs no waiting."""
+        """Return the stream of `identity`, opening it if that needs no waiting; otherwise return None."""
         shared = self._shared.get(identity)
         if shared is not None and not shared.call.is_over:
             return shared
@@ -235,19 +247,19 @@ class SharedWatchService:
         return stream
 
     def _make_private(self, stream: SharedStream) -> None:
-        """It is for those who are there."""
+        """Keep a stream for its current clients, and let no others join."""
         self._forget(stream)
         self._private.add(stream)
 
     def _forget(self, stream: SharedStream) -> None:
-        """Nobody joins it any more."""
+        """Remove a stream from the tables, so that no client joins it."""
         self._private.discard(stream)
         if stream.key is not None and self._shared.get(stream.key) is stream:
             del self._shared[stream.key]
 
 
 class _Attachment:
-    """What a client shows, and where its watches are."""
+    """A client's identity and the upstream stream that currently carries its watches."""
 
     __slots__ = ("identity", "renew", "shared")
 

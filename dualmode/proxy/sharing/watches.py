@@ -1,4 +1,4 @@
-"""Decides: what is known of a watch: of a client's, of its stream, and of the one at the member that it rides on."""
+"""The state of client watches, client streams and upstream watches."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from dualmode.errors import RpcError
 from dualmode.proxy.sharing.responses import Response, id_field
 from dualmode.rpc.grpc.framing import by_length
 
-#: What makes two watches the same: range, filters, prev_kv, fragment, progress_notify.
+#: The key of equivalent watches: their range, filters, `prev_kv`, `fragment` and `progress_notify`.
 Kind = bytes
 
 
 class Client(Protocol):
-    """One client's stream (`rpc.calls.ServerStream`, as far as it is needed)."""
+    """The part of `rpc.calls.ServerStream` that is needed here."""
 
     def send_now(self, message: bytes) -> None: ...
 
@@ -49,32 +49,32 @@ class ClientWatch:
         self.stream = stream
         self.watch_id = watch_id
         self.kind = kind
-        #: The WatchCreateRequest as the client sent it.
+        #: The client's WatchCreateRequest.
         self.request = request
-        #: Hears of events above this revision only.
+        #: Only events above this revision are delivered.
         self.floor = 0
         self.upstream: UpstreamWatch | None = None
-        #: Its client was told that it is made; the member has ended it.
+        #: Whether the client has received the confirmation, and whether the member has cancelled the watch.
         self.is_confirmed = self.is_ended = False
-        #: Canceled by its client before the member has confirmed it.
+        #: Whether the client cancelled the watch before the member confirmed it.
         self.is_cancel_requested = False
-        #: Begun again for a client that has read on: it was told of its creation long ago.
+        #: Whether the watch is being recreated, in which case its client must not get a second confirmation.
         self.is_silent = False
-        #: Of a response that came in fragments: events above the floor that were sent, since the rest has to follow;
-        #: and how many of them another member will bring again.
+        #: For an incomplete fragmented response: how many events above the floor were sent, and how many of those a new
+        #: member has yet to resend.
         self.sent_events = self.known_events = 0
 
     def note_part(self, events: int, *, is_whole: bool) -> None:
-        """So many events above the floor were at hand, and are sent or known by now."""
+        """Record a fragment with `events` events above the floor. `is_whole` is true for the last fragment."""
         again = min(events, self.known_events)
         self.known_events -= again
         self.sent_events += events - again
-        if is_whole:  # the floor rises above them
+        if is_whole:  # the floor now moves past these events
             self.sent_events = self.known_events
 
 
 class ClientStream:
-    """One client's stream with its watches."""
+    """One client's stream and its watches."""
 
     __slots__ = (
         "client",
@@ -92,35 +92,34 @@ class ClientStream:
 
     def __init__(self, client: Client) -> None:
         self.client = client
-        #: It has to know of every moment in which events may wait: it is told when the member is lost.
+        #: Whether the stream ends when the member is lost, because its client must know about any delay of events.
         self.ends_with_member = False
         self.is_gone = False
-        #: What one response of the member has for it, framed, to be sent as one; how many messages; and how much
-        #: more may be added.
+        #: The framed messages queued for one write, their number, and how many more bytes may be queued.
         self.outgoing: list[bytes] = []
         self.outgoing_count = 0
         self.room = 0
         self.watches: dict[int, ClientWatch] = {}
         self.paused: dict[ClientWatch, None] = {}
         self.next_id = 0
-        #: Its questions of progress on their way, by number; and whether one waits until it reads on.
+        #: The numbers of its progress requests in flight, and whether one is deferred until the client reads again.
         self.progress_requests: deque[int] = deque()
         self.is_progress_deferred = False
 
     @property
     def awaits_watches(self) -> bool:
-        """Whether the member has still to confirm one."""
+        """Whether the member has yet to confirm any of its watches."""
         return any(watch.upstream is not None and not watch.upstream.is_created for watch in self.watches.values())
 
     def send_outgoing(self) -> None:
-        """Sends what was gathered."""
+        """Write the queued messages."""
         if self.outgoing:
             outgoing, self.outgoing = self.outgoing, []
             count, self.outgoing_count = self.outgoing_count, 0
             self.client.send_frames(outgoing[0] if len(outgoing) == 1 else b"".join(outgoing), count)
 
     def free_id(self) -> int:
-        """The next id that no watch of this stream has."""
+        """Allocate the next unused watch ID."""
         while self.next_id in self.watches:
             self.next_id += 1
         self.next_id += 1
@@ -128,19 +127,19 @@ class ClientStream:
 
 
 class WatchBatch:
-    """The watches of one client on one upstream watch: they hear the same under different ids."""
+    """The watches of one client on one upstream watch. They receive the same events under different IDs."""
 
     __slots__ = ("ids", "stream", "watches")
 
     def __init__(self, stream: ClientStream, watches: list[ClientWatch]) -> None:
         self.stream = stream
         self.watches = watches
-        #: Their id fields, those of one length together.
+        #: Their serialized `watch_id` fields, grouped by length.
         self.ids = by_length(id_field(watch.watch_id) for watch in watches)
 
 
 class UpstreamWatch:
-    """One watch at the member, and who rides on it."""
+    """One watch at the member. `members` are the client watches that subscribe to it."""
 
     __slots__ = (
         "_batches",
@@ -164,46 +163,46 @@ class UpstreamWatch:
         self.id = number
         #: A WatchCreateRequest of this kind.
         self.request = request
-        #: It goes on where one at a lost member was, for all who rode on that.
+        #: Whether it replaces a watch at a lost member.
         self.is_resumed = False
-        #: It never brings what is of this revision or older.
+        #: For a resumed watch, the revision up to which its subscribers already have all events.
         self.resumed_after = 0
-        #: The revision at which the member had made it. What it said at an older one may not speak of this watch.
+        #: The creation revision. A progress response at or before it may not cover this watch.
         self.made_at = 0
-        #: How far the member said everything was, when it was asked last and the time before.
+        #: The revisions of the second-latest and the latest progress response.
         self.progress = (0, 0)
-        #: Of one that is made only to hear the revision of now: takes the header.
+        #: For a watch created only to obtain the current header: the function that receives it.
         self.on_head: Callable[[bytes], None] | None = None
-        #: And whose question that answers.
+        #: The client that waits for that header.
         self.head_for: ClientStream | None = None
-        #: Whose cancel ends it: that client hears what the member says to it.
+        #: The client and watch ID whose cancellation ends this watch. That client receives the member's response.
         self.canceled_for: tuple[ClientStream, int] | None = None
         self.kind = kind
         self.members: dict[ClientWatch, None] = {}
         self._batches: list[WatchBatch] | None = None
         self.is_created = False
-        #: Everything up to here has been brought, as far as that can be told from what was brought.
+        #: The revision up to which all events are known to have arrived.
         self.position = 0
-        #: What a group has brought while somebody was about to join.
+        #: A group's responses, buffered while another watch may be about to join.
         self.recent: list[Response] = []
 
     def take(self, watch: ClientWatch) -> None:
-        """It rides on this one from now on."""
+        """Subscribe `watch`."""
         self.members[watch] = None
         self._batches = None
 
     def drop(self, watch: ClientWatch) -> None:
-        """It does no more; may be called for one that does not."""
+        """Unsubscribe `watch` if it is subscribed."""
         self.members.pop(watch, None)
         self._batches = None
 
     def drop_all(self) -> None:
-        """Nobody does."""
+        """Unsubscribe all watches."""
         self.members.clear()
         self._batches = None
 
     def batches(self) -> list[WatchBatch]:
-        """Who rides on it, by client. What is given stays as it is, whoever leaves meanwhile."""
+        """Return the subscribers grouped by client. Later changes do not affect the returned list."""
         if self._batches is None:
             by_client: dict[ClientStream, list[ClientWatch]] = {}
             for watch in self.members:

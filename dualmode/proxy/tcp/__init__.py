@@ -1,1 +1,1 @@
-"""The plain TCP gateway: bytes between clients and members, untouched, as `etcd gateway start` relays them."""
+"""The TCP gateway, which relays bytes between clients and members like `etcd gateway start`."""

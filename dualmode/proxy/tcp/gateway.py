@@ -1,7 +1,7 @@
-"""Does: the TCP gateway itself: takes connections, finds a remote for each, and probes remotes that were lost.
+"""The TCP gateway's server: it accepts connections, selects a remote for each, and probes inactive remotes.
 
-One nursery holds everything: a task per listener, one per connection (with the two of its relay), the prober. A fault
-in one connection ends that one; only a listener that fails ends the gateway.
+One nursery holds a task per listener, a task per connection, and the prober. An error in one connection ends only that
+connection; a listener's error ends the gateway.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ from dualmode.runtime import log
 from dualmode.runtime.metrics import Counter
 from dualmode.runtime.waking import Signal
 
-#: Ours: no descriptor, no memory, or no port of our own left.
+#: Errors that mean this machine is out of descriptors, memory or ports. They must not deactivate a remote.
 SHORTAGES: Final = frozenset(
     {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.EADDRNOTAVAIL, errno.EAGAIN}
 )
 
 
-#: Descriptors of one relayed connection of the TCP gateway: the client's and the remote's.
+#: A relayed connection uses one descriptor for the client and one for the remote.
 GATEWAY_DESCRIPTORS_PER_RELAY: Final = 2
 
 _log = log.get("gateway")
 
 
-#: Raises StartError when there are none.
+#: Returns the current remotes. Raises StartError if there are none.
 Rediscover = Callable[[], Awaitable[list[Remote]]]
 
 
 async def dial(remote: Remote, timeout_seconds: float, open_tcp: OpenTcp | None = None) -> trio.SocketStream:
-    """Gives a connected stream. Names are looked up every time: what they stand for may change.
+    """Connect to `remote`, resolving its name each time because it may change.
 
-    Raises PeerError when the remote cannot be connected, OSError when it is not its fault.
+    Raises PeerError if the remote is unreachable, and OSError if a local resource is exhausted.
     """
     url = remote.url
     try:
@@ -63,20 +63,20 @@ async def dial(remote: Remote, timeout_seconds: float, open_tcp: OpenTcp | None 
 
 
 def bound_writes(sock: trio.socket.SocketType, timeout_seconds: float) -> None:
-    """Has the kernel break the connection when the remote takes nothing for so long; 0: never."""
+    """Make the kernel drop the connection if the remote accepts no data for `timeout_seconds`; 0 means never."""
     if timeout_seconds and sock.family != socket.AF_UNIX and hasattr(socket, "TCP_USER_TIMEOUT"):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, int(timeout_seconds * 1000))
 
 
 def _describe(cause: OSError) -> str:
-    """Without the address, which trio puts in front and the caller knows. Numbers below 0 are of name resolution."""
+    """Describe an error without the address that trio prepends. Negative numbers are name resolution errors."""
     if cause.errno is not None and cause.errno > 0:
         return os.strerror(cause.errno)
     return cause.strerror or str(cause)
 
 
 def _causes(error: OSError) -> Iterator[OSError]:
-    """trio tries all addresses of a name, and puts what failed into a group behind its own error."""
+    """Yield the underlying errors. trio tries every address of a name and chains the failures as a group."""
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
         yield from (one for one in cause.exceptions if isinstance(one, OSError))
@@ -85,7 +85,7 @@ def _causes(error: OSError) -> Iterator[OSError]:
 
 
 class Gateway:
-    """Relays what arrives on `listeners`. `run` is its task; `close` asks it to end."""
+    """Relays the connections that arrive on `listeners`. `run` serves them until `close` is called."""
 
     def __init__(
         self,
@@ -98,8 +98,10 @@ class Gateway:
         rediscover: Rediscover | None = None,
         write_timeout_seconds: float = 0.0,
     ) -> None:
-        """`descriptors` may be open for relays at once: further clients wait to be accepted. `find_anew` is asked where
-        the remotes are when none can be connected."""
+        """`descriptors` limits the files open for relays; further clients wait to be accepted.
+
+        `rediscover` is called for new remotes while none is reachable.
+        """
         self._rediscover = rediscover
         self.remotes = remotes
         self._listeners = listeners
@@ -113,13 +115,13 @@ class Gateway:
         self._one_closed = Signal()
         self._one_lost = Signal()
         self._has_logged_outage = False
-        #: Plain counts for log and metrics: connections open now, taken, and closed because no remote was left.
+        #: For the log and the metrics: connections open now, accepted, and closed because no remote was reachable.
         self.open = 0
         self.accepted, self.refused = Counter(), Counter()
         self.bytes_to_remotes, self.bytes_to_clients = Counter(), Counter()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serves until `close` has done its work. Raises OSError when a listener fails."""
+        """Serve until `close` has finished. Raises OSError if a listener fails."""
         with self._everything:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._probe_inactive)
@@ -127,7 +129,7 @@ class Gateway:
                 task_status.started()
 
     async def close(self, drain_seconds: float = limits.DRAIN_TIMEOUT_SECONDS) -> None:
-        """Stops accepting, lets relays finish for so long, then cuts what is left; `run` returns."""
+        """Stop accepting, give open connections `drain_seconds` to finish, and then reset them."""
         self._accepting.cancel()
         with trio.move_on_after(drain_seconds):
             while self.open:
@@ -197,7 +199,7 @@ class Gateway:
             self._one_closed.set()
 
     async def _connect(self) -> trio.SocketStream | None:
-        """To the first remote that can be; each is tried once at most. None when there is none."""
+        """Connect to the first reachable remote, trying each at most once. Return None if there is none."""
         tried: list[Remote] = []
         while (remote := self.remotes.pick(self._draw, tried)) is not None:
             tried.append(remote)

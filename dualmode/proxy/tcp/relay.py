@@ -1,9 +1,8 @@
-"""Does: one connection of the TCP gateway: two tasks that carry bytes, one each way, until both ways have ended.
+"""The relay of one TCP connection, with one task for each direction.
 
-What was read is written before anything more is read, so one read is all that is held for a direction: a reader that is
-slow holds back its sender and nobody else. The end of one half is passed on alone, since whoever shut it may still wait
-for an answer (etcd's gateway closes both). Anything but two orderly ends is passed on as a reset: neither side may take
-what it got for the whole.
+Each chunk is written before the next is read, so a slow reader holds back only its own sender. A half-close is
+forwarded as such, because the client may still expect a response (etcd's gateway closes both directions). Any ending
+other than two half-closes is forwarded as a reset, so that neither side mistakes truncated data for complete data.
 """
 
 from __future__ import annotations
@@ -18,24 +17,24 @@ from trio.abc import HalfCloseableStream
 from dualmode import limits
 from dualmode.runtime.metrics import Counter
 
-#: SO_LINGER switched on, with no time to linger: closing sends a reset.
+#: SO_LINGER with a timeout of zero makes closing send a reset.
 _RESET_ON_CLOSE: Final = struct.pack("ii", 1, 0)
 
 
 class Relay:
-    """Client and remote, owned from here on. `run` is its task; cancelling it resets both ends."""
+    """Copies bytes between a client and a remote, and owns both streams. Cancelling `run` resets both."""
 
     def __init__(
         self, client: HalfCloseableStream, remote: HalfCloseableStream, to_remote: Counter, to_client: Counter
     ) -> None:
-        """The counters are of bytes, and shared by all relays."""
+        """`to_remote` and `to_client` count bytes and are shared by all relays."""
         self._client = client
         self._remote = remote
         self._to_remote = to_remote
         self._to_client = to_client
 
     async def run(self) -> None:
-        """Until both halves have ended, or one end is gone."""
+        """Relay until both directions have ended or either side fails, and then close both streams."""
         is_complete = False
         try:
             async with trio.open_nursery() as nursery:
@@ -43,14 +42,14 @@ class Relay:
                 nursery.start_soon(_copy, self._remote, self._client, self._to_client)
             is_complete = True
         except* (trio.BrokenResourceError, OSError):
-            pass  # one end is gone: the other one hears of it below
+            pass  # one side failed; the other is reset below
         finally:
             if not is_complete:
                 _reset_on_close(self._client)
                 _reset_on_close(self._remote)
             try:
                 await trio.aclose_forcefully(self._client)
-            finally:  # the first one raises when we are cancelled
+            finally:  # closing the first stream raises if this task is cancelled
                 await trio.aclose_forcefully(self._remote)
 
 

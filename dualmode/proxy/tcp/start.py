@@ -1,7 +1,7 @@
-"""Does: the life of `dualmode proxy --mode tcp`: find the endpoints, relay, close in order.
+"""The start-up and graceful shutdown of `dualmode proxy --mode tcp`.
 
-Nothing is kept on the disk, and nothing of what passes through is read: TLS, logins and the protocol are between
-clients and members.
+The gateway stores nothing on disk and inspects no traffic, so TLS and authentication are between clients and members.
+As with etcd's gateway, it never asks a member for the member list.
 """
 
 from __future__ import annotations
@@ -31,16 +31,17 @@ from dualmode.status.process_metrics import process_page
 from dualmode.status.routes import PageRoute
 from dualmode.urls import Url, parse_address
 
-#: `--retry-delay` may be no shorter: below it a member that is down would be dialled without a pause.
+#: The minimum `--retry-delay`, which keeps a member that is down from being dialled in a tight loop.
 GATEWAY_RETRY_DELAY_SECONDS: Final = 0.1
 
 _log = log.get("gateway")
 
 
 async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: Callable[[], None]) -> None:
-    """Runs a gateway until cancelled. `ready` is called once, when connections are taken.
+    """Run a gateway until cancelled, and call `ready` once it accepts connections.
 
-    Raises StartError with nothing half-started; later, what a listener raises.
+    `worker` is given if this process is one of several. Raises StartError, with nothing left open, if the gateway
+    cannot start, and later any error of a listener.
     """
     own = settings.serving
     found = await find_remotes(settings)
@@ -89,14 +90,14 @@ def _bind(urls: tuple[Url, ...], reuse_port: bool) -> list[Listener]:
 
 
 async def find_remotes(settings: ProxySettings, lookup: RecordLookup = look_up_records) -> list[Remote]:
-    """Raises StartError when there are none, or their names cannot be dialled."""
+    """Return the remotes from SRV records or `--endpoints`. Raises StartError if there are none or one has no host."""
     if settings.srv_domain:
         return await by_records(settings, lookup)
     return [Remote(parse_address(str(url))) for url in settings.endpoints]
 
 
 def pages(gateway: Gateway, worker: Worker | None = None) -> Mux:
-    """/metrics and /health, in the form of etcd's."""
+    """Return the mux of `--listen-metrics-urls`, which serves /metrics and /health."""
     metrics = process_page()
     metrics.bind(
         {
@@ -114,7 +115,7 @@ def pages(gateway: Gateway, worker: Worker | None = None) -> Mux:
 
 
 def health(gateway: Gateway) -> Answer:
-    """Whether a client that comes now can be sent anywhere."""
+    """Report, in the format of etcd's /health, whether any remote is active."""
     if gateway.remotes.active:
         return Answer(200, b'{"health":"true","reason":""}', TEXT)
     return Answer(503, b'{"health":"false","reason":"no endpoint can be connected"}', TEXT)

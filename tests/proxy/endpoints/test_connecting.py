@@ -25,7 +25,7 @@ async def test_who_takes_a_connection_and_says_nothing_is_left_even_without_a_ti
         (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
         port = listener.socket.getsockname()[1]
         connector = EndpointConnector(EndpointRule(), NO_TLS, ClientConnection, Flusher(), math.inf, 0.0, b"mark")
-        with pytest.raises(PeerError, match="no response within"):
+        with pytest.raises(PeerError, match=r"no \w+ within"):
             await connector.open(parse_url(f"https://127.0.0.1:{port}"), nursery.start_soon)
         nursery.cancel_scope.cancel()
         await listener.aclose()
