@@ -26,6 +26,7 @@ from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.runtime import log
+from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url
 
 #: The longest back-off before reconnecting, so that a recovered endpoint is used again soon.
@@ -152,7 +153,7 @@ class LoadBalancer:
                 nursery.start_soon(self._keep, target, scope, connect)
 
     async def _keep(self, target: Url, scope: trio.CancelScope, connect: Connect) -> None:
-        pause_seconds = limits.PROXY_RETRY_SECONDS
+        backoff = Backoff(limits.PROXY_RETRY_SECONDS, PROXY_LONGEST_RETRY_SECONDS, random.random)
         with scope:
             while True:
                 try:
@@ -160,7 +161,7 @@ class LoadBalancer:
                 except PeerError as error:
                     _log.debug("an endpoint is unreachable", endpoint=str(target), error=str(error))
                 else:
-                    pause_seconds = limits.PROXY_RETRY_SECONDS
+                    backoff.reset()
                     connection = opened.connection
                     self.judge(connection, opened.info.problem, opened.info.is_leader)
                     self._connections[target] = connection
@@ -173,6 +174,4 @@ class LoadBalancer:
                         endpoint=str(target),
                         reason=connection.reason,
                     )
-                spread_seconds = pause_seconds * random.uniform(0.5, 1.0)  # noqa: S311
-                await trio.sleep(self._failure_wait_seconds + spread_seconds)
-                pause_seconds = min(2 * pause_seconds, PROXY_LONGEST_RETRY_SECONDS)
+                await trio.sleep(self._failure_wait_seconds + backoff.next_delay_seconds())

@@ -16,6 +16,7 @@ from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.runtime import log
+from dualmode.runtime.backoff import Backoff
 
 #: The first and the longest delay between failed registrations. etcd retries every second; the back-off spares a
 #: cluster that keeps refusing, for example for lack of permissions.
@@ -54,10 +55,9 @@ class LeaseTimer:
         return regular if was_answered else min(regular, PROXY_REGISTER_PAUSE_SECONDS)
 
 
-def pause_seconds(failures: int, chance: float) -> float:
-    longest = PROXY_REGISTER_PAUSE_LONGEST_SECONDS
-    doubled: float = min(PROXY_REGISTER_PAUSE_SECONDS * 2.0 ** min(failures - 1, 16), longest)
-    return doubled * (0.5 + chance / 2)
+def retry_backoff(jitter: Callable[[], float]) -> Backoff:
+    """Return the back-off for failed attempts to register or to follow the registrations."""
+    return Backoff(PROXY_REGISTER_PAUSE_SECONDS, PROXY_REGISTER_PAUSE_LONGEST_SECONDS, jitter)
 
 
 def random_lease_id() -> int:
@@ -89,7 +89,7 @@ class Announcer:
 
     async def run(self) -> None:
         """Register, and register again whenever the lease is lost, until cancelled or `withdraw` is called."""
-        failures = 0
+        failures, backoff = 0, retry_backoff(self._draw)
         with self._scope:
             while True:
                 try:
@@ -98,9 +98,10 @@ class Announcer:
                     failures += 1
                     _log.warning("cannot register this proxy; retrying", error=str(error), failures=failures)
                     await self._revoke()
-                    await trio.sleep(pause_seconds(failures, self._draw()))
+                    await trio.sleep(backoff.next_delay_seconds())
                     continue
                 failures = 0
+                backoff.reset()
                 self.is_registered = True
                 _log.info("registered session with lease", keys=[key for key, _ in self._keys])
                 await self._keep_alive(life)

@@ -15,7 +15,7 @@ from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.config.settings import ProxySettings
 from dualmode.proxy.registration.announcements import Announcements, announcement, member_list
-from dualmode.proxy.registration.announcer import Announcer, pause_seconds
+from dualmode.proxy.registration.announcer import Announcer, retry_backoff
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.runtime import log
@@ -39,16 +39,15 @@ class AnnouncementWatcher:
 
     async def run(self) -> None:
         """Follow the registrations until cancelled."""
-        failures = 0
+        backoff = retry_backoff(self._draw)
         while True:
             try:
                 revision = await self._read()
-                failures = 0
+                backoff.reset()
                 await self._watch(revision + 1)
             except CallError as error:
-                failures += 1
                 _log.debug("cannot watch the registrations of proxies", error=str(error))
-            await trio.sleep(pause_seconds(max(failures, 1), self._draw()))
+            await trio.sleep(backoff.next_delay_seconds())
 
     async def _read(self) -> int:
         """Load the registrations and return the revision of the read. Raises CallError."""
