@@ -87,7 +87,7 @@ class TokenBuckets:
         return client
 
     def _evict(self, now: float) -> None:
-        """Evict the oldest clients while the table is full or their buckets are, which makes them equal to new clients."""
+        """Evict the oldest clients that exceed the table's capacity, or whose refilled buckets hold no state."""
         while self._clients:
             name = next(iter(self._clients))
             oldest = self._clients[name]

@@ -94,7 +94,7 @@ class EndpointRule:
         return ""
 
     def accept(self, info: EndpointInfo) -> bool:
-        """Record a permitted endpoint's cluster ID, and return whether it is the first one, which selects the cluster."""
+        """Record a permitted endpoint's cluster ID, and return whether it is the first and so selects the cluster."""
         if not info.cluster_id:
             return False
         self._is_confirmed = True

@@ -241,7 +241,7 @@ class MemberDiscovery:
 
 
 def _source(settings: ProxySettings) -> tuple[str, ...]:
-    """Return the configured source of endpoints as stored in the cluster file; empty if the file itself is the source."""
+    """Return the configured source of endpoints as the cluster file stores it; empty if the file is the source."""
     if settings.srv_domain:
         return (f"srv:{settings.srv_name}:{settings.srv_domain}",)
     if settings.discovery_url:

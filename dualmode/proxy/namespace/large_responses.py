@@ -122,7 +122,7 @@ class LargeResponse:
             at = behind
 
     def _record_head(self, tag: int, start: int, behind: int) -> tuple[bytes, int]:
-        """Return the rewritten start of a KeyValue, up to the end of its key, and the offset of its remaining fields."""
+        """Return the rewritten start of a KeyValue, including its key, and the offset of its remaining fields."""
         data = self._data
         if start == behind or data[start] != _KEY:
             raise OUTSIDE

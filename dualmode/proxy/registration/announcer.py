@@ -50,7 +50,7 @@ class LeaseTimer:
         return self._is_refused or now >= self._ends_at
 
     def pause_seconds(self, was_answered: bool) -> float:
-        """Return the delay before the next renewal: a third of the TTL, as in etcd's client, or less after a failure."""
+        """Return the delay until the next renewal: a third of the TTL, as in etcd, or less after a failure."""
         regular = self._ttl_seconds / 3
         return regular if was_answered else min(regular, PROXY_REGISTER_PAUSE_SECONDS)
 

@@ -54,7 +54,7 @@ class Response:
         return sum(event.kv.mod_revision > floor for event in self._message.events)
 
     def addressed_above(self, watch_id: int, floor: int, known_events: int = 0) -> bytes:
-        """Return the response without the events up to `floor` and the `known_events` after them; empty if none remain."""
+        """Return the response without events up to `floor` and the next `known_events`; empty if none remain."""
         if floor >= self.newest:
             return b""
         if floor < self.oldest and not known_events:

@@ -163,7 +163,7 @@ class Subscriptions:
             self.progress.repeat_requests(stream)
 
     def take_over_answers(self, other: Subscriptions, stream: ClientStream) -> None:
-        """Take over the responses that `other` still owes a client, so that they precede those to its later requests."""
+        """Take over the responses that `other` still owes a client, so that they precede later responses."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:
                 self.request_header(stream, upstream.request, upstream.on_head)
