@@ -1,7 +1,7 @@
-"""Consensus as a pure state machine; it knows no files, no sockets, no trio.
+"""Raft consensus as a pure state machine, without files, sockets or an event loop.
 
-Read `types` for the words, `rawnode` for how it is driven, `step` for what meets a message first, then the modules of
-the roles: `follower`, `candidate`, `leader`.
+Start with `types` for the data model, `rawnode` for the interface and `step` for message dispatch, then read the roles:
+`follower`, `candidate` and `leader`.
 """
 
 from dualmode.raft.conf_change import (

@@ -1,4 +1,4 @@
-"""Decides: what a candidate or pre-candidate does with each message."""
+"""Message handlers of a candidate or pre-candidate."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ from dualmode.raft.types import Message, MessageType
 
 
 def handle_proposal(core: Core, message: Message) -> None:
-    """Raises `ProposalDropped`."""
+    """Raise `ProposalDropped`, because a candidate knows no leader."""
     core.logger.info(f"{core.id:x} no leader at term {core.term}; dropping proposal")
     raise ProposalDropped
 
 
 def _submit(handler: Callable[[Core, Message], None]) -> Callable[[Core, Message], None]:
-    """Somebody else leads this term already: follow, then do as followers do."""
+    """Wrap a follower's handler so that the candidate first steps down, since this term already has a leader."""
 
     def handle(core: Core, message: Message) -> None:
         core.become_follower(core.term, message.sender)

@@ -1,7 +1,7 @@
-"""Decides: configuration changes, and their bytes in log entries (etcd's `raftpb.ConfChange` and `ConfChangeV2`).
+"""Configuration changes and their encoding in log entries (etcd's `raftpb.ConfChange` and `ConfChangeV2`).
 
-The two messages are written by hand: the core imports nothing of ours, and a change is three numbers. As etcd's encoder
-does, scalars are always written, also when they are zero.
+The two small messages are encoded by hand, so that the Raft core does not depend on protobuf. Like etcd's encoder, this
+one writes scalar fields even when they are zero.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from dualmode.runtime.varints import read_varint, varint
 
 
 class ConfChangeType(IntEnum):
-    """Numbers of `raftpb.ConfChangeType`."""
+    """The values of `raftpb.ConfChangeType`."""
 
     ADD_NODE = 0
     REMOVE_NODE = 1
@@ -25,8 +25,11 @@ class ConfChangeType(IntEnum):
 
 
 class ConfChangeTransition(IntEnum):
-    """How a change becomes active: at once if it is small (auto), or through a joint configuration that is left by
-    the leader itself (implicit) or by an empty change (explicit)."""
+    """How a configuration change takes effect.
+
+    AUTO applies a single change directly. A joint configuration is left either automatically by the leader (implicit)
+    or by proposing an empty change (explicit).
+    """
 
     AUTO = 0
     JOINT_IMPLICIT = 1
@@ -41,7 +44,7 @@ class ConfChangeSingle:
 
 @dataclass(frozen=True, slots=True)
 class ConfChangeV2:
-    """Several changes at once. With none, and transition auto, it asks to leave a joint configuration."""
+    """Several changes that take effect together. An empty change with transition AUTO leaves a joint configuration."""
 
     changes: tuple[ConfChangeSingle, ...] = ()
     transition: ConfChangeTransition = ConfChangeTransition.AUTO
@@ -51,7 +54,7 @@ class ConfChangeV2:
         return self
 
     def entry(self) -> Entry:
-        """The entry that proposes this change."""
+        """Return the log entry that proposes this change."""
         return Entry(EntryType.CONF_CHANGE_V2, data=self.encode())
 
     def encode(self) -> bytes:
@@ -65,7 +68,7 @@ class ConfChangeV2:
 
     @staticmethod
     def decode(data: bytes) -> ConfChangeV2:
-        """Raises `ChangeDecodeError`. No data at all is the empty change."""
+        """Decode a change; empty data is the empty change. Raises `ChangeDecodeError`."""
         transition, changes, context = 0, [], b""
         for number, value in _fields(data):
             if number == 1 and isinstance(value, int):
@@ -82,7 +85,7 @@ class ConfChangeV2:
 
 @dataclass(frozen=True, slots=True)
 class ConfChange:
-    """The older form with exactly one change. `id` is the proposer's own number for it."""
+    """The older format, which holds exactly one change. The proposer chooses `id` to recognise it."""
 
     type: ConfChangeType
     node_id: int
@@ -93,7 +96,7 @@ class ConfChange:
         return ConfChangeV2((ConfChangeSingle(self.type, self.node_id),), context=self.context)
 
     def entry(self) -> Entry:
-        """The entry that proposes this change."""
+        """Return the log entry that proposes this change."""
         return Entry(EntryType.CONF_CHANGE, data=self.encode())
 
     def encode(self) -> bytes:
@@ -102,7 +105,7 @@ class ConfChange:
 
     @staticmethod
     def decode(data: bytes) -> ConfChange:
-        """Raises `ChangeDecodeError`."""
+        """Decode a change. Raises `ChangeDecodeError`."""
         numbers, context = {1: 0, 2: 0, 3: 0}, b""
         for number, value in _fields(data):
             if number in numbers and isinstance(value, int):
@@ -116,7 +119,7 @@ AnyConfChange = ConfChange | ConfChangeV2
 
 
 def decode_change(entry: Entry) -> AnyConfChange:
-    """The change in an entry of one of the two configuration change types. Raises `ChangeDecodeError`."""
+    """Decode the change in a configuration change entry of either format. Raises `ChangeDecodeError`."""
     if entry.type == EntryType.CONF_CHANGE:
         return ConfChange.decode(entry.data)
     return ConfChangeV2.decode(entry.data)
@@ -150,7 +153,7 @@ def _read_varint(data: bytes, position: int) -> tuple[int, int]:
 
 
 def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
-    """(field number, value) of each protobuf field: an int, or the bytes of a length-delimited or fixed one."""
+    """Yield the number and value of each protobuf field: an int for a varint, otherwise bytes."""
     position = 0
     while position < len(data):
         tag, position = _read_varint(data, position)

@@ -1,4 +1,4 @@
-"""Decides: the settings of one core, and which combinations make sense."""
+"""The settings of a Raft node and their validation."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from dualmode.raft.types import NO_LIMIT, NONE
 
 
 class ReadOnlyOption(IntEnum):
-    """How a leader makes sure that it still leads before it answers a read.
+    """How a leader confirms that it is still the leader before it serves a read.
 
-    Safe asks a quorum. Lease-based trusts that no other leader can arise within an election timeout of hearing from a
-    quorum, which needs check-quorum and clocks that run at about the same speed.
+    SAFE contacts a quorum. LEASE_BASED assumes that no other leader can be elected within an election timeout of the
+    last contact with a quorum, which requires check-quorum and bounded clock drift.
     """
 
     SAFE = 0
@@ -21,20 +21,20 @@ class ReadOnlyOption(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Config:
-    """Settings of one core. Times are in ticks, sizes in bytes of encoded entries unless said otherwise."""
+    """The settings of a Raft node. Times are in ticks, and sizes in bytes of encoded entries unless noted."""
 
     id: int
     election_ticks: int = 10
     heartbeat_ticks: int = 1
-    #: Index up to which the application had applied the log before this start.
+    #: The index up to which the application had applied the log before this start.
     applied: int = 0
-    #: Entries in one append message. 0 means one entry at a time.
+    #: Maximum size of the entries in one append message. 0 means one entry per message.
     max_message_bytes: int = NO_LIMIT
-    #: Committed entries that are handed out and not yet acknowledged.
+    #: Maximum size of the committed entries that have been handed out and not yet reported as applied.
     max_committed_bytes: int = NO_LIMIT
-    #: Payload that the leader may have appended and not yet applied; above it proposals are dropped.
+    #: Maximum payload that the leader may have appended and not yet applied. Further proposals are dropped.
     max_uncommitted_bytes: int = NO_LIMIT
-    #: Append messages on their way to one follower, and payload in them.
+    #: Maximum number and payload of the unacknowledged append messages to one follower.
     max_inflight_messages: int = 256
     max_inflight_bytes: int = NO_LIMIT
     check_quorum: bool = False
@@ -48,7 +48,7 @@ class Config:
     requester_confirms_read: bool = False
 
     def check(self) -> None:
-        """Raises `ValueError` for settings that cannot work."""
+        """Raise `ValueError` if the settings are invalid."""
         if self.id == NONE:
             raise ValueError("cannot use none as id")
         if self.heartbeat_ticks <= 0:

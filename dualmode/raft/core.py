@@ -1,7 +1,7 @@
-"""Decides: the state of one Raft node, how it sends, and what a change of term or role resets.
+"""The state of a Raft node, its outgoing queues, and its transitions between roles.
 
-The rules that act on this state lie beside it, one module per topic; `step` says which message goes to which of them.
-Nothing here knows of time, threads or the network: ticks and messages come in, messages pile up in the two queues.
+The rules that act on this state are in the neighbouring modules, and `step` dispatches messages to them. Ticks and
+messages are the only input, and the two message queues are the output.
 """
 
 from __future__ import annotations
@@ -27,23 +27,23 @@ from dualmode.raft.types import (
     StateType,
 )
 
-#: Given n, a number 0 <= x < n: the randomness of election timeouts.
+#: Given n, returns a random integer from 0 to n - 1. It randomises election timeouts.
 RandomTimeout = Callable[[int], int]
 
 _VOTE_MESSAGES: Final = frozenset(
     {MessageType.VOTE, MessageType.VOTE_RESPONSE, MessageType.PRE_VOTE, MessageType.PRE_VOTE_RESPONSE}
 )
-#: Forwarded ones keep term 0, so that the receiver treats them as its own.
+#: Forwarded requests keep term 0, so that the receiver treats them as local.
 _WITHOUT_TERM: Final = frozenset({MessageType.PROPOSAL, MessageType.READ_INDEX})
-#: Promises. They may leave only when everything unstable at the time of making them is on disk, so they wait in a
-#: queue of their own; they may be addressed to the node itself (its own vote, a leader's own acknowledgement).
+#: Responses that may be sent only after the state that they vouch for is on disk. They wait in a separate queue, and
+#: may be addressed to the node itself (its own vote, or a leader's own acknowledgement).
 _AFTER_APPEND: Final = frozenset(
     {MessageType.APPEND_RESPONSE, MessageType.VOTE_RESPONSE, MessageType.PRE_VOTE_RESPONSE}
 )
 
 
 class Core:
-    """The state of one node. Driven by `RawNode`; changed only by the modules of this package."""
+    """The state of one Raft node. `RawNode` drives it, and only this package modifies it."""
 
     def __init__(self, config: Config, storage: Storage, logger: Logger, random_timeout: RandomTimeout) -> None:
         self.config = config
@@ -57,28 +57,28 @@ class Core:
         self.leader = NONE
         self.state = StateType.FOLLOWER
         self.is_learner = False
-        #: Ticks since the last election event, and (leader) since the last heartbeat.
+        #: Ticks since the election timer was reset and, on a leader, since the last heartbeat.
         self.election_elapsed = 0
         self.heartbeat_elapsed = 0
         self.randomized_election_timeout = config.election_ticks
-        #: The node a leadership transfer is running to, or none.
+        #: The target of the leadership transfer in progress, or NONE.
         self.transferee = NONE
         #: The latest term whose election is known to have been started by a leadership transfer.
         self.transfer_term = 0
         #: Whether this node is a pre-candidate because its leader was reported down, ahead of the election timeout.
         self.is_early_candidate = False
-        #: No further configuration change may be proposed until the log is applied up to here.
+        #: No further configuration change may be proposed until the log has been applied up to this index.
         self.pending_conf_index = 0
-        #: Index of the last snapshot restored from a leader: the configuration is at least as new.
+        #: The index of the last snapshot received from a leader. The configuration is at least that recent.
         self.restored_index = 0
-        #: Payload proposed here and not yet applied; kept only while it is limited.
+        #: Payload bytes appended by this leader and not yet applied. Tracked only if there is a limit.
         self.uncommitted_size = 0
         self.reads = ReadQueue()
         self.read_states: list[ReadState] = []
         self.messages: list[Message] = []
         self.messages_after_append: list[Message] = []
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- Queries ----------------------------------------------------------------------------------------------
 
     def soft_state(self) -> SoftState:
         return SoftState(self.leader, self.state)
@@ -87,21 +87,21 @@ class Core:
         return HardState(self.term, self.vote, self.log.commit)
 
     def promotable(self) -> bool:
-        """May become leader: a voter here, and not in the middle of restoring a snapshot."""
+        """Return whether this node may become leader: it is a voter and is not restoring a snapshot."""
         own = self.tracker.progress.get(self.id)
         return own is not None and not own.is_learner and self.log.unstable.snapshot is None
 
     def describe_log_and_vote(self) -> str:
-        """How lines about votes begin."""
+        """Return the prefix of log lines about votes."""
         return f"{self.id:x} [logterm: {self.log.last_term()}, index: {self.log.last_index()}, vote: {self.vote:x}]"
 
     def fatal(self, text: str) -> NoReturn:
         fatal(self.logger, text)
 
-    # --- sending ----------------------------------------------------------------------------------------------
+    # --- Sending ----------------------------------------------------------------------------------------------
 
     def send(self, message: Message) -> None:
-        """Queue a message; it leaves with the next Ready."""
+        """Queue `message` for the next Ready, filling in its sender and term."""
         kind = message.type
         if message.sender == NONE:
             message.sender = self.id
@@ -120,10 +120,10 @@ class Core:
             self.fatal(f"message should not be self-addressed when sending {kind.printed}")
         self.messages.append(message)
 
-    # --- changing role ------------------------------------------------------------------------------------------
+    # --- Role changes -----------------------------------------------------------------------------------------
 
     def reset(self, term: int) -> None:
-        """Forget everything that belonged to the former role; and the vote, if the term is a new one."""
+        """Clear the state of the previous role, and the vote as well if `term` is new."""
         if self.term != term:
             self.term = term
             self.vote = NONE
@@ -145,7 +145,7 @@ class Core:
         self.reads = ReadQueue()
 
     def draw_election_timeout(self) -> None:
-        """Timeouts between one and two election timeouts keep candidates from colliding again and again."""
+        """Choose a timeout between one and two election timeouts, so that candidates do not collide repeatedly."""
         ticks = self.config.election_ticks
         self.randomized_election_timeout = ticks + self.random_timeout(ticks)
 
@@ -162,7 +162,7 @@ class Core:
         self.logger.info(f"{self.id:x} became candidate at term {self.term}")
 
     def become_pre_candidate(self) -> None:
-        """Asks whether an election could be won. Neither term nor vote change, so nobody is disturbed."""
+        """Enter the pre-vote phase. The term and the vote stay unchanged, so a working leader is not disrupted."""
         self.tracker.reset_votes()
         self.is_early_candidate = False
         self.leader = NONE

@@ -1,4 +1,4 @@
-"""Decides: when a node stands for election, whom it votes for, and when it has won."""
+"""Elections: campaigning, granting votes and counting them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dualmode.raft.types import (
 
 
 def hup(core: Core, *, transfer: bool = False) -> None:
-    """Stand for election, if that is allowed. A leadership transfer skips the pre-election."""
+    """Start an election if this node is allowed to. A leadership transfer skips the pre-vote."""
     if core.state == StateType.LEADER:
         core.logger.debug(f"{core.id:x} ignoring MsgHup because already leader")
         return
@@ -67,13 +67,13 @@ def _request_pre_vote(core: Core, voter: int) -> None:
 
 
 def _has_unapplied_changes(core: Core) -> bool:
-    """Such a node may be about to learn that it is no voter, or that others are."""
+    """Return whether a committed configuration change is unapplied, so the set of voters may be out of date."""
     log = core.log
     return any(entry.type != EntryType.NORMAL for entry in log.scan(log.applied + 1, log.commit + 1))
 
 
 def campaign(core: Core, *, pre_election: bool, transfer: bool = False) -> None:
-    """Ask every voter for its vote, oneself included: the own vote counts once it is on disk and comes back."""
+    """Request a vote or pre-vote from every voter. The node's own vote counts only once it is on disk."""
     if not core.promotable():
         core.logger.warning(f"{core.id:x} is unpromotable; campaign() should have been called")
     if pre_election:
@@ -98,7 +98,7 @@ def campaign(core: Core, *, pre_election: bool, transfer: bool = False) -> None:
 
 
 def handle_vote_request(core: Core, message: Message) -> None:
-    """Grant or refuse a (pre-)vote. The message's term is the own one, or that of a pre-vote for a later one."""
+    """Grant or reject a vote for the current term, or a pre-vote for the current or a later term."""
     if core.is_early_candidate and message.type == MessageType.PRE_VOTE and message.term == core.term + 1:
         # All followers notice a dead leader at the same moment. To avoid a split vote, only the one with the most
         # up-to-date log, and among those the lowest ID, remains a pre-candidate.
@@ -115,7 +115,7 @@ def handle_vote_request(core: Core, message: Message) -> None:
     )
     granted = may_vote and core.log.up_to_date(message.index, message.log_term)
     log_vote(core, message, "cast" if granted else "rejected", "for" if granted else "from")
-    # A granted response carries the term that was asked for: for a pre-vote that is not the own one.
+    # A granted response carries the requested term, which for a pre-vote is later than this node's.
     term = message.term if granted else core.term
     core.send(Message(response_type(message), to=message.sender, term=term, reject=not granted))
     if granted and message.type == MessageType.VOTE:
@@ -135,7 +135,7 @@ def log_vote(core: Core, message: Message, did: str, preposition: str) -> None:
 
 
 def handle_vote_response(core: Core, message: Message) -> None:
-    """Count an answer to the (pre-)election that this node stands in."""
+    """Count a response to this node's vote or pre-vote request, and act on the result once it is decided."""
     wanted = MessageType.VOTE_RESPONSE if core.state == StateType.CANDIDATE else MessageType.PRE_VOTE_RESPONSE
     if message.type != wanted:
         return

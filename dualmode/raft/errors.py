@@ -1,10 +1,10 @@
-"""Decides: what can go wrong in the Raft core, and whose fault each case is.
+"""Exceptions of the Raft core.
 
-`RaftError` and its children are answers for the caller. `BrokenInvariant` is ours: the state can no longer be
-trusted, so the member must stop; it is logged as fatal just before it is raised.
+A `RaftError` rejects one call and leaves the node usable. `BrokenInvariant` means that the node's state can no longer
+be trusted and the member must stop; it is logged as fatal before it is raised.
 """
 
-# The names say what happened, as the answers of the core are read: "proposal dropped", "compacted".
+# The names follow the errors of etcd's raft package, such as ErrProposalDropped and ErrCompacted.
 # ruff: noqa: N818
 
 from __future__ import annotations
@@ -16,75 +16,75 @@ if TYPE_CHECKING:
 
 
 class RaftError(Exception):
-    """Everything the core refuses; `str()` is the text that transcripts show."""
+    """Base class of the errors that reject a call. The messages match etcd's, because transcripts compare them."""
 
 
 class ProposalDropped(RaftError):
-    """Nobody will commit this proposal: no leader, a transfer is running, or too much is uncommitted. Try again."""
+    """The proposal was not accepted and may be retried: no leader, a transfer in progress, or a full backlog."""
 
     def __init__(self) -> None:
         super().__init__("raft proposal dropped")
 
 
 class LocalMessage(RaftError):
-    """A message that only the node itself may make came from outside."""
+    """A message type that only the node itself may create was received from a peer."""
 
     def __init__(self) -> None:
         super().__init__("raft: cannot step raft local message")
 
 
 class PeerNotFound(RaftError):
-    """A response came from a node that is not in the active configuration (it may have been removed)."""
+    """A response was received from a node that is not in the current configuration."""
 
     def __init__(self) -> None:
         super().__init__("raft: cannot step as peer not found")
 
 
 class ConfChangeRefused(RaftError):
-    """A configuration change that the current configuration does not allow."""
+    """The current configuration does not allow the requested change."""
 
 
 class ChangeDecodeError(RaftError):
-    """The data of a configuration change entry is not one."""
+    """A configuration change entry contains invalid data."""
 
 
 class StorageUnready(RaftError):
-    """Parent of what a storage may answer instead of the entries, terms or snapshot asked for."""
+    """Base class of the errors that a storage raises when it cannot return entries, a term or a snapshot."""
 
 
 class Compacted(StorageUnready):
-    """The index lies before the first entry that is kept."""
+    """The index precedes the first retained entry."""
 
     def __init__(self) -> None:
         super().__init__("requested index is unavailable due to compaction")
 
 
 class Unavailable(StorageUnready):
-    """The index lies behind the last entry."""
+    """The index is past the last entry."""
 
     def __init__(self) -> None:
         super().__init__("requested entry at index is unavailable")
 
 
 class SnapshotOutOfDate(StorageUnready):
-    """A snapshot that is not newer than the stored one was to be applied."""
+    """The snapshot is not newer than the stored one."""
 
     def __init__(self) -> None:
         super().__init__("requested index is older than the existing snapshot")
 
 
 class SnapshotTemporarilyUnavailable(StorageUnready):
-    """The snapshot is still being made; the core asks again later."""
+    """The snapshot is still being created, and the core should try again later."""
 
     def __init__(self) -> None:
         super().__init__("snapshot is temporarily unavailable")
 
 
 class BrokenInvariant(AssertionError):
-    """The core found itself in a state that must not exist."""
+    """The Raft node has reached a state that must never occur."""
 
 
 def fatal(logger: Logger, text: str) -> NoReturn:
-    """Log a broken invariant, then stop this core for good by raising `BrokenInvariant`."""
+    """Log `text` as fatal and raise `BrokenInvariant`."""
     logger.fatal(text)
     raise BrokenInvariant(text)

@@ -1,4 +1,4 @@
-"""Decides: what a follower does with each message: most come from the leader or are passed on to it."""
+"""Message handlers of a follower, including the restoring of snapshots."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def handle_snapshot(core: Core, message: Message) -> None:
 
 
 def _restore(core: Core, snapshot: Snapshot) -> bool:
-    """Replace log and configuration by the snapshot. False if there is no need, or it must not be."""
+    """Replace the log and the configuration with `snapshot`. Return False if that is unnecessary or not allowed."""
     index, term = snapshot.metadata.index, snapshot.metadata.term
     if index <= core.log.commit:
         return False
@@ -63,8 +63,10 @@ def _log(core: Core, did: str, snapshot: Snapshot) -> None:
 
 
 def _forward(core: Core, message: Message) -> None:
-    """To the leader, in the name of whoever asked. A copy, without its term: the message may be
-    shared with its sender."""
+    """Forward a request to the leader, keeping its original sender.
+
+    A copy without the term is sent, because the sender may still hold the original.
+    """
     core.send(
         Message(
             message.type,
@@ -84,7 +86,7 @@ def _forward(core: Core, message: Message) -> None:
 
 
 def handle_proposal(core: Core, message: Message) -> None:
-    """Raises `ProposalDropped`."""
+    """Forward a proposal to the leader. Raises `ProposalDropped` if there is none or forwarding is disabled."""
     if core.leader == NONE:
         core.logger.info(f"{core.id:x} no leader at term {core.term}; dropping proposal")
         raise ProposalDropped
@@ -95,7 +97,7 @@ def handle_proposal(core: Core, message: Message) -> None:
 
 
 def _from_leader(handler: Callable[[Core, Message], None]) -> Callable[[Core, Message], None]:
-    """What a leader of the own term sends keeps its follower quiet."""
+    """Wrap `handler` so that it first records the sender as the leader and resets the election timer."""
 
     def handle(core: Core, message: Message) -> None:
         core.election_elapsed = 0
@@ -106,7 +108,7 @@ def _from_leader(handler: Callable[[Core, Message], None]) -> Callable[[Core, Me
 
 
 def handle_append(core: Core, message: Message) -> None:
-    """Every append is answered, also when it brings nothing new: the answer tells the leader where the log matches."""
+    """Append the leader's entries and respond, even if none is new, to tell the leader where the logs match."""
     log = core.log
     if message.index < log.commit:
         core.send(Message(MessageType.APPEND_RESPONSE, to=message.sender, index=log.commit))
@@ -145,9 +147,9 @@ def handle_transfer_leader(core: Core, message: Message) -> None:
 
 
 def handle_forget_leader(core: Core, message: Message) -> None:
-    """The owner knows that the leader is gone: vote for another one without waiting for the timeout."""
+    """Forget the leader, so that this node can grant votes without waiting for the election timeout."""
     if core.config.read_only == ReadOnlyOption.LEASE_BASED:
-        # Leases of the leader rest on followers that keep to it.
+        # Lease-based reads rely on followers not voting before the leader's lease has expired.
         core.logger.error("ignoring MsgForgetLeader due to ReadOnlyLeaseBased")
     elif core.leader != NONE:
         core.logger.info(f"{core.id:x} forgetting leader {core.leader:x} at term {core.term}")
@@ -179,7 +181,7 @@ def handle_read_index_response(core: Core, message: Message) -> None:
     core.read_states.append(ReadState(message.index, message.entries[0].data))
 
 
-#: Messages that only a leader sends, and what to do with them.
+#: Handlers of the messages that only a leader sends.
 FROM_LEADER: Final = {
     MessageType.APPEND: handle_append,
     MessageType.HEARTBEAT: handle_heartbeat,

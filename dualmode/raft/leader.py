@@ -1,6 +1,6 @@
-"""Decides: what a leader does with each message.
+"""Message handlers of a leader.
 
-Messages about a peer need its progress; those about a node that is not in the configuration are dropped.
+Messages about a node that is not in the configuration are dropped, because the leader tracks no progress for it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ PeerHandler = Callable[[Core, Message, Progress], None]
 
 
 def step_peer(handler: PeerHandler) -> Callable[[Core, Message], None]:
-    """Make a handler of messages about a peer out of one that gets the peer's progress as well."""
+    """Wrap `handler` so that it also receives the progress of the message's sender."""
 
     def handle(core: Core, message: Message) -> None:
         progress = core.tracker.progress.get(message.sender)
@@ -36,7 +36,7 @@ def handle_proposal(core: Core, message: Message) -> None:
 
 
 def check_quorum(core: Core) -> None:
-    """A leader that has not heard from a quorum for an election timeout may have been replaced long ago."""
+    """Step down unless a quorum was active in the last election timeout, since there may be a new leader."""
     if not core.tracker.quorum_active():
         core.logger.warning(f"{core.id:x} stepped down to follower since quorum is not active")
         core.become_follower(core.term, NONE)
@@ -45,7 +45,7 @@ def check_quorum(core: Core) -> None:
             progress.recently_active = False
 
 
-# --- what comes back from appends, heartbeats and snapshots ---------------------------------------------------------
+# --- Responses to appends, heartbeats and snapshots -----------------------------------------------------------------
 
 
 def handle_append_response(core: Core, message: Message, progress: Progress) -> None:
@@ -59,7 +59,7 @@ def handle_append_response(core: Core, message: Message, progress: Progress) -> 
 
 
 def _handle_rejection(core: Core, message: Message, progress: Progress) -> None:
-    """The peer's log does not contain what the append built upon. Both ends skip what cannot match, term by term."""
+    """Move back to an earlier index after a rejected append, skipping whole terms that cannot match."""
     core.logger.debug(
         f"{core.id:x} received MsgAppResp(rejected, hint: (index {message.reject_hint}, term {message.log_term})) "
         f"from {message.sender:x} for index {message.index}"
@@ -85,7 +85,7 @@ def _handle_acknowledgement(core: Core, message: Message, progress: Progress) ->
         send_append(core, peer)
     if peer == core.id:
         return
-    # Each append may be limited in size: send until the window is full or nothing is left.
+    # Appends are limited in size, so keep sending until the window is full or no entry is left.
     while send_append(core, peer, empty_wanted=False):
         pass
     if peer == core.transferee and progress.match == core.log.last_index():
@@ -99,7 +99,7 @@ def _adapt_state(core: Core, message: Message, progress: Progress) -> None:
     elif progress.state == ProgressState.REPLICATE:
         progress.inflights.free_to(message.index)
     elif progress.match + 1 >= core.log.first_index():
-        # The log can take over from here, whichever snapshot brought the peer to this point.
+        # The peer can be served from the log again, whichever snapshot brought it this far.
         core.logger.debug(
             f"{core.id:x} recovered from needing snapshot, resumed sending replication messages to "
             f"{message.sender:x} [{printing.progress(progress)}]"
@@ -117,7 +117,7 @@ def handle_heartbeat_response(core: Core, message: Message, progress: Progress) 
 
 
 def handle_snapshot_status(core: Core, message: Message, progress: Progress) -> None:
-    """The transport tells how sending a snapshot went. Either way the next append waits for an answer or heartbeat."""
+    """Record the outcome of a snapshot transfer. The next append waits for a response from the peer."""
     if progress.state != ProgressState.SNAPSHOT:
         return
     if message.reject:
@@ -132,7 +132,7 @@ def handle_snapshot_status(core: Core, message: Message, progress: Progress) -> 
 
 
 def handle_unreachable(core: Core, message: Message, progress: Progress) -> None:
-    """What was sent ahead is probably lost."""
+    """Go back to probing, because the appends in flight were probably lost."""
     if progress.state == ProgressState.REPLICATE:
         progress.become_probe()
     core.logger.debug(
@@ -141,11 +141,11 @@ def handle_unreachable(core: Core, message: Message, progress: Progress) -> None
     )
 
 
-# --- leadership transfer --------------------------------------------------------------------------------------------
+# --- Leadership transfer --------------------------------------------------------------------------------------------
 
 
 def handle_transfer_leader(core: Core, message: Message, progress: Progress) -> None:
-    """Hand over to the sender of the message, as soon as its log is complete."""
+    """Transfer leadership to the sender of `message` as soon as its log is up to date."""
     to = message.sender
     if not _may_transfer(core, to, progress):
         return

@@ -1,10 +1,10 @@
-"""Decides: the replicated log as one node has it: stored part, unstable tail, and the marks commit, applying, applied.
+"""A node's view of the replicated log: the stored entries, the unstable tail and three positions.
 
     stored entries | unstable entries
     ... applied <= applying <= commit <= last index
 
-`applying` is what was handed out to be applied, `applied` what was acknowledged. The size of what lies between is
-bounded: handing out pauses when the application is behind.
+Entries up to `applying` have been handed to the application, and those up to `applied` have been reported as applied.
+The size of the entries in between is limited, so handing out pauses when the application falls behind.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from dualmode.raft.storage import Storage
 from dualmode.raft.types import NO_LIMIT, Entry, Logger, Snapshot, entries_size, limit_size
 from dualmode.raft.unstable import Unstable
 
-#: Entries looked through at once when the log is searched: bounds memory, as the stored part may be large.
+#: The size of the pages in which the log is scanned. It limits memory use, because the stored part may be large.
 _SCAN_BYTES: Final = 1 << 20
 
 
 class Log:
-    """One node's log. `max_applying_size` bounds the encoded bytes handed out and not yet acknowledged as applied."""
+    """The log of one node. `max_applying_size` limits the bytes handed out and not yet reported as applied."""
 
     __slots__ = (
         "applied",
@@ -45,10 +45,10 @@ class Log:
         self.max_applying_size = max_applying_size
         self.applying_size = 0
         self.applying_paused = False
-        #: Whether the owner has asked for no more committed entries for now.
+        #: Whether the application has paused the delivery of committed entries.
         self.is_held = False
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- Queries ----------------------------------------------------------------------------------------------
 
     def first_index(self) -> int:
         snapshot = self.unstable.snapshot
@@ -59,7 +59,7 @@ class Log:
         return unstable.offset + len(unstable.entries) - 1
 
     def term(self, index: int) -> int:
-        """Raises `Compacted` or `Unavailable` where the log does not know it."""
+        """Return the term of the entry at `index`. Raises `Compacted` or `Unavailable` if it is outside the log."""
         unstable = self.unstable
         if index < unstable.offset and unstable.snapshot is None:
             return self.storage.term(index)
@@ -89,21 +89,21 @@ class Log:
             return False
 
     def up_to_date(self, index: int, term: int) -> bool:
-        """Whether a log that ends in (index, term) holds everything that can be committed in this one."""
+        """Return whether a log that ends at (`index`, `term`) is at least as up to date as this one."""
         own_term = self.last_term()
         return term > own_term or (term == own_term and index >= self.last_index())
 
     def snapshot(self) -> Snapshot:
-        """The snapshot to send to a peer."""
+        """Return the snapshot to send to a peer."""
         return self.unstable.snapshot if self.unstable.snapshot is not None else self.storage.snapshot()
 
     def entries_from(self, low: int, max_size: int) -> list[Entry]:
-        """Entries from `low` to the end, within `max_size`. Raises `Compacted`."""
+        """Return the entries from `low` on, up to `max_size` bytes. Raises `Compacted`."""
         last = self.last_index()
         return self.slice(low, last + 1, max_size) if low <= last else []
 
     def slice(self, low: int, high: int, max_size: int) -> list[Entry]:
-        """Entries low <= index < high, within `max_size` bytes but at least one. Raises `Compacted`."""
+        """Return the entries in [`low`, `high`), up to `max_size` bytes but at least one. Raises `Compacted`."""
         self._check_bounds(low, high)
         offset = self.unstable.offset
         if low == high:
@@ -121,7 +121,7 @@ class Log:
 
     @staticmethod
     def _extend(stored: list[Entry], tail: list[Entry], max_size: int) -> list[Entry]:
-        """The stored part, and as much of the tail as the size leaves room for (here that may be nothing)."""
+        """Return `stored`, followed by as many entries of `tail` as fit into `max_size`, possibly none."""
         if max_size >= NO_LIMIT:
             return stored + tail
         size = entries_size(stored)
@@ -142,7 +142,7 @@ class Log:
             fatal(self.logger, f"slice[{low},{high}) out of bound [{first},{self.last_index()}]")
 
     def scan(self, low: int, high: int) -> Iterator[Entry]:
-        """Entries low <= index < high one by one, without holding them all."""
+        """Yield the entries in [`low`, `high`) without loading them all at once."""
         while low < high:
             try:
                 page = self.slice(low, high, _SCAN_BYTES)
@@ -151,10 +151,10 @@ class Log:
             yield from page
             low += len(page)
 
-    # --- adding -----------------------------------------------------------------------------------------------
+    # --- Appending --------------------------------------------------------------------------------------------
 
     def append(self, entries: list[Entry]) -> int:
-        """Add entries, in place of any from the first new index on. Returns the last index."""
+        """Append `entries`, replacing any from the first of their indexes on, and return the last index."""
         if entries:
             after = entries[0].index - 1
             if after < self.commit:
@@ -163,9 +163,9 @@ class Log:
         return self.last_index()
 
     def append_after(self, index: int, term: int, entries: Sequence[Entry], commit: int) -> int | None:
-        """A follower's append: entries that follow (index, term), and the leader's commit.
+        """Append a leader's `entries` after (`index`, `term`), and advance the commit index.
 
-        Returns the last index known to be the leader's, or None if the log does not contain (index, term).
+        Return the last index known to match the leader's log, or None if this log does not contain (`index`, `term`).
         """
         if not self.matches(index, term):
             return None
@@ -179,9 +179,9 @@ class Log:
         return last_new
 
     def find_conflict(self, entries: Sequence[Entry]) -> int:
-        """Index of the first entry that this log does not have, or has with another term; 0 if it has all."""
+        """Return the index of the first of `entries` that is missing or has another term here, or 0 if none is."""
         if entries and entries[0].index > self.last_index():
-            return entries[0].index  # the usual case: all of them are new
+            return entries[0].index  # The usual case: all entries are new.
         for entry in entries:
             if not self.matches(entry.index, entry.term):
                 if entry.index <= self.last_index():
@@ -194,10 +194,10 @@ class Log:
         return 0
 
     def find_not_above_term(self, index: int, term: int) -> tuple[int, int]:
-        """The conflict search: the last (index, term) at or before `index` whose term is not above `term`.
+        """Return the last (index, term) at or before `index` whose term is at most `term`.
 
-        Where nothing above it can match, the two ends of a replication stream skip whole terms with it. The term is 0
-        where the log does not know it; (0, 0) means that nothing is left.
+        Leader and follower use this to skip whole terms while they search for the point where their logs match. The
+        returned term is 0 if it is unknown, and (0, 0) means that no such entry exists.
         """
         while index > 0:
             try:
@@ -210,7 +210,7 @@ class Log:
         return 0, 0
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Replace the whole log by a snapshot from the leader. `applied` follows once it has been acknowledged."""
+        """Replace the whole log with a snapshot from the leader. `applied` advances once the snapshot is persisted."""
         tail = self.unstable
         self.logger.info(
             f"log [committed={self.commit}, applied={self.applied}, applying={self.applying}, "
@@ -221,7 +221,7 @@ class Log:
         self.commit = snapshot.metadata.index
         tail.restore(snapshot)
 
-    # --- committing and applying --------------------------------------------------------------------------------
+    # --- Committing and applying ------------------------------------------------------------------------------
 
     def commit_to(self, index: int) -> None:
         if index > self.commit:
@@ -242,7 +242,7 @@ class Log:
         return self.applying < self._appliable_to(allow_unstable)
 
     def next_committed(self, allow_unstable: bool) -> list[Entry]:
-        """Entries to hand out; `accept_applying` must follow. Without `allow_unstable` only stored ones."""
+        """Return the next entries to apply; call `accept_applying` next. `allow_unstable` includes unsaved ones."""
         if not self.has_next_committed(allow_unstable):
             return []
         room = self.max_applying_size - self.applying_size
@@ -256,7 +256,7 @@ class Log:
             fatal(self.logger, f"unexpected error when getting unapplied entries ({error})")
 
     def accept_applying(self, entries: Sequence[Entry], allow_unstable: bool) -> None:
-        """These committed entries have been handed out."""
+        """Record that the committed `entries` have been handed to the application."""
         index = entries[-1].index
         if index > self.commit or index < self.applying:
             fatal(
@@ -270,7 +270,7 @@ class Log:
         )
 
     def applied_to(self, index: int, entries: Sequence[Entry] = ()) -> None:
-        """Everything up to `index` has been applied, of which `entries` had been handed out and counted."""
+        """Record that the log has been applied up to `index`, and release the size budget that `entries` used."""
         if index > self.commit or index < self.applied:
             fatal(
                 self.logger,
@@ -282,11 +282,10 @@ class Log:
         self.applying_paused = self.applying_size >= self.max_applying_size
 
     def hold(self, index: int) -> None:
-        """What was handed out behind `index` could not be applied yet: it is handed out again when the log is held no
-        more."""
+        """Take back the entries handed out after `index`, and hand out none until `is_held` is cleared."""
         self.applying = index
         self.is_held = True
 
     def _bounded_size(self, entries: Sequence[Entry]) -> int:
-        """Sizes are only summed up where a limit needs them."""
+        """Return the size of `entries`, or 0 if there is no limit that would need it."""
         return entries_size(entries) if self.max_applying_size < NO_LIMIT else 0

@@ -1,4 +1,4 @@
-"""Decides: when a configuration becomes active, and what follows from that at once."""
+"""Configuration changes: computing the new configuration, and activating it."""
 
 from __future__ import annotations
 
@@ -18,8 +18,7 @@ Outcome = tuple[Configuration, ProgressMap]
 
 
 def apply_change(core: Core, change: ConfChangeV2) -> ConfState:
-    """A committed change takes effect. Returns the new configuration. A change that is refused here was committed by
-    mistake: that is fatal."""
+    """Apply a committed change and return the new configuration. An invalid change is fatal at this point."""
     auto = change.transition == ConfChangeTransition.AUTO
     try:
         changer = Changer(core.tracker, core.log.last_index())
@@ -37,7 +36,7 @@ def apply_change(core: Core, change: ConfChangeV2) -> ConfState:
 
 
 def restore_configuration(core: Core, state: ConfState, last_index: int) -> None:
-    """Take the configuration of a snapshot; the tracker is empty. Fatal if that does not give back what it says."""
+    """Install the configuration `state` in the empty tracker. It is fatal if the result differs from `state`."""
     try:
         restore(core.tracker, last_index, state)
     except ConfChangeRefused as error:
@@ -57,7 +56,7 @@ def restore_configuration(core: Core, state: ConfState, last_index: int) -> None
 
 
 def activate(core: Core) -> ConfState:
-    """The installed configuration holds from now on: another quorum may commit more, new peers get a first append."""
+    """Act on a newly installed configuration, whose quorum may commit more and whose new peers need an append."""
     tracker = core.tracker
     core.logger.info(f"{core.id:x} switched to configuration {printing.configuration(tracker.configuration)}")
     state = tracker.configuration.conf_state()
@@ -68,7 +67,7 @@ def activate(core: Core) -> ConfState:
     if own is None or own.is_learner:
         if core.config.step_down_on_removal:
             core.become_follower(core.term, NONE)
-        # Otherwise it leads on until its entries are committed and somebody else takes over.
+        # Without step_down_on_removal, it remains the leader until another node takes over.
         return state
     if not tracker.configuration.incoming:
         return state
@@ -83,7 +82,7 @@ def activate(core: Core) -> ConfState:
 
 
 def leave_automatically(core: Core) -> None:
-    """Once the change that made the configuration joint has been applied, the leader proposes to leave it."""
+    """Propose to leave an auto-leave joint configuration, once the leader has applied the change that entered it."""
     configuration = core.tracker.configuration
     if not configuration.auto_leave or core.state != StateType.LEADER or core.log.applied < core.pending_conf_index:
         return
@@ -97,7 +96,11 @@ def leave_automatically(core: Core) -> None:
 
 
 class Changer:
-    """Changes to what `tracker` has installed now. `last_index` is where the log of a new node is expected to end."""
+    """Computes a new configuration and progress map from copies of those in `tracker`.
+
+    The caller installs the result, so a rejected change has no effect. `last_index` is where probing of a new node
+    starts.
+    """
 
     def __init__(self, tracker: Tracker, last_index: int) -> None:
         self._tracker = tracker
@@ -107,7 +110,7 @@ class Changer:
         self._progress = {peer: record.clone() for peer, record in tracker.progress.items()}
 
     def simple(self, changes: Iterable[ConfChangeSingle]) -> Outcome:
-        """At most one voter comes or goes: any two majorities, before and after, still share a node."""
+        """Apply changes that add or remove at most one voter, so that old and new majorities always overlap."""
         if self._configuration.joint:
             raise ConfChangeRefused("can't apply simple config change in joint config")
         before = set(self._configuration.incoming)
@@ -117,7 +120,7 @@ class Changer:
         return self._outcome()
 
     def enter_joint(self, auto_leave: bool, changes: Iterable[ConfChangeSingle]) -> Outcome:
-        """From here on both the old and the new voters must agree, until the joint configuration is left."""
+        """Enter a joint configuration, in which decisions need a majority of both the old and the new voters."""
         if self._configuration.joint:
             raise ConfChangeRefused("config is already joint")
         if not self._configuration.incoming:
@@ -128,7 +131,7 @@ class Changer:
         return self._outcome()
 
     def leave_joint(self) -> Outcome:
-        """Only the new voters count from here on; voters that were to be learners become so now."""
+        """Leave the joint configuration: drop the old voters and demote those that were to become learners."""
         configuration = self._configuration
         if not configuration.joint:
             raise ConfChangeRefused("can't leave a non-joint config")
@@ -160,7 +163,7 @@ class Changer:
             raise ConfChangeRefused("removed all voters")
 
     def _new_progress(self, node: int, learner: bool) -> None:
-        """A new node counts as active at first, so that check-quorum gives it time to answer."""
+        """Start tracking `node`. It counts as active at first, so that check-quorum gives it time to respond."""
         next_index = max(self._last_index, 1)
         self._progress[node] = Progress(next_index, self._tracker.new_inflights(), learner=learner, active=True)
 
@@ -174,7 +177,7 @@ class Changer:
         self._configuration.incoming.add(node)
 
     def _make_learner(self, node: int) -> None:
-        """A voter of the outgoing half stays one until the joint configuration is left, and is noted for then."""
+        """Make `node` a learner. An outgoing voter becomes one only when the joint configuration is left."""
         record = self._progress.get(node)
         if record is None:
             self._new_progress(node, learner=True)
@@ -201,7 +204,7 @@ class Changer:
 
 
 def check_invariants(configuration: Configuration, progress: ProgressMap) -> None:
-    """Raises `ConfChangeRefused` for a configuration that must not be."""
+    """Raise `ConfChangeRefused` if the configuration is inconsistent."""
     incoming, outgoing = configuration.incoming, configuration.outgoing
     for node in sorted(incoming | outgoing | configuration.learners | configuration.learners_next):
         if node not in progress:
@@ -219,7 +222,7 @@ def check_invariants(configuration: Configuration, progress: ProgressMap) -> Non
         if not progress[node].is_learner:
             raise ConfChangeRefused(f"{node} is in Learners, but is not marked as learner")
     if not configuration.joint:
-        # An absent outgoing half is an empty set here, so that part of the rule holds by itself.
+        # etcd also checks that the outgoing voters are nil. Here they are an empty set by definition.
         if configuration.learners_next:
             raise ConfChangeRefused("cfg.LearnersNext must be nil when not joint")
         if configuration.auto_leave:
@@ -227,10 +230,9 @@ def check_invariants(configuration: Configuration, progress: ProgressMap) -> Non
 
 
 def restore(tracker: Tracker, last_index: int, state: ConfState) -> None:
-    """Build the configuration that a snapshot describes in a `tracker` that is still empty.
+    """Build the configuration `state` in the empty `tracker`. Raises `ConfChangeRefused`.
 
-    The way there is a sequence of ordinary changes, so that nothing can arise from a snapshot that could not arise from
-    changes. Raises `ConfChangeRefused`.
+    It is built from ordinary changes, so a snapshot cannot produce a configuration that changes could not.
     """
 
     def single(kind: ConfChangeType, nodes: Iterable[int]) -> list[ConfChangeSingle]:

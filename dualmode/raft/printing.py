@@ -1,7 +1,7 @@
-"""Decides: how the core's things look in log lines and transcripts.
+"""Formatting of Raft objects for log lines and test transcripts.
 
-The forms are exact: transcripts are compared character for character. Ids are hexadecimal in messages and log lines,
-decimal in states, snapshots and progress maps.
+The formats match etcd's exactly, because transcripts are compared character by character. IDs are hexadecimal in
+messages and log lines, and decimal in states, snapshots and progress maps.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ _ENDPOINTS: Final = {types.NONE: "None", types.APPEND_THREAD: "AppendThread", ty
 
 
 def quoted(data: bytes) -> str:
-    """Bytes as a double-quoted string in the style of Go's %q."""
-    # Bytes that are not UTF-8 come out of the decoder as lone surrogates U+DC80..U+DCFF.
+    """Format bytes as a double-quoted string, like Go's %q."""
+    # The decoder maps bytes that are not valid UTF-8 to the lone surrogates U+DC80 to U+DCFF.
     return '"' + "".join(map(_quoted_character, data.decode("utf-8", "surrogateescape"))) + '"'
 
 
@@ -73,12 +73,12 @@ def entries(items: Iterable[types.Entry]) -> list[str]:
 
 
 def change_letters(change: changes.ConfChangeV2) -> str:
-    """`v1 l2 r3 u4`: voter, learner, removal, update."""
+    """Format changes as in `v1 l2 r3 u4`, for a voter, a learner, a removal and an update."""
     return " ".join(f"{_CHANGE_LETTERS[single.type]}{single.node_id}" for single in change.changes)
 
 
 def change(item: changes.ConfChangeV2) -> str:
-    """A change as in log lines."""
+    """Format a configuration change for a log line."""
     parts = [f"transition:{_TRANSITION_NAMES[item.transition]}"]
     parts += [f"changes:{{type:{_CHANGE_NAMES[single.type]} node_id:{single.node_id}}}" for single in item.changes]
     if item.context:
@@ -130,7 +130,7 @@ def progress(item: Progress) -> str:
 
 
 def progress_map(items: Mapping[int, Progress]) -> list[str]:
-    """One line per node, ids ascending."""
+    """Format a progress map with one line per node, in order of ID."""
     return [f"{node}: {progress(items[node])}" for node in sorted(items)]
 
 
@@ -157,7 +157,7 @@ def _endpoint(node: int) -> str:
 
 
 def message(item: types.Message, indent: str = "", *, with_responses: bool = True) -> str:
-    """A message, without a newline at the end; entries, snapshot and responses may need lines of their own."""
+    """Format a message without a trailing newline. Entries, a snapshot and responses may add lines."""
     parts = [
         f"{indent}{_endpoint(item.sender)}->{_endpoint(item.to)} {item.type.printed} Term:{item.term} "
         f"Log:{item.log_term}/{item.index}"

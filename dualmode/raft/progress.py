@@ -1,8 +1,8 @@
-"""Decides: how far one peer's log has come in the leader's eyes, and how much may be sent to it.
+"""The leader's record of how far each peer's log has got, and its flow control.
 
-A peer is *probed* (one append at a time, until it says where its log matches), then *replicated* to (appends are sent
-ahead of acknowledgements, as many as the window holds), or it gets a *snapshot* (and nothing else) when the entries it
-needs are gone.
+A peer is first probed, with one append at a time, until the point where its log matches is known. It is then in the
+replicate state, in which appends are pipelined up to the in-flight limit. If the entries that it needs have been
+compacted, it is sent a snapshot and nothing else.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.raft.types import NO_LIMIT
 
 
 class ProgressState(IntEnum):
-    """`printed` is the name in logs and transcripts."""
+    """How the leader sends to a peer. `printed` is the name in logs and transcripts."""
 
     PROBE = 0
     REPLICATE = 1
@@ -26,7 +26,7 @@ class ProgressState(IntEnum):
 
 
 class Inflights:
-    """The window of append messages that were sent and not acknowledged: (last index, payload bytes) of each."""
+    """The window of unacknowledged append messages, each recorded as its last index and payload size."""
 
     __slots__ = ("_window", "bytes", "max_bytes", "max_count")
 
@@ -41,7 +41,7 @@ class Inflights:
 
     @property
     def full(self) -> bool:
-        """One message may overshoot the byte limit: it is checked before sending, not against what is to be sent."""
+        """Whether no further message may be sent. The last message may have exceeded the byte limit."""
         return len(self._window) >= self.max_count or self.bytes >= self.max_bytes
 
     def add(self, index: int, size: int) -> None:
@@ -50,7 +50,7 @@ class Inflights:
         self.bytes += size
 
     def free_to(self, index: int) -> None:
-        """An acknowledgement up to `index` frees every message that ends there or before."""
+        """Remove the messages that end at or before the acknowledged `index`."""
         window = self._window
         while window and window[0][0] <= index:
             self.bytes -= window.popleft()[1]
@@ -61,7 +61,7 @@ class Inflights:
 
 
 class Progress:
-    """The leader's record of one node, itself included. Times and identity live outside; this is arithmetic."""
+    """The leader's replication state for one node, which may be the leader itself."""
 
     __slots__ = (
         "flow_paused",
@@ -89,7 +89,7 @@ class Progress:
         self.is_learner = learner
 
     def clone(self) -> Progress:
-        """A copy for a configuration change that may yet fail; the window of messages is shared."""
+        """Return a copy that shares the in-flight window, for a configuration change that may still fail."""
         copy = Progress(self.next, self.inflights, match=self.match, learner=self.is_learner)
         copy.state = self.state
         copy.pending_snapshot = self.pending_snapshot
@@ -100,7 +100,7 @@ class Progress:
 
     @property
     def paused(self) -> bool:
-        """No append may be sent now."""
+        """Whether sending appends to the peer is paused."""
         return self.flow_paused or self.state == ProgressState.SNAPSHOT
 
     def _enter(self, state: ProgressState) -> None:
@@ -110,7 +110,7 @@ class Progress:
         self.inflights.clear()
 
     def become_probe(self) -> None:
-        """After a snapshot the peer may be taken to have it; if not, the probe finds out."""
+        """Enter the probe state. After a snapshot, probing starts at the snapshot's index."""
         snapshot = self.pending_snapshot if self.state == ProgressState.SNAPSHOT else 0
         self._enter(ProgressState.PROBE)
         self.next = max(self.match, snapshot) + 1
@@ -127,7 +127,7 @@ class Progress:
         self.sent_commit = index
 
     def sent_entries(self, count: int, size: int) -> None:
-        """An append with `count` entries and `size` bytes of payload has been sent."""
+        """Record that an append with `count` entries and `size` bytes of payload has been sent."""
         if self.state == ProgressState.REPLICATE:
             if count > 0:
                 self.next += count
@@ -137,7 +137,7 @@ class Progress:
             self.flow_paused = True
 
     def acknowledged(self, index: int) -> bool:
-        """The peer has everything up to `index`. False if that was known already."""
+        """Record that the peer has the log up to `index`. Return False if that was already known."""
         if index <= self.match:
             return False
         self.match = index
@@ -146,7 +146,10 @@ class Progress:
         return True
 
     def rejected(self, index: int, hint: int) -> bool:
-        """The peer refused the append after `index`; its log can match at `hint` at best. False if that is stale."""
+        """Record that the append after `index` was rejected. Return False if the rejection is stale.
+
+        `hint` is the highest index at which the peer's log can match.
+        """
         if self.state == ProgressState.REPLICATE:
             if index <= self.match:
                 return False
@@ -160,5 +163,5 @@ class Progress:
         return True
 
     def commit_may_help(self, commit: int) -> bool:
-        """Whether an append carrying this commit index would let the peer commit more than it already can."""
+        """Return whether sending the index `commit` would let the peer commit more than it already can."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1

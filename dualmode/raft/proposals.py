@@ -1,4 +1,4 @@
-"""Decides: what becomes of a proposal at a leader."""
+"""The handling of proposals on a leader."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from dualmode.raft.types import NONE, Entry, EntryType
 
 
 def propose(core: Core, proposed: Sequence[Entry]) -> None:
-    """Append entries and send them to everybody. Raises `ProposalDropped`."""
+    """Append the proposed entries and send them to all peers. Raises `ProposalDropped`."""
     if not proposed:
         core.fatal(f"{core.id:x} stepped empty MsgProp")
     _check_may_propose(core)
     first = core.log.last_index() + 1
-    # The proposed objects may be shared with a message that arrives twice, so the log gets its own.
+    # Copy the entries, because a duplicated message may share them and the log assigns their term and index.
     entries = [
         Entry(item.type, data=item.data)
         if item.type == EntryType.NORMAL
@@ -29,7 +29,7 @@ def propose(core: Core, proposed: Sequence[Entry]) -> None:
 
 
 def propose_many(core: Core, batch: Sequence[bytes]) -> int:
-    """The same for a batch of plain data, cheaper. Returns the index of the first entry. Raises `ProposalDropped`."""
+    """Propose a normal entry for each item of `batch`, and return the first one's index. Raises `ProposalDropped`."""
     _check_may_propose(core)
     first, normal = core.log.last_index() + 1, EntryType.NORMAL
     _append(core, [Entry(normal, 0, 0, data) for data in batch])
@@ -38,7 +38,7 @@ def propose_many(core: Core, batch: Sequence[bytes]) -> int:
 
 def _check_may_propose(core: Core) -> None:
     if core.id not in core.tracker.progress:
-        # Removed from the configuration while leading.
+        # The leader has been removed from the configuration.
         raise ProposalDropped
     if core.transferee != NONE:
         core.logger.debug(
@@ -55,7 +55,7 @@ def _append(core: Core, entries: list[Entry]) -> None:
 
 
 def _admit_change(core: Core, item: Entry, index: int) -> Entry:
-    """The entry itself, or the empty one that takes the place of a change that must not be proposed now."""
+    """Return a copy of the configuration change `item`, or an empty entry if it is not allowed now."""
     try:
         change = decode_change(item).as_v2()
     except ChangeDecodeError as error:
@@ -73,7 +73,7 @@ def _admit_change(core: Core, item: Entry, index: int) -> Entry:
 
 
 def _reason_to_refuse(core: Core, change: ConfChangeV2) -> str:
-    """Only one change may be on its way, and a joint configuration must be left before the next."""
+    """Return why `change` cannot be proposed now, or an empty string if it can."""
     if core.pending_conf_index > core.log.applied:
         return f"possible unapplied conf change at index {core.pending_conf_index} (applied to {core.log.applied})"
     joint = core.tracker.configuration.joint

@@ -1,7 +1,7 @@
-"""Decides: what a majority, or two majorities at once, have agreed on.
+"""Quorum arithmetic for majority and joint configurations.
 
-A joint configuration has two halves, and every decision needs a majority in both. An empty half agrees to everything,
-so a configuration that is not joint is simply one with an empty second half.
+A joint configuration has two halves, and every decision needs a majority of both. An empty half agrees to everything,
+so an ordinary configuration is treated as a joint one with an empty second half.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dualmode.raft.types import NO_LIMIT
 
 
 class VoteResult(IntEnum):
-    """`printed` is the name in transcripts."""
+    """The state of an election. `printed` is the name in transcripts."""
 
     PENDING = 1
     LOST = 2
@@ -25,7 +25,7 @@ class VoteResult(IntEnum):
 
 
 def majority_committed(voters: Collection[int], acknowledged: Mapping[int, int]) -> int:
-    """The highest index that a majority of `voters` has; `NO_LIMIT` if there are none. Missing voters have 0."""
+    """Return the highest index that a majority of `voters` has acknowledged, or `NO_LIMIT` if there are no voters."""
     count = len(voters)
     if count == 0:
         return NO_LIMIT
@@ -34,12 +34,12 @@ def majority_committed(voters: Collection[int], acknowledged: Mapping[int, int])
 
 
 def joint_committed(incoming: Collection[int], outgoing: Collection[int], acknowledged: Mapping[int, int]) -> int:
-    """The highest index that is committed in both halves."""
+    """Return the highest index that majorities of both halves have acknowledged."""
     return min(majority_committed(incoming, acknowledged), majority_committed(outgoing, acknowledged))
 
 
 def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """The result of an election among `voters`; those without a vote have not answered yet."""
+    """Return the state of an election among `voters`. A voter that is missing from `votes` has not responded yet."""
     if not voters:
         return VoteResult.WON
     needed = len(voters) // 2 + 1
@@ -52,7 +52,7 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
 
 
 def joint_vote(incoming: Collection[int], outgoing: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
-    """Won when both halves are won, lost as soon as one is."""
+    """Return the state of a joint election, which is won if both halves are won and lost if either is lost."""
     results = {majority_vote(incoming, votes), majority_vote(outgoing, votes)}
     if len(results) == 1:
         return results.pop()

@@ -1,10 +1,10 @@
-"""Decides: the core as its owner sees it: messages, ticks and proposals in, Readys out, acknowledgements in.
+"""The interface of the Raft core: messages, ticks and proposals go in, and Readys come out.
 
-One task owns a `RawNode` and calls it; nothing here waits. The cycle is
+A `RawNode` has a single owner, and none of its methods blocks. The owner runs this cycle:
 
     while node.has_ready():
         ready = node.ready()
-        persist, send, apply            (in the order that `Ready` states)
+        persist, send, apply            (in the order that `Ready` describes)
         node.advance(ready)
 """
 
@@ -41,7 +41,7 @@ from dualmode.raft.types import (
 )
 
 _LOCAL_THREADS: Final = frozenset({APPEND_THREAD, APPLY_THREAD})
-#: Messages that may come without a term. Forwarded requests never have one; a snapshot may be sent by hand.
+#: Messages that may lack a term: forwarded requests never have one, and an application may send its own snapshot.
 _TERMLESS: Final = frozenset(
     {
         MessageType.PROPOSAL,
@@ -55,7 +55,7 @@ _TERMLESS: Final = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """A picture of a node. `progress` is empty unless it leads."""
+    """A copy of a node's state. `progress` is empty unless the node is the leader."""
 
     id: int
     hard_state: HardState
@@ -67,7 +67,7 @@ class Status:
 
 
 def create_core(config: Config, storage: Storage, logger: Logger, random_timeout: RandomTimeout) -> Core:
-    """A core that goes on where its storage ends. Raises `ValueError` for settings that cannot work."""
+    """Create a core that resumes from the state in `storage`. Raises `ValueError` for invalid settings."""
     config.check()
     hard_state, conf_state = storage.initial_state()
     core = Core(config, storage, logger, random_timeout)
@@ -95,11 +95,11 @@ def _load_hard_state(core: Core, state: HardState) -> None:
 
 
 class RawNode:
-    """One Raft node. `random_timeout(n)` gives 0 <= x < n and is the only randomness.
+    """A Raft node. `random_timeout(n)` returns an integer from 0 to n - 1 and is the only source of randomness.
 
-    What is committed is applied in order; `apply_conf_change` must be called for each committed change, before the
-    Ready that brought it is advanced. Raises `ValueError` for settings that cannot work, `BrokenInvariant` when the
-    state of this node can no longer be trusted.
+    The owner applies committed entries in order, and calls `apply_conf_change` for each configuration change before it
+    advances the Ready that contained it. Raises `ValueError` for invalid settings. Any method may raise
+    `BrokenInvariant`.
     """
 
     def __init__(self, config: Config, storage: Storage, logger: Logger, random_timeout: RandomTimeout) -> None:
@@ -110,7 +110,7 @@ class RawNode:
         self._outstanding: Ready | None = None
         self._steps_on_advance: list[Message] = []
 
-    # --- looking ----------------------------------------------------------------------------------------------
+    # --- Queries ----------------------------------------------------------------------------------------------
 
     @property
     def term(self) -> int:
@@ -122,7 +122,7 @@ class RawNode:
 
     @property
     def leader(self) -> int:
-        """Id of the leader as far as known, or 0."""
+        """The ID of the known leader, or 0."""
         return self.core.leader
 
     @property
@@ -135,7 +135,7 @@ class RawNode:
 
     @property
     def applied(self) -> int:
-        """Index up to which applying has been acknowledged."""
+        """The index up to which entries have been reported as applied."""
         return self.core.log.applied
 
     @property
@@ -157,14 +157,14 @@ class RawNode:
             progress,
         )
 
-    # --- in ---------------------------------------------------------------------------------------------------
+    # --- Input ------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """One unit of time has passed."""
+        """Advance the node's logical clock by one tick."""
         tick(self.core)
 
     def step(self, message: Message) -> None:
-        """A message from a peer or a local thread. Raises `LocalMessage`, `PeerNotFound`, `ProposalDropped`."""
+        """Process a message from a peer or a local thread. Raises `RaftError` if the message is rejected."""
         if message.sender not in _LOCAL_THREADS:
             if message.type in LOCAL_MESSAGES:
                 raise LocalMessage
@@ -174,49 +174,56 @@ class RawNode:
         step(self.core, message)
 
     def campaign(self) -> None:
-        """Stand for election now."""
+        """Start an election immediately."""
         step(self.core, Message(MessageType.HUP))
 
     def propose(self, data: bytes) -> None:
-        """Propose one entry here, or through the leader. Raises `ProposalDropped`."""
+        """Propose one entry, forwarding it to the leader if necessary. Raises `ProposalDropped`."""
         self._propose_entry(Entry(data=data))
 
     @property
     def takes_changes(self) -> bool:
-        """Whether a change of members that is proposed now has a chance: a leader takes the next one when the last one
-        is applied. What another leader will say nobody knows here."""
+        """Whether a configuration change may be proposed now.
+
+        A leader accepts one only after the previous one has been applied. A follower cannot know, so it always tries.
+        """
         core = self.core
         return core.state != StateType.LEADER or core.pending_conf_index <= core.log.applied
 
     def propose_conf_change(self, change: AnyConfChange) -> None:
-        """Propose a change of members. A leader that may not accept it now commits an empty entry in its place.
-        Raises `ProposalDropped`."""
+        """Propose a configuration change. Raises `ProposalDropped`.
+
+        A leader that cannot accept the change now commits an empty entry instead.
+        """
         self._propose_entry(change.entry())
 
     def _propose_entry(self, entry: Entry) -> None:
         step(self.core, Message(MessageType.PROPOSAL, sender=self.id, entries=[entry]))
 
     def propose_many(self, batch: Sequence[bytes]) -> int:
-        """Propose entries in one go, on the leader only. Returns the index of the first. Raises `ProposalDropped`."""
+        """Propose several entries on the leader, and return the index of the first. Raises `ProposalDropped`."""
         if self.core.state != StateType.LEADER or not batch:
             raise ProposalDropped
         return proposals.propose_many(self.core, batch)
 
     def read_index(self, context: bytes) -> None:
-        """Ask from which applied index on a read is linearizable: a `ReadState` with this context will tell, unless
-        the leader is lost in between; then ask again."""
+        """Request the index that must be applied before a read is linearizable.
+
+        A later Ready contains a `ReadState` with this `context`. If the leader is lost first, the caller must ask
+        again.
+        """
         step(self.core, Message(MessageType.READ_INDEX, entries=[Entry(data=context)]))
 
     def transfer_leader(self, to: int) -> None:
-        """Ask the leader to hand over to node `to`."""
+        """Ask the leader to transfer leadership to node `to`."""
         step(self.core, Message(MessageType.TRANSFER_LEADER, sender=to))
 
     def forget_leader(self) -> None:
-        """Give up the leader that is known, so that another one can be voted for."""
+        """Forget the known leader, so that this node can vote for another one."""
         step(self.core, Message(MessageType.FORGET_LEADER))
 
     def report_unreachable(self, peer: int) -> None:
-        """The last message to `peer` could not be sent."""
+        """Report that a message to `peer` could not be sent."""
         step(self.core, Message(MessageType.UNREACHABLE, sender=peer))
 
     def report_down(self, peer: int) -> None:
@@ -224,24 +231,23 @@ class RawNode:
         elections.handle_peer_down(self.core, peer)
 
     def report_snapshot(self, peer: int, ok: bool) -> None:
-        """The snapshot for `peer` has been sent, or could not be. Must be called for every one."""
+        """Report whether a snapshot reached `peer`. This must be called for every snapshot message."""
         step(self.core, Message(MessageType.SNAPSHOT_STATUS, sender=peer, reject=not ok))
 
     def apply_conf_change(self, change: AnyConfChange, index: int = 0) -> ConfState:
-        """A committed change takes effect. Returns the configuration to remember with the next snapshot.
+        """Apply a committed change, and return the configuration to store with the next snapshot.
 
-        `index` is that of the change's entry. An owner that lets messages in between `ready` and the end of applying
-        must give it: a snapshot may have come in meanwhile whose configuration already contains the change, which is
-        then not made again.
+        An owner that steps messages between `ready` and the end of applying must pass the `index` of the change's
+        entry. If a snapshot that already includes the change has arrived meanwhile, the change is skipped.
 
-        Peers may need a snapshot at once: one that the storage offers during this call must not claim the change's
-        index yet, as its configuration is the former one.
+        This call may request a snapshot from the storage. That snapshot must not claim `index` yet, because it still
+        has the previous configuration.
         """
         if 0 < index <= self.core.restored_index:
             return self.core.tracker.configuration.conf_state()
         return membership.apply_change(self.core, change.as_v2())
 
-    # --- out --------------------------------------------------------------------------------------------------
+    # --- Output -----------------------------------------------------------------------------------------------
 
     def has_ready(self) -> bool:
         core = self.core
@@ -259,7 +265,7 @@ class RawNode:
         )
 
     def ready(self) -> Ready:
-        """Take the work there is. A synchronous node must `advance` before it takes the next."""
+        """Return the pending work. Unless storage writes are asynchronous, call `advance` before calling this again."""
         if self._outstanding is not None:
             self.core.fatal("two accepted Ready structs without call to Advance")
         ready = build(self.core, self._shown_soft, self._shown_hard)
@@ -273,10 +279,10 @@ class RawNode:
         return ready
 
     def advance(self, ready: Ready, applied: int | None = None) -> None:
-        """Everything in `ready` is persisted and applied, or will be before a crash can forget it.
+        """Report that `ready` has been persisted and applied.
 
-        An owner that needs long to apply an entry gives the index `applied` of the one before it: committed entries
-        behind that come again, in the first Ready after `go_on_applying`, and none before it. All else goes on.
+        If an entry takes long to apply, pass the index of the entry before it as `applied`. The remaining committed
+        entries are then withheld until `resume_applying` is called, while everything else continues.
         """
         if self.core.config.async_storage_writes:
             self.core.fatal("Advance must not be called when using AsyncStorageWrites")
@@ -295,13 +301,13 @@ class RawNode:
             except RaftError as error:
                 self.core.logger.debug(f"{self.id:x} own {message.type.printed} was refused: {error}")
 
-    def go_on_applying(self) -> None:
-        """The owner can apply committed entries again."""
+    def resume_applying(self) -> None:
+        """Resume the delivery of committed entries after a partial `advance`."""
         self.core.log.is_held = False
 
 
 def _check_from_peer(message: Message) -> None:
-    """What no sound peer sends is refused here, so that it cannot break an invariant inside. Raises `RaftError`."""
+    """Raise `RaftError` for a message that no correct peer sends, before it can break an invariant."""
     kind = message.type
     if message.term == 0 and kind not in _TERMLESS:
         raise RaftError(f"raft: {kind.printed} from {message.sender:x} has no term")

@@ -1,4 +1,4 @@
-"""Decides: how a leader answers a request for a read index."""
+"""The leader's side of ReadIndex, which makes reads linearizable without a log entry."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from dualmode.raft.types import NONE, Message, MessageType, ReadState
 
 
 def handle_read_index(core: Core, request: Message) -> None:
-    """Answer at once where that is safe, otherwise once a quorum has confirmed the leader.
+    """Respond with the commit index, once it is confirmed that this node is still the leader.
 
-    Before its first commit a leader may not know what its predecessors committed: requests wait for it. That holds for
-    a single voter as well, whose stored commit index may lag behind what it had acknowledged before a restart.
+    Requests wait for the leader's first commit, before which it may not know what its predecessors committed. This also
+    applies to a single voter, whose stored commit index may be out of date after a restart.
     """
     if not request.entries:
         return
@@ -50,7 +50,7 @@ def _is_confirmed_by_requester(core: Core, request: Message) -> bool:
 
 
 def release_postponed(core: Core) -> None:
-    """Called when the leader has committed something."""
+    """Serve the requests that were waiting for the leader's first commit."""
     if not core.reads.postponed:
         return
     if not committed_in_own_term(core):
@@ -62,7 +62,7 @@ def release_postponed(core: Core) -> None:
 
 
 def confirm(core: Core, response: Message) -> None:
-    """A heartbeat response may confirm the leader for the requests up to its context."""
+    """Count a heartbeat response, and respond to the requests that a quorum has now confirmed."""
     if core.config.read_only != ReadOnlyOption.SAFE or not response.context:
         return
     core.reads.acknowledge(response.sender, response.context)

@@ -1,6 +1,6 @@
-"""Decides: what a Ready holds: what its owner must persist, send and apply, in that order.
+"""The Ready: the work that a Raft node hands to its owner.
 
-Everything in a Ready is a copy of what was true when it was taken; later steps do not change it.
+A Ready reflects the moment at which it was taken. Later steps do not modify it.
 """
 
 from __future__ import annotations
@@ -27,16 +27,17 @@ EMPTY_HARD_STATE: Final = HardState()
 
 @dataclass(slots=True, eq=False, init=False)
 class Ready:
-    """One batch of work for the owner of a core.
+    """One batch of work for the owner of a Raft node.
 
-    The owner writes `hard_state`, `entries` and `snapshot` to disk (synced if `must_sync`), sends `messages` (a
-    leader may send while it writes; a follower must have written before), applies `committed_entries`, then calls
-    `advance`. With asynchronous storage writes the first and the last are messages to the two local threads instead.
+    The owner writes `hard_state`, `entries` and `snapshot` to disk, syncing if `must_sync` is set. It sends `messages`,
+    which a leader may do while it writes and a follower only afterwards. It then applies `committed_entries` and calls
+    `advance`. With asynchronous storage writes, writing and applying are requested by messages to two local threads
+    instead.
     """
 
-    #: Set when leader or role have changed.
+    #: Set if the leader or the role has changed.
     soft_state: SoftState | None
-    #: Set when term, vote or commit have changed.
+    #: Set if the term, the vote or the commit index has changed.
     hard_state: HardState | None
     read_states: list[ReadState]
     entries: list[Entry]
@@ -66,7 +67,7 @@ class Ready:
         self.must_sync = must_sync
 
     def empty(self) -> bool:
-        """Whether there is nothing to do."""
+        """Return whether there is nothing to do."""
         return not (
             self.soft_state
             or self.hard_state
@@ -78,7 +79,7 @@ class Ready:
         )
 
     def describe(self) -> str:
-        """The form of transcripts: a line each for what is there."""
+        """Format the Ready as in etcd's test transcripts."""
         if self.empty():
             return "<empty Ready>"
         lines = [f"Ready MustSync={'true' if self.must_sync else 'false'}:"]
@@ -100,9 +101,9 @@ class Ready:
 
 
 def build(core: Core, shown_soft: SoftState, shown_hard: HardState) -> Ready:
-    """What there is to do now. It must be accepted before anything else happens to the core."""
+    """Collect the pending work. Call `accept` before doing anything else with the core."""
     asynchronous, log = core.config.async_storage_writes, core.log
-    # Two Readys go with a batch, however small it is. Most tell no new state, so none is made before it is needed.
+    # Most Readys carry no new state, so compare tuples and create the state objects only when they have changed.
     hard = core.term, core.vote, log.commit
     entries = log.unstable.next_entries()
     ready = Ready(
@@ -132,7 +133,7 @@ def _work_for_threads(core: Core, ready: Ready) -> list[Message]:
 
 
 def accept(core: Core, ready: Ready) -> list[Message]:
-    """Note that `ready` has been handed out. Returns what a synchronous node has to step when it is done with it."""
+    """Record that `ready` has been handed out, and return the messages that `advance` has to step."""
     asynchronous = core.config.async_storage_writes
     steps: list[Message] = []
     if not asynchronous:
@@ -152,7 +153,7 @@ def accept(core: Core, ready: Ready) -> list[Message]:
 
 
 def _storage_append(core: Core, ready: Ready) -> Message:
-    """Orders the append thread to write, and then to let go what may leave only after that."""
+    """Build the message that tells the append thread to write and then to deliver the dependent responses."""
     hard = ready.hard_state or EMPTY_HARD_STATE
     responses = list(core.messages_after_append)
     if core.log.unstable.entries or ready.snapshot:
@@ -171,10 +172,10 @@ def _storage_append(core: Core, ready: Ready) -> Message:
 
 
 def _storage_append_response(core: Core, snapshot: Snapshot | None) -> Message:
-    """Says how far the log is on disk once everything handed out so far has been written.
+    """Build the response that reports how far the log is on disk once all writes so far have completed.
 
-    It names the last entry even when this Ready brings none: an acknowledgement of an earlier term is not believed, so
-    writes still under way when the term changed need another one.
+    It names the last entry even if this Ready has no entries. Acknowledgements from an earlier term are ignored, so
+    writes that were in progress when the term changed need a new one.
     """
     response = Message(MessageType.STORAGE_APPEND_RESPONSE, core.id, APPEND_THREAD, core.term, snapshot=snapshot)
     if core.log.unstable.entries:

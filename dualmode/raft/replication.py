@@ -1,4 +1,4 @@
-"""Decides: what the leader sends to whom, and when an entry is committed."""
+"""Log replication on a leader: appending, sending to peers and committing."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dualmode.raft.types import (
 
 
 def append_entries(core: Core, entries: list[Entry]) -> bool:
-    """The leader adds entries that are its own objects to its log. False: the uncommitted size does not allow it."""
+    """Assign terms and indexes to `entries` and append them. Return False if too much is uncommitted."""
     if not _reserve_uncommitted(core, entries):
         core.logger.warning(
             f"{core.id:x} appending new entries to log would exceed uncommitted entry size limit; dropping proposal"
@@ -36,13 +36,16 @@ def append_entries(core: Core, entries: list[Entry]) -> bool:
 
 
 def acknowledge_own(core: Core) -> None:
-    """The leader's own acknowledgement. It comes back once its entries are on disk, and only then counts."""
+    """Queue the leader's acknowledgement to itself, which is delivered only once its entries are on disk."""
     core.send(Message(MessageType.APPEND_RESPONSE, to=core.id, index=core.log.last_index()))
 
 
 def _reserve_uncommitted(core: Core, entries: Sequence[Entry]) -> bool:
-    """An empty payload never fails, nor does the first one: a leader must be able to commit its empty entry, leave a
-    joint configuration, and take any single proposal."""
+    """Count `entries` against the limit of uncommitted payload, and return whether they fit.
+
+    An empty payload and the first payload always fit. A leader must be able to commit its empty entry, leave a joint
+    configuration and accept any single proposal.
+    """
     limit = core.config.max_uncommitted_bytes
     if limit >= NO_LIMIT:
         return True
@@ -54,13 +57,13 @@ def _reserve_uncommitted(core: Core, entries: Sequence[Entry]) -> bool:
 
 
 def release_uncommitted(core: Core, entries: Sequence[Entry]) -> None:
-    """These entries have been applied."""
+    """Stop counting the applied `entries` against the limit of uncommitted payload."""
     if core.uncommitted_size:
         core.uncommitted_size = max(core.uncommitted_size - payload_size(entries), 0)
 
 
 def become_leader(core: Core) -> None:
-    """The new leader's empty entry lets it commit what former leaders left behind."""
+    """Become the leader and append an empty entry, whose commit also commits the entries of earlier terms."""
     core.reset(core.term)
     core.leader = core.id
     core.state = StateType.LEADER
@@ -68,7 +71,7 @@ def become_leader(core: Core) -> None:
     if own is not None:
         own.become_replicate()
         own.recently_active = True
-    # There may be a change among the entries not yet applied; finding out costs more than waiting for them.
+    # An unapplied entry may be a configuration change. Waiting for all of them is cheaper than searching.
     core.pending_conf_index = core.log.last_index()
     if not append_entries(core, [Entry()]):
         core.fatal("empty entry was dropped")
@@ -76,7 +79,10 @@ def become_leader(core: Core) -> None:
 
 
 def maybe_commit(core: Core) -> bool:
-    """Commit what a quorum has. Only entries of the own term are committed by counting; older ones follow along."""
+    """Advance the commit index to what a quorum holds, and return whether it moved.
+
+    Only an entry of the current term is committed by counting replicas. Earlier entries are committed along with it.
+    """
     index = core.tracker.committed()
     if index <= core.log.commit or core.log.term_or_zero(index) != core.term:
         return False
@@ -85,15 +91,18 @@ def maybe_commit(core: Core) -> bool:
 
 
 def committed_in_own_term(core: Core) -> bool:
-    """Only then does the leader know what its predecessors committed."""
+    """Return whether the leader has committed an entry of its term, and so knows all earlier commits."""
     return core.log.term_or_zero(core.log.commit) == core.term
 
 
-# --- sending to one peer ------------------------------------------------------------------------------------------
+# --- Sending to one peer --------------------------------------------------------------------------------------------
 
 
 def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
-    """Send what the peer lacks, or at least (if wanted) the commit index. False if nothing was sent."""
+    """Send the entries that the peer lacks, and return whether a message was sent.
+
+    With `empty_wanted`, an append is sent even without entries, to carry the commit index.
+    """
     progress = core.tracker.progress[to]
     if progress.paused:
         return False
@@ -104,7 +113,7 @@ def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
         return _send_snapshot(core, to, progress)
     entries: list[Entry] = []
     unreadable = False
-    # A full window lets no entries through. An empty append still does: its answer may free the window.
+    # A full window blocks entries but not an empty append, whose response may free the window.
     if progress.state != ProgressState.REPLICATE or not progress.inflights.full:
         try:
             entries = core.log.entries_from(progress.next, core.config.max_message_bytes)
@@ -130,7 +139,7 @@ def send_append(core: Core, to: int, *, empty_wanted: bool = True) -> bool:
 
 
 def _send_snapshot(core: Core, to: int, progress: Progress) -> bool:
-    """The entries the peer needs are gone. A peer that does not answer is not worth a snapshot."""
+    """Send a snapshot in place of compacted entries, unless the peer is inactive. Return whether it was sent."""
     if not progress.recently_active:
         core.logger.debug(f"ignore sending snapshot to {to:x} since it is not recently active")
         return False
@@ -153,14 +162,14 @@ def _send_snapshot(core: Core, to: int, progress: Progress) -> bool:
 
 
 def _send_heartbeat(core: Core, to: int, context: bytes) -> None:
-    """The commit index is capped at what the peer is known to have: it may not have more."""
+    """Send a heartbeat, with the commit index capped at the last entry that the peer is known to have."""
     progress = core.tracker.progress[to]
     commit = min(progress.match, core.log.commit)
     core.send(Message(MessageType.HEARTBEAT, to=to, commit=commit, context=context))
     progress.sent_commit = commit
 
 
-# --- sending to all -----------------------------------------------------------------------------------------------
+# --- Sending to all peers -------------------------------------------------------------------------------------------
 
 
 def broadcast_append(core: Core) -> None:

@@ -1,6 +1,6 @@
-"""Decides: what to do with a message: first the rules of terms, then the table of the role.
+"""The entry points of the state machine: `step` for messages and `tick` for time.
 
-This is the one place where a message meets the state; everything else is called from here or from a tick.
+A message first passes the rules on terms, and then goes to the handler for the node's role.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ Handler = Callable[[Core, Message], None]
 
 
 def handle_storage_append_response(core: Core, message: Message) -> None:
-    """Entries up to (log term, index), and a snapshot, are on disk."""
+    """Record that the entries up to the message's index, and its snapshot if any, are on disk."""
     if message.index:
         core.log.unstable.stable_to(message.index, message.log_term)
     if message.snapshot is not None:
@@ -25,7 +25,7 @@ def handle_storage_append_response(core: Core, message: Message) -> None:
 
 
 def handle_storage_apply_response(core: Core, message: Message) -> None:
-    """The application has applied these entries."""
+    """Record that the application has applied the message's entries."""
     if message.entries:
         _applied_to(core, message.entries[-1].index, message.entries)
         release_uncommitted(core, message.entries)
@@ -46,7 +46,7 @@ def _handle_hup(core: Core, message: Message) -> None:
     elections.hup(core)
 
 
-#: Handled alike in every role.
+#: Handlers that are the same in every role.
 _ANY_ROLE: Final[dict[MessageType, Handler]] = {
     MessageType.HUP: _handle_hup,
     MessageType.VOTE: elections.handle_vote_request,
@@ -55,7 +55,7 @@ _ANY_ROLE: Final[dict[MessageType, Handler]] = {
     MessageType.STORAGE_APPLY_RESPONSE: handle_storage_apply_response,
 }
 
-#: Role -> message type -> what to do. What is not in the table is ignored.
+#: The handlers by role and message type. Other messages are ignored.
 _HANDLERS: Final[Mapping[StateType, Mapping[MessageType, Handler]]] = {
     StateType.FOLLOWER: {**follower.HANDLERS, **_ANY_ROLE},
     StateType.CANDIDATE: {**candidate.HANDLERS, **_ANY_ROLE},
@@ -67,7 +67,7 @@ _VOTE_REQUESTS: Final = frozenset({MessageType.VOTE, MessageType.PRE_VOTE})
 
 
 def step(core: Core, message: Message) -> None:
-    """Feed one message to the core. Raises `ProposalDropped`. Term 0 means that the message is the node's own."""
+    """Process one message, which is local if its term is 0. Raises `ProposalDropped`."""
     if message.term > core.term:
         if not _follow_higher_term(core, message):
             return
@@ -80,10 +80,10 @@ def step(core: Core, message: Message) -> None:
 
 
 def _follow_higher_term(core: Core, message: Message) -> bool:
-    """Take over a later term. False if the message is to be ignored.
+    """Adopt the later term of `message` where required. Return False if the message must be ignored.
 
-    Where check-quorum is on, a node that hears from its leader does not let a candidate disturb it: such a candidate
-    may have been cut off or removed, and would otherwise depose a leader that works. Pre-votes do not change terms.
+    With check-quorum, a node that has recently heard from its leader ignores vote requests. The candidate may have been
+    partitioned or removed, and would otherwise depose a working leader. Pre-votes do not change the term.
     """
     if message.type in _VOTE_REQUESTS and message.context != CAMPAIGN_TRANSFER and _in_lease(core):
         remaining = core.config.election_ticks - core.election_elapsed
@@ -108,18 +108,18 @@ def _in_lease(core: Core) -> bool:
 
 
 def _answer_lower_term(core: Core, message: Message) -> None:
-    """Stale messages are dropped; but where their sender could get stuck, it is told the term."""
+    """Drop a message from an earlier term, but tell its sender the current term if it could otherwise get stuck."""
     kind = message.type
     if kind in (MessageType.HEARTBEAT, MessageType.APPEND) and (core.config.check_quorum or core.config.pre_vote):
-        # Our votes are ignored by those who follow the old leader, and pre-votes raise no term: only this ends its
-        # rule.
+        # The old leader's followers ignore this node's vote requests, and pre-votes raise no term, so only this
+        # response makes the old leader step down.
         core.send(Message(MessageType.APPEND_RESPONSE, to=message.sender))
     elif kind == MessageType.PRE_VOTE:
-        # A pre-candidate behind in term would otherwise wait for us in vain.
+        # Without a response, a pre-candidate in an earlier term would wait forever.
         elections.log_vote(core, message, "rejected", "from")
         core.send(Message(MessageType.PRE_VOTE_RESPONSE, to=message.sender, term=core.term, reject=True))
     elif kind == MessageType.STORAGE_APPEND_RESPONSE:
-        # Entries written in an older term may have been overwritten since: a later acknowledgement covers them. A
+        # Entries written in an earlier term may have been overwritten since, and a later acknowledgement covers them. A
         # snapshot cannot be overwritten.
         if message.index:
             core.logger.info(
@@ -136,7 +136,7 @@ def _answer_lower_term(core: Core, message: Message) -> None:
 
 
 def tick(core: Core) -> None:
-    """One tick has passed."""
+    """Advance the node's logical clock by one tick."""
     if core.state == StateType.LEADER:
         _tick_leader(core)
     else:
@@ -161,7 +161,7 @@ def _tick_leader(core: Core) -> None:
             leader.check_quorum(core)
         if core.state != StateType.LEADER:
             return
-        # A transferee that has not taken over by now will not do so.
+        # Abort a leadership transfer that has not completed within an election timeout.
         core.transferee = NONE
     if core.heartbeat_elapsed >= core.config.heartbeat_ticks:
         core.heartbeat_elapsed = 0

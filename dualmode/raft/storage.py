@@ -1,8 +1,7 @@
-"""Decides: what the core reads back of what its owner has persisted, and the in-memory form of it.
+"""The interface through which Raft reads persisted state, and its in-memory implementation.
 
-The owner of a core persists each Ready and makes it readable through a `Storage` before it calls `advance`.
-`MemoryStorage` keeps the recent entries in memory, as etcd's members do; the durable copy is the owner's write-ahead
-log.
+The owner of a node persists each Ready and makes it readable through a `Storage` before it calls `advance`. As in etcd,
+`MemoryStorage` holds the recent entries in memory, and the durable copy is the owner's write-ahead log.
 """
 
 from __future__ import annotations
@@ -15,34 +14,34 @@ from dualmode.raft.types import NO_LIMIT, ConfState, Entry, HardState, Snapshot,
 
 
 class Storage(Protocol):
-    """What the core reads. A storage that fails otherwise than stated must stop its owner."""
+    """Read access to the persisted state. Any failure that is not documented here must stop the owner."""
 
     def initial_state(self) -> tuple[HardState, ConfState]:
-        """The hard state and the configuration to start from."""
+        """Return the hard state and the configuration to start from."""
 
     def first_index(self) -> int:
-        """Index of the first entry that can be read; one more than the snapshot point when there is none."""
+        """Return the index of the first readable entry, which follows the snapshot or compaction point."""
 
     def last_index(self) -> int:
-        """Index of the last entry, or the snapshot point when there is none."""
+        """Return the index of the last entry, or the snapshot or compaction point if there are no entries."""
 
     def term(self, index: int) -> int:
-        """Term of the entry, known from the snapshot point on. Raises `Compacted` or `Unavailable`."""
+        """Return the term at `index`, which may be `first_index() - 1`. Raises `Compacted` or `Unavailable`."""
 
     def entries(self, low: int, high: int, max_size: int) -> list[Entry]:
-        """Entries low <= index < high, within `max_size` bytes but at least one. Raises as `term`."""
+        """Return the entries in [`low`, `high`), up to `max_size` bytes but at least one. Raises like `term`."""
 
     def snapshot(self) -> Snapshot:
-        """A snapshot to send to a peer. Raises `SnapshotTemporarilyUnavailable` while it is being made."""
+        """Return a snapshot for a peer. Raises `SnapshotTemporarilyUnavailable` while it is being created."""
 
 
 class MemoryStorage:
-    """A `Storage` in memory. The owner calls `append`, `apply_snapshot`, `set_hard_state` and `compact`."""
+    """An in-memory `Storage`, updated with `append`, `apply_snapshot`, `set_hard_state` and `compact`."""
 
     def __init__(self) -> None:
         self.hard_state = HardState()
         self._snapshot = Snapshot()
-        #: The (index, term) just before the first entry: the snapshot or compaction point.
+        #: The index and term just before the first entry: the snapshot or compaction point.
         self._point = (0, 0)
         self._entries: list[Entry] = []
         self._applied_conf_state: ConfState | None = None
@@ -51,7 +50,7 @@ class MemoryStorage:
         return self.hard_state, self._applied_conf_state or self._snapshot.metadata.conf_state
 
     def set_applied_conf_state(self, conf_state: ConfState) -> None:
-        """The configuration as of the applied index, for an owner whose state is ahead of the stored snapshot."""
+        """Set the configuration as of the applied index, if the application is ahead of the stored snapshot."""
         self._applied_conf_state = conf_state
 
     def set_hard_state(self, hard_state: HardState) -> None:
@@ -86,7 +85,7 @@ class MemoryStorage:
         return self._snapshot
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Store entries, in place of whatever is stored from the first of their indexes on."""
+        """Store `entries`, replacing any from the first of their indexes on."""
         if not entries:
             return
         first = self.first_index()
@@ -103,7 +102,7 @@ class MemoryStorage:
         self._entries.extend(entries)
 
     def apply_snapshot(self, snapshot: Snapshot) -> None:
-        """Start anew from `snapshot`. Raises `SnapshotOutOfDate` if the stored one is not older."""
+        """Replace all entries with `snapshot`. Raises `SnapshotOutOfDate` unless it is newer than the stored one."""
         stored = self._snapshot.metadata.index
         if stored and stored >= snapshot.metadata.index:
             raise SnapshotOutOfDate
@@ -112,7 +111,7 @@ class MemoryStorage:
         self._entries = []
 
     def create_snapshot(self, index: int, conf_state: ConfState, data: bytes) -> Snapshot:
-        """Remember the application's state at `index`, an entry that is stored. Raises `SnapshotOutOfDate`."""
+        """Store the application's state at the entry `index` as the snapshot. Raises `SnapshotOutOfDate`."""
         if index <= self._snapshot.metadata.index:
             raise SnapshotOutOfDate
         assert index <= self.last_index(), f"snapshot {index} is out of bound lastindex({self.last_index()})"
@@ -121,7 +120,7 @@ class MemoryStorage:
         return self._snapshot
 
     def compact(self, index: int) -> None:
-        """Forget the entries up to and including `index`; its term stays known. Raises `Compacted` if done already."""
+        """Discard the entries up to and including `index`, keeping its term. Raises `Compacted` if they are gone."""
         if index <= self._point[0]:
             raise Compacted
         assert index <= self.last_index(), f"compact {index} is out of bound lastindex({self.last_index()})"

@@ -1,6 +1,6 @@
-"""Decides: who belongs to the group, what each of them has, and what they have voted.
+"""The members of a Raft group, with their replication progress and their votes.
 
-The configuration and the progress map always change together: `install` is the only way in.
+The configuration and the progress map always change together, through `Tracker.install`.
 """
 
 from __future__ import annotations
@@ -15,8 +15,11 @@ from dualmode.raft.types import NO_LIMIT, ConfState
 
 @dataclass(slots=True)
 class Configuration:
-    """Members by part. `outgoing` is not empty while the configuration is joint; `learners_next` are voters of the
-    outgoing half that become learners when the joint configuration is left."""
+    """The voters and learners of a group.
+
+    `outgoing` is non-empty only in a joint configuration. `learners_next` are outgoing voters that become learners when
+    the joint configuration is left.
+    """
 
     incoming: set[int] = field(default_factory=set)
     outgoing: set[int] = field(default_factory=set)
@@ -34,7 +37,7 @@ class Configuration:
         )
 
     def voters(self) -> list[int]:
-        """Voters of either half, ascending."""
+        """Return the voters of both halves in ascending order."""
         return sorted(self.incoming | self.outgoing)
 
     def conf_state(self) -> ConfState:
@@ -51,7 +54,7 @@ ProgressMap = dict[int, Progress]
 
 
 class Tracker:
-    """Configuration, progress and votes of one group, as one of its nodes sees them."""
+    """One node's view of its group's configuration, progress and votes."""
 
     __slots__ = ("configuration", "ids", "max_inflight", "max_inflight_bytes", "progress", "votes")
 
@@ -60,7 +63,7 @@ class Tracker:
         self.max_inflight_bytes = max_inflight_bytes
         self.configuration = Configuration()
         self.progress: ProgressMap = {}
-        #: Ids of the progress map, ascending: the order in which everybody is written to.
+        #: The IDs in the progress map in ascending order, which is the order in which messages are sent.
         self.ids: tuple[int, ...] = ()
         self.votes: dict[int, bool] = {}
 
@@ -77,11 +80,11 @@ class Tracker:
 
     @property
     def singleton(self) -> bool:
-        """One voter, and not on the way to another configuration."""
+        """Whether there is exactly one voter and the configuration is not joint."""
         return len(self.configuration.incoming) == 1 and not self.configuration.outgoing
 
     def committed(self) -> int:
-        """The index that a quorum is known to have."""
+        """Return the highest index that a quorum is known to hold."""
         progress, configuration = self.progress, self.configuration
         if self.singleton:
             (voter,) = configuration.incoming
@@ -90,7 +93,7 @@ class Tracker:
         return quorum.joint_committed(configuration.incoming, configuration.outgoing, matches)
 
     def quorum_active(self) -> bool:
-        """Whether a quorum has been heard of lately."""
+        """Return whether a quorum has been active recently."""
         active = {peer: record.recently_active for peer, record in self.progress.items() if not record.is_learner}
         return self._decide(active) == quorum.VoteResult.WON
 
@@ -98,11 +101,11 @@ class Tracker:
         self.votes = {}
 
     def record_vote(self, voter: int, granted: bool) -> None:
-        """The first answer of a node counts."""
+        """Record a vote. Only the first response of each voter counts."""
         self.votes.setdefault(voter, granted)
 
     def tally(self) -> tuple[int, int, quorum.VoteResult]:
-        """Votes granted, votes rejected (learners do not count), and what that means."""
+        """Return the numbers of granted and rejected votes, excluding learners, and the state of the election."""
         counted = [
             self.votes[peer] for peer, record in self.progress.items() if not record.is_learner and peer in self.votes
         ]

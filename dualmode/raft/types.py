@@ -1,8 +1,8 @@
-"""Decides: the vocabulary of the Raft core, that is, entries, messages, hard state, snapshots, and their sizes.
+"""The data types of the Raft core: entries, messages, states and snapshots.
 
-The fields and numbers are those of etcd's `raftpb`, so that the write-ahead log and the peer protocol can map them
-one to one; the classes are plain, so that the hot path makes no protobuf object. An entry that is in a log is never
-changed: logs, messages and Readys of several nodes may share it.
+Their fields and numbers are those of etcd's `raftpb`, so the write-ahead log and the peer protocol map them one to one.
+They are plain classes, so the hot path creates no protobuf objects. An entry is never modified once it is in a log,
+because logs, messages and Readys may share it.
 """
 
 from __future__ import annotations
@@ -12,14 +12,14 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 from typing import Final, NamedTuple, Protocol
 
-#: No node: "no leader", "not voted".
+#: The ID that means "no leader" or "no vote".
 NONE: Final = 0
-#: Senders and recipients that stand for local threads (asynchronous storage writes).
+#: The IDs of the local threads that perform asynchronous storage writes.
 APPEND_THREAD: Final = 2**64 - 1
 APPLY_THREAD: Final = 2**64 - 2
-#: A size or count without a bound.
+#: An unlimited size or count.
 NO_LIMIT: Final = 2**64 - 1
-#: Context of a vote request that belongs to a leadership transfer: it overrides the lease of a living leader.
+#: The context of a vote request in a leadership transfer. It overrides the current leader's lease.
 CAMPAIGN_TRANSFER: Final = b"CampaignTransfer"
 
 
@@ -30,7 +30,7 @@ class EntryType(IntEnum):
 
 
 class MessageType(IntEnum):
-    """Numbers of `raftpb.MessageType`. `printed` is the name in logs and transcripts."""
+    """The values of `raftpb.MessageType`. `printed` is the name in logs and transcripts."""
 
     HUP = 0
     BEAT = 1
@@ -89,7 +89,7 @@ MESSAGE_NAMES: Final = (
     "MsgForgetLeader",
 )
 
-#: Messages a node makes for itself; they are refused from outside.
+#: Messages that a node creates for itself. They are rejected if a peer sends them.
 LOCAL_MESSAGES: Final = frozenset(
     {
         MessageType.HUP,
@@ -103,7 +103,7 @@ LOCAL_MESSAGES: Final = frozenset(
         MessageType.STORAGE_APPLY_RESPONSE,
     }
 )
-#: Messages that answer another one; from outside they are taken only from nodes of the configuration.
+#: Responses, which are accepted only from nodes in the configuration.
 RESPONSE_MESSAGES: Final = frozenset(
     {
         MessageType.APPEND_RESPONSE,
@@ -133,16 +133,16 @@ class StateType(IntEnum):
 
 @dataclass(slots=True, init=False)
 class Entry:
-    """One entry of the replicated log. `data` is the application's, or an encoded configuration change."""
+    """An entry of the replicated log. `data` is an application payload or an encoded configuration change."""
 
     type: EntryType
     term: int
     index: int
     data: bytes
-    #: The owner's: the entry's bytes, for as long as it wants to have them. No part of the entry.
+    #: The owner's cache of the encoded entry, which is not part of the entry's value.
     encoded: bytes = field(compare=False, repr=False)
 
-    # Written out because one is made for every write: what a dataclass generates is never compiled.
+    # Written by hand because one entry is created per write, and mypyc does not compile generated methods.
     def __init__(
         self,
         type: EntryType = EntryType.NORMAL,  # noqa: A002
@@ -159,7 +159,7 @@ class Entry:
 
 
 class HardState(NamedTuple):
-    """What must be on disk before a message that depends on it leaves: (term, vote, commit)."""
+    """The state that must be on disk before a message that depends on it is sent."""
 
     term: int = 0
     vote: int = NONE
@@ -167,7 +167,7 @@ class HardState(NamedTuple):
 
 
 class SoftState(NamedTuple):
-    """What is worth knowing but need not survive: the leader (0 = none) and the role."""
+    """The state that need not survive a restart: the leader (0 if none) and the role."""
 
     leader: int
     state: StateType
@@ -175,7 +175,7 @@ class SoftState(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ConfState:
-    """A configuration as it travels in snapshots. `voters_outgoing` is not empty while it is joint."""
+    """A configuration as stored in snapshots. `voters_outgoing` is non-empty only in a joint configuration."""
 
     voters: tuple[int, ...] = ()
     learners: tuple[int, ...] = ()
@@ -193,7 +193,7 @@ class SnapshotMetadata:
 
 @dataclass(frozen=True, slots=True)
 class Snapshot:
-    """The application's state up to and including `metadata.index`. Index 0 means "no snapshot"."""
+    """The application's state up to and including `metadata.index`. Index 0 means that there is no snapshot."""
 
     data: bytes = b""
     metadata: SnapshotMetadata = field(default_factory=SnapshotMetadata)
@@ -201,7 +201,7 @@ class Snapshot:
 
 @dataclass(slots=True, init=False)
 class Message:
-    """What nodes say to each other, and a node to itself. Fields a type does not use stay 0 or empty."""
+    """A message between nodes, or from a node to itself. Fields that its type does not use are 0 or empty."""
 
     type: MessageType
     to: int
@@ -218,7 +218,7 @@ class Message:
     context: bytes
     responses: Sequence[Message]
 
-    # Written out for the same reason as that of `Entry`.
+    # Written by hand because mypyc does not compile generated methods.
     def __init__(
         self,
         type: MessageType,  # noqa: A002
@@ -254,14 +254,14 @@ class Message:
 
 @dataclass(frozen=True, slots=True)
 class ReadState:
-    """A read may be served once the application has applied `index`; `context` says which read it was."""
+    """The result of a ReadIndex request: the read with `context` may be served once `index` has been applied."""
 
     index: int
     context: bytes
 
 
 class Logger(Protocol):
-    """Where the core reports. Each call takes a finished text; the hot path of a one-voter group makes none."""
+    """The logger of the Raft core. Each method takes a fully formatted message."""
 
     def debug(self, text: str, /) -> None: ...
     def info(self, text: str, /) -> None: ...
@@ -274,12 +274,12 @@ def _varint_size(number: int) -> int:
     return (number.bit_length() + 6) // 7 or 1
 
 
-#: At most, beside the data: four tags, a type, and numbers of ten bytes each.
+#: The maximum encoded size of an entry without its data: four tags, the type and three varints.
 _ENTRY_OVERHEAD_BYTES: Final = 35
 
 
 def entry_size(entry: Entry) -> int:
-    """Bytes of the entry as etcd's `raftpb.Entry`: size limits are stated in these."""
+    """Return the size of `entry` encoded as `raftpb.Entry`, which is the unit of the size limits."""
     length = len(entry.data)
     size = 4 + _varint_size(entry.term) + _varint_size(entry.index)
     return size + 1 + _varint_size(length) + length if length else size
@@ -290,16 +290,16 @@ def entries_size(entries: Sequence[Entry]) -> int:
 
 
 def payload_size(entries: Sequence[Entry]) -> int:
-    """Bytes of data alone: what counts against the in-flight and uncommitted limits."""
+    """Return the total size of the entries' data, which counts against the in-flight and uncommitted limits."""
     return sum([len(entry.data) for entry in entries])
 
 
 def limit_size(entries: list[Entry], max_size: int) -> list[Entry]:
-    """The longest prefix of `entries` whose encoded size is at most `max_size` bytes, but at least one entry."""
+    """Return the longest prefix of `entries` that encodes to at most `max_size` bytes, but at least one entry."""
     if max_size >= NO_LIMIT or not entries:
         return entries
     if payload_size(entries) + len(entries) * _ENTRY_OVERHEAD_BYTES <= max_size:
-        return entries  # the usual case, without the sizes of numbers
+        return entries  # The usual case, which needs no exact sizes.
     total = 0
     for count, entry in enumerate(entries):
         total += entry_size(entry)

@@ -1,7 +1,7 @@
-"""Decides: which part of the log is not yet known to be on disk.
+"""The part of the log that is not yet known to be on disk.
 
-Entries (and possibly a snapshot before them) wait here until their write is acknowledged. `in_progress` divides them:
-what lies below it was handed out in a Ready and is being written, what lies above is still to be handed out.
+Entries, and possibly a snapshot before them, stay here until their write is acknowledged. Those below `in_progress`
+have been handed out in a Ready and are being written; the others have yet to be handed out.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from dualmode.raft.types import Entry, Logger, Snapshot
 
 
 class Unstable:
-    """The tail of a log. `offset` is the index of the first entry here, whether or not there is one."""
+    """The unstable tail of a log. `offset` is the index of its first entry, even while it is empty."""
 
     __slots__ = ("entries", "in_progress", "logger", "offset", "snapshot", "snapshot_in_progress")
 
@@ -24,7 +24,7 @@ class Unstable:
         self.logger = logger
 
     def term(self, index: int) -> int | None:
-        """Term of an entry here, or of the snapshot's own index. None means: ask the storage."""
+        """Return the term of an unstable entry or of the unstable snapshot's index, or None if it is not here."""
         position = index - self.offset
         if 0 <= position < len(self.entries):
             return self.entries[position].term
@@ -33,7 +33,7 @@ class Unstable:
         return None
 
     def slice(self, low: int, high: int) -> list[Entry]:
-        """A copy of the entries low <= index < high, all of which must be here."""
+        """Return a copy of the entries in [`low`, `high`), all of which must be unstable."""
         upper = self.offset + len(self.entries)
         if low > high:
             fatal(self.logger, f"invalid unstable.slice {low} > {high}")
@@ -42,20 +42,20 @@ class Unstable:
         return self.entries[low - self.offset : high - self.offset]
 
     def next_entries(self) -> list[Entry]:
-        """What has not been handed out yet."""
+        """Return the entries that have not been handed out yet."""
         return self.entries[self.in_progress - self.offset :]
 
     def next_snapshot(self) -> Snapshot | None:
         return None if self.snapshot_in_progress else self.snapshot
 
     def accept_in_progress(self) -> None:
-        """Everything here has been handed out."""
+        """Record that all entries and the snapshot have been handed out."""
         self.in_progress = self.offset + len(self.entries)
         if self.snapshot is not None:
             self.snapshot_in_progress = True
 
     def append(self, entries: list[Entry]) -> None:
-        """Add entries, in place of those from the first new index on."""
+        """Append `entries`, replacing any from the first of their indexes on."""
         first = entries[0].index
         if first == self.offset + len(self.entries):
             self.entries.extend(entries)
@@ -69,7 +69,7 @@ class Unstable:
             self.in_progress = min(self.in_progress, first)
 
     def stable_to(self, index: int, term: int) -> None:
-        """Entries up to `index` are on disk, if the one at `index` still is of that `term`."""
+        """Drop the entries up to `index`, which are now on disk, provided that the one at `index` still has `term`."""
         known = self.term(index)
         if known is None:
             self.logger.info(f"entry at index {index} missing from unstable log; ignoring")
@@ -86,13 +86,13 @@ class Unstable:
             self.in_progress = max(self.in_progress, self.offset)
 
     def stable_snapshot_to(self, index: int) -> None:
-        """The snapshot at `index` is on disk, unless another one has come since."""
+        """Drop the snapshot at `index`, which is now on disk, unless a newer one has replaced it."""
         if self.snapshot is not None and self.snapshot.metadata.index == index:
             self.snapshot = None
             self.snapshot_in_progress = False
 
     def restore(self, snapshot: Snapshot) -> None:
-        """Start anew from a snapshot that came from the leader."""
+        """Replace the tail with a snapshot from the leader."""
         self.offset = self.in_progress = snapshot.metadata.index + 1
         self.entries = []
         self.snapshot = snapshot

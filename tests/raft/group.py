@@ -90,7 +90,7 @@ class Member:
     def work(self) -> None:
         """Whatever there is to do, as the owner of a core does it."""
         if self.group.is_slow and self.group.random.random() < 0.2:
-            self.node.go_on_applying()
+            self.node.resume_applying()
         if self.node.has_ready():
             ready = self.node.ready()
             for state in ready.read_states:

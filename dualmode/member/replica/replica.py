@@ -391,7 +391,7 @@ class Replica:
         if not batch.is_written:
             if ready.snapshot is not None:
                 await self.install(ready, ready.snapshot)
-                self.node.go_on_applying()  # The snapshot includes any entry that was being prepared.
+                self.node.resume_applying()  # The snapshot includes any entry that was being prepared.
             else:
                 await self._log_writer.write(ready)
             self._after_write(batch)
@@ -462,7 +462,7 @@ class Replica:
             return
         with suppress(NoSpaceError):  # the store says when it takes something again
             if self.applying.long.step():
-                self.node.go_on_applying()
+                self.node.resume_applying()
                 self._wake.set()
         await trio.lowlevel.checkpoint()
 
