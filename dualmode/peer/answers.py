@@ -1,4 +1,4 @@
-"""Does: the answers that the routes of the peer listener have in common, in the words of Go's net/http."""
+"""Responses and sender checks shared by the peer listener's routes. Error responses match those of Go's net/http."""
 
 from __future__ import annotations
 
@@ -12,24 +12,26 @@ from dualmode.peer.transport import PeerTransport
 
 TEXT: Final = "text/plain; charset=utf-8"
 JSON: Final = "application/json"
-#: What a removed member is told, with 403.
+#: The body of the 403 response to a removed member.
 REMOVED_BODY: Final = b'{"message":"cannot process message from removed member"}'
 
 
 def answer(link: Link, stream_id: int, status: int, body: bytes, content_type: str = TEXT, more: Pairs = ()) -> None:
-    """A whole answer."""
+    """Send a complete response."""
     fields = ((b":status", b"%d" % status), (b"content-type", content_type.encode()), *more)
     link.respond(stream_id, Fields(*fields), body)
 
 
 def error(link: Link, stream_id: int, status: int, text: str, more: Pairs = ()) -> None:
-    """As Go's http.Error."""
+    """Send a plain-text error response, as Go's http.Error does."""
     answer(link, stream_id, status, text.encode() + b"\n", TEXT, ((b"x-content-type-options", b"nosniff"), *more))
 
 
 def check_sender(transport: PeerTransport, link: Link, stream_id: int, head: RequestHead) -> bool:
-    """The checks of posts, in etcd's order; False when the request was answered. A sender that we have not heard of is
-    remembered, so that it can be answered."""
+    """Validate a POST in the same order as etcd. Return False if it was rejected, after sending the response.
+
+    An unknown sender is added as a remote, so that this member can reply to it.
+    """
     more = answer_fields(transport.identity)
     if head.method != b"POST":
         error(link, stream_id, 405, "Method Not Allowed", ((b"allow", b"POST"), *more))
@@ -45,7 +47,7 @@ def check_sender(transport: PeerTransport, link: Link, stream_id: int, head: Req
 
 
 def refuse_by_headers(transport: PeerTransport, link: Link, stream_id: int, head: RequestHead, more: Pairs) -> bool:
-    """Answers a sender of another cluster, or of a release that has nothing to do with ours; False for any other."""
+    """Reject a request from another cluster or an incompatible version, and return whether it was rejected."""
     refusal = refusal_of(head, transport.identity)
     if refusal is None:
         return False
@@ -57,7 +59,7 @@ def refuse_by_headers(transport: PeerTransport, link: Link, stream_id: int, head
 def refuse_other_data_dir(
     transport: PeerTransport, link: Link, stream_id: int, head: RequestHead, sender: int, more: Pairs = ()
 ) -> bool:
-    """Answers a sender that is to be kept apart for its data dir, or for ours; False for any other."""
+    """Reject a request whose sender has a data directory conflict, and return whether it was rejected."""
     if not is_kept_apart(transport, head, sender):
         return False
     error(link, stream_id, 412, MISMATCH, (*more, *transport.identity.data_dirs.answer_fields(sender)))
@@ -65,7 +67,7 @@ def refuse_other_data_dir(
 
 
 def is_kept_apart(transport: PeerTransport, head: RequestHead, sender: int) -> bool:
-    """Whether this member has nothing to do with who sends a request, by what both know of their data dirs."""
+    """Return whether the request's data directory header conflicts with what this member knows."""
     peer, said = transport.peers.get(sender), head.get(HEADER)
     if peer is None:
         return transport.identity.data_dirs.difference(sender, said) is not None

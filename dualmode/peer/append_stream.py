@@ -1,11 +1,11 @@
-"""Decides: the stream of appended entries between two members (etcd rafthttp `msgappv2`).
+"""The codec of the stream that carries append messages (etcd rafthttp `msgappv2`).
 
-Nearly every append goes on where the last one ended, so only its entries and the commit index are said, and both ends
-remember the rest. Each unit begins with one byte:
+Nearly every append continues where the previous one ended, so only its entries and the commit index are sent, and both
+ends track the rest. All numbers take eight bytes. Each unit starts with a type byte:
 
-    0   nothing: somebody is there
-    1   entries: count, each with its length; commit                (eight bytes each number)
-    2   a whole message, with its length: where the two ends begin, or begin anew
+    0   a link heartbeat, with no content
+    1   the number of entries, each entry with its length, and the commit index
+    2   a complete message with its length, which resets the tracked term and index
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from dualmode.raft import Entry, EntryType, Message, MessageType
 from dualmode.runtime.varints import LOW_BITS, SMALL, varint
 from dualmode.storage.raft_entries import encode_entries, forget_encoded
 
-#: Entries of one append on a stream: Raft sends 1 MiB at a time, of entries that take at least eight bytes here.
+#: Maximum number of entries in one append. Raft sends about 1 MiB at a time, and an entry takes at least 8 bytes here.
 PEER_APPEND_ENTRIES: Final = 1 << 20
 
 _BEAT: Final = 0
@@ -30,14 +30,13 @@ _MESSAGE: Final = 2
 _NUMBER: Final = 8
 _read_number: Final = struct.Struct(">Q").unpack_from
 _NORMAL: Final = EntryType.NORMAL
-#: How an entry begins: its type, then its term.
+#: An encoded normal entry starts with its type field, followed by the tag of its term.
 _PLAIN: Final = b"\x08\x00"
 _TERM_TAG: Final = 0x10
 
 
 class EntryBlocks:
-    """Makes the part of a unit that says the entries, and remembers the last one: a leader sends the same entries to
-    all of its peers, so they are encoded once."""
+    """Encodes lists of entries and caches the last result, because a leader sends the same list to every peer."""
 
     __slots__ = ("_block", "_entries")
 
@@ -46,13 +45,13 @@ class EntryBlocks:
         self._block = bytes(_NUMBER)
 
     def block(self, entries: Sequence[Entry]) -> bytes:
-        """The count, and each entry with its length."""
+        """Return the number of entries, followed by each encoded entry with its length."""
         last = self._entries
-        # Entries are never changed, and a log that ends in the same one is the same log: the ends are enough.
+        # Entries are immutable, and logs that share an entry share all earlier ones, so comparing the ends suffices.
         if len(entries) == len(last) and (not entries or (entries[0] is last[0] and entries[-1] is last[-1])):
             return self._block
         if last and last[-1].encoded:
-            forget_encoded(last)  # they were in the log before: a peer has caught up with them
+            forget_encoded(last)  # They were encoded again for a lagging peer, after the WAL had released them.
         parts = [len(entries).to_bytes(_NUMBER, "big")]
         for encoded in encode_entries(entries):
             parts += (len(encoded).to_bytes(_NUMBER, "big"), encoded)
@@ -61,7 +60,7 @@ class EntryBlocks:
 
 
 class AppendEncoder:
-    """Makes the bytes of one stream. `blocks` is shared by the streams to all peers."""
+    """The encoder of one append stream. The streams to all peers share `blocks`."""
 
     heartbeat: Final = bytes((_BEAT,))
 
@@ -71,7 +70,7 @@ class AppendEncoder:
         self._index = 0
 
     def encode(self, message: Message) -> bytes:
-        """One append."""
+        """Encode one append message."""
         entries = message.entries
         if message.index == self._index and message.log_term == self._term == message.term:
             self._index += len(entries)
@@ -83,23 +82,22 @@ class AppendEncoder:
 
 
 class AppendDecoder:
-    """Reads one stream from `remote_id` to `local_id`, in any cut."""
+    """An incremental decoder of the append stream from `remote_id` to `local_id`."""
 
     def __init__(self, local_id: int, remote_id: int) -> None:
         self._local_id = local_id
         self._remote_id = remote_id
-        #: A unit that has not come in full, from its first byte on.
+        #: An incomplete unit, starting with its type byte.
         self._buffer = bytearray()
-        #: Where the entries lie that are known of it, counted from its first byte: a unit is looked through once,
-        #: in however many pieces it comes.
+        #: The offsets of the entries found so far in the incomplete unit, so that it is scanned only once.
         self._spans: list[tuple[int, int]] = []
         self._term = 0
         self._index = 0
-        #: What an entry of this term begins with, up to its index.
+        #: The encoding of a normal entry of the current term, up to its index.
         self._lead = b""
 
     def feed(self, data: bytes) -> list[Message]:
-        """The appends that are complete now. Raises `PeerError`."""
+        """Return the append messages that `data` completes. Raises `PeerError`."""
         buffer = self._buffer
         source: bytes | bytearray = data
         if buffer:
@@ -130,7 +128,7 @@ class AppendDecoder:
         return found
 
     def _end_of_entries(self, source: bytes | bytearray, start: int) -> int:
-        """Where a unit of entries ends; 0 while that has not come. Nothing is decoded before it has."""
+        """Return the end of the entries unit at `start`, or 0 if it is incomplete."""
         spans = self._spans
         count = _number(source, start + 1)
         if count is None:
@@ -169,12 +167,14 @@ class AppendDecoder:
         return message
 
     def _decoded(self, unit: bytes, spans: list[tuple[int, int]]) -> list[Entry]:
-        """Hot: nearly every entry is plain data of the stream's term at the next index. So what stands around its data
-        is known, and is only compared; such an entry keeps its bytes, for the log. Everything else goes the long way.
+        """Decode the entries of a complete unit.
+
+        Nearly every entry is a normal one with the stream's term and the next index, so its header is predicted and
+        compared instead of parsed. Such an entry keeps its encoding for the WAL. Other entries go through protobuf.
         """
         lead, term, index, head = self._lead, self._term, self._index, b""
         if spans and unit[spans[0][0]] == _TERM_TAG:
-            lead, head = lead[len(_PLAIN) :], _PLAIN  # etcd 3.7 does not say of an entry that it is plain data
+            lead, head = lead[len(_PLAIN) :], _PLAIN  # etcd 3.7 omits the type field of a normal entry.
         high_of, high = -1, b""
         entries: list[Entry] = []
         for start, end in spans:
@@ -184,7 +184,7 @@ class AppendDecoder:
                 high_of = index >> 14
                 high = varint(high_of) + b'"'
             begin = lead + (LOW_BITS[index & 0x3FFF] + high if high_of else SMALL[index] + b'"')
-            size = end - start - len(begin)  # of the data and its length, a varint of one byte or of two
+            size = end - start - len(begin)  # The data and its length, which is a varint of one or two bytes.
             size -= 1 if size <= 0x80 else 2
             if 0 < size < 0x4000:
                 begin += SMALL[size]
@@ -205,7 +205,7 @@ class AppendDecoder:
 
 
 def _end_of_message(source: bytes | bytearray, start: int) -> int:
-    """Where a whole message ends; 0 while that has not come."""
+    """Return the end of the message unit at `start`, or 0 if it is incomplete."""
     size = _number(source, start + 1)
     if size is None:
         return 0

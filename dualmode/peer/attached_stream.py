@@ -1,4 +1,4 @@
-"""Does: a stream that a peer reads from us: what we send it, heartbeats, its end."""
+"""The sending side of a stream to a peer."""
 
 from __future__ import annotations
 
@@ -9,14 +9,16 @@ from dualmode.peer.append_stream import AppendEncoder, EntryBlocks
 from dualmode.peer.message_stream import MessageEncoder
 from dualmode.raft import Message
 
-#: Kind of stream -> its place in the path.
+#: The stream types, as they appear in the request path.
 MESSAGE: Final = "message"
 APPEND: Final = "msgapp"
 
 
 class Attached:
-    """The peer's GET, which we answer without end. Nothing is sent while more than `unsent_bytes` wait for the peer to
-    read them."""
+    """The unending response to a peer's stream request.
+
+    Messages are dropped while more than `unsent_bytes` are waiting for the peer to read them.
+    """
 
     __slots__ = ("_unsent_bytes", "encoder", "link", "stream_id")
 
@@ -27,7 +29,7 @@ class Attached:
         self.encoder: AppendEncoder | MessageEncoder = AppendEncoder(blocks) if kind == APPEND else MessageEncoder()
 
     def send(self, messages: list[Message]) -> int:
-        """The bytes that were sent; 0 when the peer has too much to read already."""
+        """Send `messages` and return their encoded size, or 0 if they were dropped because the peer is not reading."""
         if self.link.unsent_bytes(self.stream_id) > self._unsent_bytes:
             return 0
         encode = self.encoder.encode
@@ -36,10 +38,10 @@ class Attached:
         return len(data)
 
     def beat(self) -> None:
-        """Says that somebody is there."""
+        """Send a link heartbeat, unless data is already waiting."""
         if not self.link.unsent_bytes(self.stream_id):
             self.link.send_data(self.stream_id, self.encoder.heartbeat)
 
     def close(self) -> None:
-        """Ends it, for a newer one or because the peer is no member any more."""
+        """End the stream, because it has been replaced or the peer has been removed."""
         self.link.end_stream(self.stream_id)

@@ -1,7 +1,6 @@
-"""Decides: the body of an answer in chunks (RFC 9112 section 7.1), in any cut: what a stream between members is.
+"""An incremental decoder of chunked transfer coding (RFC 9112 section 7.1), which peer streams use.
 
-Of our own because it is read for every batch of a cluster: nearly always what has come is one whole chunk. Extensions
-are passed over; trailers end the body and are not looked at, since nothing follows them that we read.
+It replaces h11 here because it runs for every peer message. Chunk extensions and trailers are ignored.
 """
 
 from __future__ import annotations
@@ -11,27 +10,27 @@ from typing import Final
 
 from dualmode.errors import PeerError
 
-#: Head of a chunk on a stream between members: its size, and extensions that nobody is known to send.
+#: Maximum size of a chunk header, including extensions.
 PEER_CHUNK_HEAD_BYTES: Final = 256
 
-#: Sixteen digits are more than anybody sends; the chunk itself is given on as it comes, so its size needs no bound.
+#: The chunk size needs no limit beyond 16 digits, because chunk data is passed on as it arrives.
 _HEAD: Final = re.compile(rb"([0-9A-Fa-f]{1,16})[ \t]*(?:;[^\r\n]*)?\r\n")
 _END: Final = b"\r\n"
 
 
 class ChunkedBody:
-    """Reads one body."""
+    """The decoder of one chunked body."""
 
     def __init__(self) -> None:
-        #: The head of a chunk, or the end of one, that has not come in full.
+        #: An incomplete chunk header or chunk terminator.
         self._rest = b""
-        #: Of the chunk that is being read.
+        #: The number of bytes missing from the current chunk.
         self._remaining_bytes = 0
         self._is_in_chunk = False
         self.is_over = False
 
     def feed(self, data: bytes) -> bytes:
-        """What of the body is in there. Raises `PeerError`."""
+        """Return the body bytes contained in `data`. Raises `PeerError` for invalid framing."""
         if self._rest:
             data, self._rest = self._rest + data, b""
         if not self._is_in_chunk and not self.is_over and (whole := _HEAD.match(data)) is not None:

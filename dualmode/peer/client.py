@@ -1,4 +1,4 @@
-"""Does: asks other members what they answer on plain pages of their peer listener."""
+"""A client for the request-response endpoints of other members' peer listeners."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 else:
     httpx = lazily("httpx")
 
-#: What a peer may answer to a plain call: the keys of a lease are the most that is asked for.
+#: Maximum size of a response. The largest ones list the keys of a lease.
 PEER_ANSWER_BYTES: Final = 64 * 1024 * 1024
 
 #: Calls in flight through httpx. Others wait outside its pool, whose cost grows with the number of waiting calls.
@@ -39,7 +39,7 @@ Made = TypeVar("Made")
 
 @dataclass(frozen=True, slots=True)
 class _Answer:
-    """The whole of it, read within bounds."""
+    """A complete HTTP response."""
 
     url: str
     status_code: int
@@ -52,8 +52,11 @@ class _Answer:
 
 
 class PeerClient:
-    """Calls to peers. Each raises `PeerError` when a peer does not answer as it should, `RpcError` for what it says.
-    Without `tls` peers of https are verified by the system's authorities."""
+    """Makes calls to peers.
+
+    Methods raise `PeerError` for a failed request or an invalid response, and `RpcError` for an error that the peer
+    reports. Without `tls`, HTTPS peers are verified against the system's CAs.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class PeerClient:
         answer_bytes: int = PEER_ANSWER_BYTES,
         local_address: str | None = None,
     ) -> None:
-        """Peers are called from `local_address`; None: as the system has it."""
+        """Connections originate from `local_address`, or from the system's default if it is None."""
         self._answer_bytes = answer_bytes
         self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
         self._lease_connections = LeaseConnections(self._tls, local_address, answer_bytes)
@@ -77,12 +80,12 @@ class PeerClient:
         self._timeout_seconds = timeout_seconds
 
     async def close(self) -> None:
-        """Lets go of its connections, also when the caller is cancelled."""
+        """Close all connections, even if the caller is cancelled."""
         self._lease_connections.close()
         await self._connections.close()
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
-        """(cluster id, members) as the peer at `url` knows them."""
+        """Return the cluster ID and the member list of the peer at `url`."""
         answer = await self._call("GET", f"{url}/members")
         cluster_id = parse_id(answer.cluster_id.encode())
         if answer.status_code != 200 or cluster_id is None:
@@ -90,7 +93,7 @@ class PeerClient:
         return cluster_id, _members(answer)
 
     async def version(self, url: str) -> dict[str, str]:
-        """What /version says: etcdserver, etcdcluster, storage."""
+        """Return the fields of the peer's /version response: etcdserver, etcdcluster and storage."""
         answer = await self._call("GET", f"{url}/version")
         fields = _json(answer) if answer.status_code == 200 else None
         if not isinstance(fields, dict):
@@ -98,7 +101,7 @@ class PeerClient:
         return {str(name): str(value) for name, value in fields.items()}
 
     async def is_downgrade_enabled(self, url: str) -> bool:
-        """Whether the peer knows of a downgrade under way."""
+        """Return whether the peer reports a downgrade in progress."""
         answer = await self._call("GET", f"{url}/downgrade/enabled")
         return answer.status_code == 200 and answer.text.strip() == "true"
 
@@ -132,8 +135,10 @@ class PeerClient:
         caller: Mapping[str, str] | None = None,
         extra_seconds: float = 0.0,
     ) -> KvHash:
-        """The peer's hash up to a revision; `caller` are headers that say who asks. Raises COMPACTED, FUTURE_REVISION,
-        CLUSTER_ID_MISMATCH."""
+        """Return the peer's KV hash up to `revision`. `caller` holds the headers that identify this member.
+
+        Raises COMPACTED, FUTURE_REVISION or CLUSTER_ID_MISMATCH.
+        """
         body = json.dumps({"revision": revision}).encode()
         headers = {**(caller or {}), "X-Etcd-Cluster-ID": f"{cluster_id:x}", "Content-Type": "application/json"}
         answer = await self._call("GET", f"{url}/members/hashkv", body, headers, extra_seconds)
@@ -153,7 +158,7 @@ class PeerClient:
             raise PeerError(f"{url}/members/hashkv: {_told(answer)}") from None
 
     async def state(self, url: str) -> MemberState | None:
-        """How a member is; None of one that has no such page, as those of etcd."""
+        """Return a member's state, or None if it lacks the endpoint, as etcd does."""
         fields = await self._own_page(url + STATE_PATH)
         return None if fields is None else _made(lambda: MemberState.from_json(fields), url)
 
@@ -165,7 +170,7 @@ class PeerClient:
         return answer.text
 
     async def watches(self, url: str) -> list[ClientWatches] | None:
-        """What its clients watch; None as above."""
+        """Return the watches of a member's clients, or None if it lacks the endpoint, as etcd does."""
         listed = await self._own_page(url + WATCHES_PATH)
         return None if listed is None else _made(lambda: [ClientWatches.from_json(one) for one in listed], url)
 
@@ -178,8 +183,10 @@ class PeerClient:
         return _json(answer)
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
-        """Has the leader make a voter of a learner, for the user whose token it is. Raises MEMBER_NOT_FOUND,
-        MEMBER_NOT_LEARNER, LEARNER_NOT_READY."""
+        """Ask the leader to promote a learner, on behalf of the user identified by `token`.
+
+        Raises MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER or LEARNER_NOT_READY.
+        """
         headers = {"Authorization": token} if token else None
         answer = await self._call("POST", f"{url}/members/promote/{member_id}", headers=headers)
         if answer.status_code == 200:
@@ -191,8 +198,10 @@ class PeerClient:
         raise PeerError(f"{url}/members/promote: {_told(answer)}")
 
     async def promote_as_client(self, url: str, member_id: int, token: str | None) -> list[Member]:
-        """The same at a client URL: etcd before 3.5.28 and 3.6.8 does not look whose token comes to its peer port.
-        Raises what the leader says."""
+        """Promote a learner through the leader's client URL, and raise the `RpcError` that the leader returns.
+
+        etcd before 3.5.28 and 3.6.8 ignores a token that is sent to its peer port.
+        """
         body = json.dumps({"ID": str(member_id)}).encode()
         answer = await self._call("POST", f"{url}/v3/cluster/member/promote", body, {"Authorization": token or ""})
         fields = _json(answer)
@@ -213,7 +222,7 @@ class PeerClient:
         extra_seconds: float = 0.0,
     ) -> _Answer:
         timeout_seconds = self._timeout_seconds + extra_seconds
-        # Any connections will do without TLS; the system's authorities are long to load.
+        # A plaintext call can use any pool, which avoids the slow loading of the system's CAs.
         context = self._tls.context(trio.current_time()) if url.startswith("https:") else self._connections.context
         try:
             async with self._connections.for_call(context) as http:

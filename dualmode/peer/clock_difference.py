@@ -1,4 +1,4 @@
-"""Decides: how far the clock of a peer is from ours, by what it answers to a probe."""
+"""Estimation of a peer's clock offset from its response to a probe."""
 
 from __future__ import annotations
 
@@ -6,13 +6,15 @@ import json
 from datetime import datetime
 from typing import Final
 
-#: etcd's measure. Clocks that are set by NTP differ by milliseconds.
+#: etcd's threshold for a warning. Clocks that NTP synchronises differ by milliseconds.
 CLOCK_DIFFERENCE_SECONDS: Final = 1.0
 
 
 def clock_difference(answer: bytes, asked_at: float, answered_at: float) -> float:
-    """Seconds that the peer is ahead; negative: behind; 0 where it is not known to be wrong. Times are Unix seconds of
-    ours, between which the peer has looked at its clock."""
+    """Return how many seconds the peer's clock is ahead (negative if behind), or 0 if it is within tolerance.
+
+    The two times are this member's Unix times before and after the probe.
+    """
     try:
         theirs = datetime.fromisoformat(json.loads(answer)["Now"]).timestamp()
     except (ValueError, KeyError, TypeError, RecursionError, OverflowError):

@@ -1,7 +1,7 @@
-"""Decides: the bytes of Raft messages, entries and snapshots (etcd's `raftpb`), to and from the core's own classes.
+"""Conversion between the Raft core's classes and etcd's `raftpb` wire format.
 
-Written as etcd's encoder does: fields in ascending order, numbers and the snapshot always there, also when they are
-zero; bytes only when there are any. Reading is upb's work and takes what later releases leave out.
+Encoding matches etcd's: fields are in ascending order, numbers and the snapshot are present even when zero, and byte
+strings only when non-empty. Decoding uses protobuf, and accepts the fields that later etcd releases omit.
 """
 
 from __future__ import annotations
@@ -26,24 +26,24 @@ from dualmode.raft import (
 from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries
 
-#: Member ids whose varints are kept.
+#: The size of the cache of encoded member IDs.
 REMEMBERED_MEMBERS: Final = 256
 
-#: By number; a number that is none of theirs raises KeyError.
+#: Enum members by wire value.
 _ENTRY_TYPES: Final = {kind.value: kind for kind in EntryType}
 _MESSAGE_TYPES: Final = {kind.value: kind for kind in MessageType}
-#: Field 9 of a message that carries no snapshot: an empty configuration, index 0, term 0.
+#: Field 9 of a message without a snapshot: an empty configuration, index 0 and term 0.
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 
 
 @lru_cache(maxsize=REMEMBERED_MEMBERS)
 def _member_varint(member_id: int) -> bytes:
-    """Few members, named in every message by ten bytes each."""
+    """Encode a member ID. The result is cached, because every message contains two of these long varints."""
     return varint(member_id)
 
 
 def decode_entry(data: bytes) -> Entry:
-    """Raises `PeerError`."""
+    """Decode a `raftpb.Entry`. Raises `PeerError`."""
     try:
         return _entry(raftpb.Entry.FromString(data))
     except (DecodeError, KeyError) as error:
@@ -55,7 +55,7 @@ def _entry(message: Any) -> Entry:
 
 
 def encode_message(message: Message) -> bytes:
-    """`raftpb.Message`."""
+    """Encode `message` as a `raftpb.Message`."""
     parts = [
         b"\x08%c\x10%b\x18%b\x20%b\x28%b\x30%b"
         % (
@@ -83,8 +83,10 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_message(data: bytes) -> Message:
-    """Raises `PeerError` for what is no message, `UnknownMessageError` for one of a kind that members do not send each
-    other as far as we know: whoever reads a stream goes on behind it, as etcd does."""
+    """Decode a `raftpb.Message`. Raises `PeerError` for invalid data.
+
+    Raises `UnknownMessageError` for an unknown or local message type, which a stream reader skips, as etcd does.
+    """
     try:
         read = raftpb.Message.FromString(data)
         kind = _MESSAGE_TYPES.get(read.type)
@@ -113,7 +115,7 @@ def decode_message(data: bytes) -> Message:
 
 
 def encode_snapshot(snapshot: Snapshot) -> bytes:
-    """`raftpb.Snapshot`."""
+    """Encode `snapshot` as a `raftpb.Snapshot`."""
     metadata = snapshot.metadata
     state = encode_conf_state(metadata.conf_state)
     described = b"\x0a%b%b\x10%b\x18%b" % (varint(len(state)), state, varint(metadata.index), varint(metadata.term))
@@ -122,7 +124,7 @@ def encode_snapshot(snapshot: Snapshot) -> bytes:
 
 
 def encode_conf_state(state: ConfState) -> bytes:
-    """`raftpb.ConfState`; its lists are not packed."""
+    """Encode `state` as a `raftpb.ConfState`, whose repeated fields are not packed."""
     lists = ((b"\x08", state.voters), (b"\x10", state.learners), (b"\x18", state.voters_outgoing))
     parts = [tag + varint(member) for tag, members in (*lists, (b"\x20", state.learners_next)) for member in members]
     return b"".join(parts) + b"\x28%c" % state.auto_leave
@@ -135,7 +137,7 @@ def _snapshot(read: Any) -> Snapshot:
 
 
 def conf_state_of(read: Any) -> ConfState:
-    """From a parsed `raftpb.ConfState`."""
+    """Convert a parsed `raftpb.ConfState`."""
     return ConfState(
         voters=tuple(read.voters),
         learners=tuple(read.learners),

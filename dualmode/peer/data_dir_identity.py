@@ -1,13 +1,13 @@
-"""Decides: whether a peer still has the data dir that it had when we last spoke to it.
+"""Detection of peers whose data directory has been replaced, swapped or copied.
 
-The ids of a cluster and of its members are made of names, URLs and a token. So a cluster that was restored from a
-backup has the ids of the one that was lost, and a member of that one, whose disk was only away, passes for one of the
-new: their logs would mix. The same with a member that is restored alone while the others go on, with members that are
-restored from different backups, and with a copy of a data dir that somebody starts.
+Cluster and member IDs are derived from names, URLs and a token. A cluster restored from a backup therefore has the IDs
+of the lost one, and a surviving member of the lost cluster would pass for a member of the new one and mix their logs.
+The same danger arises when one member is restored alone, when members are restored from different backups, and when a
+copy of a data directory is started.
 
-So every data dir has an id, drawn when it is made. Members say theirs in a header that etcd passes over, remember those
-of the others, and have nothing to do with a member that comes with another one. etcd's members say nothing, and are
-taken for what their ids say; but who had a data dir of ours cannot come back as one of them.
+Every data directory therefore gets a random ID when it is created. Members send theirs in a header that etcd ignores,
+store those of their peers, and reject a peer whose ID has changed. etcd members send no such header and are trusted by
+member ID, unless that member was previously known with a dualmode data directory.
 """
 
 from __future__ import annotations
@@ -20,25 +20,28 @@ from typing import Final, NamedTuple
 from dualmode.http.interface import Pairs
 
 HEADER: Final = b"x-dualmode-data-dir"
-#: What a request is refused with (412); the reason is in the headers.
+#: The body of the 412 response to a conflicting peer. The response headers carry the details.
 MISMATCH: Final = "data dir mismatch"
 _NOTHING: Final = "-"
 _WORDS: Final = 4
-#: What makes a member of this cluster of one that is not.
+#: The instructions for rejoining the cluster with an empty data directory.
 REPLACE: Final = "delete the data dir and start with --initial-cluster-state existing --replace-lost-member"
 
 
 @dataclass(frozen=True, slots=True)
 class DataDir:
-    """One data dir. `begun_at` is the revision that it began with: 0 of a new cluster, that of the backup it was
-    restored from; None for one that joined, or of which nobody knows."""
+    """The identity of a data directory.
+
+    `begun_at` is the revision that it started from: 0 for a new cluster, or the revision of the restored backup. It is
+    None if the member joined an existing cluster or the revision is unknown.
+    """
 
     id: str = ""
     begun_at: int | None = None
 
 
 class Difference(Enum):
-    """Why a peer is kept apart: the cause, and what ends it."""
+    """A conflict between data directories. Each value is the log message, with the cause and the remedy."""
 
     ITS = (
         "it was restored from a backup, or began anew. If the whole cluster was, this member is of the one before: "
@@ -63,18 +66,21 @@ class Difference(Enum):
 
 
 class _Said(NamedTuple):
-    """What a header holds."""
+    """The fields of the data directory header."""
 
     id: str
     run: str
     begun_at: str
-    #: The id that the sender knows us by.
+    #: The ID that the sender has stored for the recipient's data directory.
     yours: str
 
 
 class KnownDataDirs:
-    """Our own, and those that peers are known by. Without an id of our own (a tool, a simulation) nothing is said and
-    nothing compared, as with etcd's members. `run` tells this process from another one with a copy of the data dir."""
+    """The data directory IDs of this member and its peers.
+
+    Without an ID of its own, as in tools and simulations, a member sends and checks nothing. `run` identifies this
+    process, to distinguish it from one that uses a copy of the data directory.
+    """
 
     def __init__(
         self,
@@ -83,26 +89,28 @@ class KnownDataDirs:
         known: Mapping[int, str] | None = None,
         on_learnt: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_learnt` is called when `known` has changed and is to be kept."""
+        """`on_learnt` is called when `known` has changed and must be persisted."""
         self.own = own
         self.known = dict(known or {})
         self.on_learnt = on_learnt
         self._run = run
 
     def fields(self, peer_id: int) -> dict[str, str]:
-        """What a request to this peer says besides."""
+        """Return the extra headers of a request to a peer."""
         if not self.own.id:
             return {}
         begun_at = _NOTHING if self.own.begun_at is None else str(self.own.begun_at)
         return {HEADER.decode(): f"{self.own.id} {self._run} {begun_at} {self.known.get(peer_id, _NOTHING)}"}
 
     def answer_fields(self, peer_id: int) -> Pairs:
-        """The same of an answer to it."""
+        """Return the extra headers of a response to a peer."""
         return tuple((name.encode(), value.encode()) for name, value in self.fields(peer_id).items())
 
     def difference(self, peer_id: int, header: bytes | None, reading_run: str = "") -> Difference | None:
-        """What is wrong with a peer that says this; None: nothing. `reading_run` is the process that answers at the
-        peer's own address, while there is one."""
+        """Return the conflict that a peer's `header` reveals, or None.
+
+        `reading_run` identifies the process that currently serves the peer's own address, if it is known.
+        """
         if not self.own.id:
             return None
         known, said = self.known.get(peer_id), _parse(header)
@@ -120,7 +128,7 @@ class KnownDataDirs:
         return Difference.COPY if reading_run and said.run != reading_run else None
 
     def learn(self, peer_id: int, header: bytes | None) -> str:
-        """Remembers a member that nothing is wrong with. Gives its process, or an empty text."""
+        """Store the data directory ID of a peer without conflicts. Return its process ID, or an empty string."""
         said = _parse(header)
         if said is None or not self.own.id:
             return ""
@@ -130,12 +138,12 @@ class KnownDataDirs:
         return said.run
 
     def forget(self, peer_id: int) -> None:
-        """It is no member any more."""
+        """Forget the data directory of a removed member."""
         if self.known.pop(peer_id, None) is not None:
             self.on_learnt()
 
 
 def _parse(header: bytes | None) -> _Said | None:
-    """None for who says nothing, or what is no header of ours. A later release may say more."""
+    """Parse the header, or return None if it is missing or malformed. Extra fields of later releases are ignored."""
     words = (header or b"").decode("latin-1").split()
     return _Said(*words[:_WORDS]) if len(words) >= _WORDS else None

@@ -1,8 +1,7 @@
-"""Does: asks a peer for one of its streams, and reads it: a GET over HTTP/1.1 whose answer does not end.
+"""Opening a stream from a peer: an HTTP/1.1 GET whose response never ends.
 
-On h11 and a socket stream of our own rather than through a library for calls: what is read here is the hot path of a
-cluster. The head is read by h11, and so are bodies of other kinds; a body in chunks, which every stream is, by
-`chunked_body`.
+It uses h11 and a raw socket instead of an HTTP client library, so that the poller can read the body directly (see
+`inbound_stream`).
 """
 
 from __future__ import annotations
@@ -93,8 +92,11 @@ async def opened_stream(
     read_seconds: float,
     local_address: str | None = None,
 ) -> AsyncIterator[OpenedStream]:
-    """Dials, asks, and gives the answer's head, which has to come within `read_seconds`. `local_address` is where it
-    dials from; None: as the system has it. Raises `PeerError` and `OSError`."""
+    """Connect, send the request and yield the response, whose headers must arrive within `read_seconds`.
+
+    The connection originates from `local_address`, or from the system's default if it is None. Raises `PeerError` or
+    `OSError`.
+    """
     socket_stream = SocketStream(await connect(target, local_address), start_task, lambda: None)
     try:
         connection = h11.Connection(h11.CLIENT)
@@ -119,7 +121,7 @@ async def opened_stream(
 
 
 async def connect(target: Url, local_address: str | None) -> socket.socket:
-    """Raises `UnreachableError`."""
+    """Open a TCP connection to `target`. Raises `UnreachableError`."""
     try:
         with trio.fail_after(limits.PEER_DIAL_SECONDS):
             stream = await trio.open_tcp_stream(target.host, target.port, local_address=local_address)
@@ -160,9 +162,9 @@ def _next(connection: h11.Connection) -> Any:
 
 
 async def _feed(socket_stream: SocketStream, connection: h11.Connection) -> bool:
-    """False at the end."""
+    """Feed h11 the next data from the socket. Return False at the end of the connection."""
     data = await socket_stream.receive()
-    while data == b"":  # TLS has given nothing yet
+    while data == b"":  # The TLS record is incomplete.
         data = await socket_stream.receive()
     try:
         connection.receive_data(data or b"")

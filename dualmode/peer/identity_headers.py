@@ -1,5 +1,7 @@
-"""Decides: how members say who they are in HTTP headers, and who may speak to us (etcd rafthttp `checkVersion`,
-`checkClusterCompatibilityFromHeader`)."""
+"""The HTTP headers that identify a member, and the compatibility checks on them.
+
+The checks follow etcd rafthttp's `checkVersion` and `checkClusterCompatibilityFromHeader`.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +20,12 @@ _TO: Final = b"x-raft-to"
 INCOMPATIBLE_VERSION: Final = "incompatible version"
 CLUSTER_MISMATCH: Final = "cluster ID mismatch"
 _HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
-#: Who says nothing of its version is of a time before these headers.
+#: The version assumed for a sender that reports none, which predates these headers.
 _UNSAID: Final = (2, 0)
 
 
 def request_fields(identity: PeerIdentity, to: int | None = None) -> list[tuple[str, str]]:
-    """The headers of a request of ours; `to` is said on streams."""
+    """Return the identity headers of a request. Stream requests also name the recipient `to`."""
     fields = [
         ("X-Server-From", f"{identity.member_id:x}"),
         ("X-Server-Version", identity.server_version),
@@ -35,32 +37,32 @@ def request_fields(identity: PeerIdentity, to: int | None = None) -> list[tuple[
 
 
 def answer_fields(identity: PeerIdentity, says_version: bool = False) -> Pairs:
-    """The headers of an answer of ours."""
+    """Return the identity headers of a response."""
     fields: Pairs = ((CLUSTER, b"%x" % identity.cluster_id),)
     return (*fields, (VERSION, identity.server_version.encode())) if says_version else fields
 
 
 def release_of(version: bytes | str | None) -> tuple[int, int]:
-    """(major, minor) of a version's text; who says none, or nonsense, counts as older than anything."""
+    """Return the major and minor number of `version`. A missing or invalid one is treated as very old."""
     if version is None:
         return _UNSAID
     text = version.decode("latin-1") if isinstance(version, bytes) else version
     parts = text.split(".")
-    # isdigit alone takes superscripts too, which int does not.
+    # isdigit alone also accepts superscripts, which int rejects.
     if len(text) > 64 or len(parts) < 2 or not all(part.isascii() and part.isdigit() for part in parts[:2]):
         return _UNSAID
     return int(parts[0]), int(parts[1])
 
 
 def is_before(version: str, major: int, minor: int, patch: int) -> bool:
-    """Whether a release ("3.5.1") came before another one; nonsense is older than anything."""
+    """Return whether `version`, such as "3.5.1", precedes the given release. An invalid version always does."""
     rest = version.split(".")[2:3]
     digits = rest[0].partition("-")[0] if rest else ""
     return (*release_of(version), int(digits) if digits.isascii() and digits.isdigit() else 0) < (major, minor, patch)
 
 
 def refusal_of(head: RequestHead, identity: PeerIdentity) -> str | None:
-    """Why a request is not listened to (412), in etcd's words and order."""
+    """Return etcd's reason for rejecting the request with status 412, or None if it is acceptable."""
     if release_of(head.get(VERSION)) < release_of(identity.min_cluster_version):
         return INCOMPATIBLE_VERSION
     if release_of(head.get(_MINIMUM)) > release_of(identity.server_version) or head.get(_MINIMUM) is None:
@@ -71,18 +73,18 @@ def refusal_of(head: RequestHead, identity: PeerIdentity) -> str | None:
 
 
 def sender_of(head: RequestHead) -> tuple[int, tuple[str, ...]]:
-    """(id, peer URLs) of who sends a request; (0, ()) where it does not say."""
+    """Return the sender's ID and peer URLs, which are 0 and empty if the request omits them."""
     urls = (head.get(_URLS) or b"").decode("latin-1")
     return parse_id(head.get(_FROM)) or 0, tuple(url for url in urls.split(",") if url)
 
 
 def addressee_of(head: RequestHead) -> bytes | None:
-    """Whom a stream is asked of."""
+    """Return the ID of the member to which a stream request is addressed, in hexadecimal."""
     return head.get(_TO)
 
 
 def parse_id(text: bytes | None) -> int | None:
-    """A member's id in hexadecimal; None when it is none."""
+    """Parse a hexadecimal member ID, or return None if it is invalid."""
     if not text or len(text) > 16 or text.strip(_HEX_DIGITS):
         return None
     return int(text, 16)

@@ -1,4 +1,4 @@
-"""Decides: the words between the peer protocol and the member that speaks it."""
+"""The interfaces between the peer transport and the member that uses it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dualmode.raft import Message
 
 @dataclass(frozen=True, slots=True)
 class PeerIdentity:
-    """Who we are to the others. Versions are "3.6.0" and the like."""
+    """How this member identifies itself to its peers. Versions have the form "3.6.0"."""
 
     member_id: int
     cluster_id: int
@@ -26,64 +26,66 @@ class PeerIdentity:
 
 
 class RaftReceiver(Protocol):
-    """The replica as the transport sees it. Called on the loop; nothing but `receive_snapshot` waits."""
+    """The replica, as the transport sees it. It is called on the event loop, and only `receive_snapshot` waits."""
 
     def receive(self, message: Message) -> None:
-        """A peer says something. It may be dropped for want of room."""
+        """Accept a message from a peer. It may be dropped if the receive queue is full."""
 
     def report_unreachable(self, member_id: int) -> None:
-        """Something for a peer could not be sent."""
+        """Report that a message to a peer could not be sent."""
 
     def report_down(self, member_id: int) -> None:
         """Report that a peer has closed its streams and refuses new connections, so its process has probably exited."""
 
     def return_proposal(self, message: Message) -> None:
-        """A proposal for the leader could not be sent: it has surely not arrived."""
+        """Take back a forwarded proposal that is certain not to have reached the leader."""
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
-        """A snapshot was taken by a peer, or was not."""
+        """Report whether a peer has accepted a snapshot."""
 
     def is_removed(self, member_id: int) -> bool:
-        """Whether this was once a member."""
+        """Return whether the member has been removed from the cluster."""
 
     def on_removed(self) -> None:
-        """A peer says that this member has been removed."""
+        """Handle a peer's notice that this member has been removed."""
 
     def on_other_data_dir(self) -> None:
-        """A peer does not have the data dir any more that it had."""
+        """Handle the discovery that a peer has a new data directory, or that another member has its address."""
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
-        """The database of a snapshot is in `file`, whole and synced; whoever takes it deletes it. Raises
-        `DualmodeError` when it is of no use."""
+        """Take ownership of `file`, the complete and synced database of a snapshot.
+
+        Raises `DualmodeError` if the snapshot is unusable.
+        """
 
 
 class SnapshotSource(Protocol):
-    """The database that follows the message of a snapshot."""
+    """The database that is sent after a snapshot message."""
 
     def chunks(self) -> AsyncIterator[bytes]:
-        """All of it, once."""
+        """Yield the database in chunks. This may be called only once."""
 
     def close(self) -> None:
-        """Called in the end, however that came, and whether or not anything was read."""
+        """Release the source. The transport always calls this, even if it has read nothing."""
 
 
 @dataclass(frozen=True, slots=True)
 class KvHash:
-    """What a member answers when it is asked for the hash of its keys."""
+    """A member's hash of its key-value history."""
 
     revision: int
     hash: int
     compact_revision: int
-    hash_revision: int = 0  #: 0: of a release that does not say
+    hash_revision: int = 0  # 0 if the peer's release does not report it.
 
 
 class PeerService(Protocol):
-    """What the plain pages of the peer listener answer from. The async ones raise `RpcError`."""
+    """The member functions behind the peer listener's endpoints. The asynchronous ones raise `RpcError`."""
 
     def members(self) -> list[Member]: ...
 
     def versions(self) -> dict[str, str]:
-        """The page /version."""
+        """Return the fields of the /version response."""
 
     def is_downgrade_enabled(self) -> bool: ...
 
@@ -93,11 +95,11 @@ class PeerService(Protocol):
         """Renew leases as the leader and return a result for each (see `renewal_batches`)."""
 
     def time_to_live(self, lease_id: int, with_keys: bool) -> Awaitable[bytes]:
-        """A serialised LeaseTimeToLiveResponse; its header says nothing but the revision."""
+        """Return a serialised LeaseTimeToLiveResponse whose header contains only the revision."""
 
     def hash_kv(self, revision: int) -> Awaitable[KvHash]: ...
 
     def state(self) -> MemberState: ...
 
     def watches(self) -> list[ClientWatches]:
-        """Of clients of this member."""
+        """Return the watches of this member's clients."""

@@ -1,7 +1,7 @@
-"""Decides: from which of this machine's addresses a member calls the others (etcd's gate `SetMemberLocalAddr`).
+"""The choice of the source address for connections to peers (etcd's feature gate `SetMemberLocalAddr`).
 
-A machine with several addresses would choose by its routes. Peers hold a member's certificate against the address that
-it calls from, and firewalls may go by it: so it calls from where it says that it is reached.
+On a machine with several addresses, the routing table would choose. Peers check a member's certificate against its
+source address, and firewalls may filter on it, so the member uses the address that it advertises.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from dualmode.urls import Url
 
 
 def local_address(advertised: Iterable[Url]) -> str | None:
-    """The first that is an address, and not the machine's own loop; None: as its routes have it."""
+    """Return the first advertised IP address that is neither loopback nor unspecified, or None."""
     for url in advertised:
         try:
             address = ipaddress.ip_address(url.host)

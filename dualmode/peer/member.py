@@ -1,6 +1,6 @@
-"""Decides: what is known of one member, and its JSON.
+"""The description of a cluster member, and its JSON form.
 
-The JSON is etcd's, since it travels in the log (`ConfChange.context`), on the peer port and in snapshots.
+The JSON is etcd's, because it appears in log entries (`ConfChange.context`), on the peer port and in snapshots.
 """
 
 from __future__ import annotations
@@ -13,18 +13,18 @@ from dualmode.api import etcdserverpb
 
 @dataclass(frozen=True, slots=True)
 class Member:
-    """One member as the cluster knows it. `name` and `client_urls` are empty until it has published them."""
+    """A member of the cluster. `name` and `client_urls` are empty until the member has published them."""
 
     id: int
     peer_urls: tuple[str, ...]
     name: str = ""
     client_urls: tuple[str, ...] = ()
     is_learner: bool = False
-    #: Not so for a learner that members of etcd take for a voter, which it is not (`conf_changes.py`).
+    #: False for a learner that etcd members wrongly list as a voter (see `conf_changes.py`).
     is_promotable: bool = True
 
     def to_json(self) -> dict[str, Any]:
-        """etcd's form: empty fields are left out."""
+        """Return etcd's JSON form, which omits empty fields."""
         fields: dict[str, Any] = {"id": self.id, "peerURLs": list(self.peer_urls)}
         if self.is_learner:
             fields["isLearner"] = True
@@ -38,7 +38,7 @@ class Member:
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Member:
-        """Reads what `to_json`, or etcd, wrote."""
+        """Create a member from the JSON that `to_json` or etcd wrote."""
         return cls(
             id=int(fields["id"]),
             peer_urls=tuple(fields.get("peerURLs") or ()),
@@ -49,7 +49,7 @@ class Member:
         )
 
     def to_message(self) -> Any:
-        """As the Cluster service gives it."""
+        """Return the protobuf message that the Cluster service uses."""
         return etcdserverpb.Member(
             ID=self.id,
             name=self.name,

@@ -1,5 +1,4 @@
-"""Decides: what a member tells the others of itself, and the JSON of that. Beyond etcd's peer protocol: members of etcd
-have no such pages."""
+"""The status that dualmode members report to each other, through endpoints that etcd does not have."""
 
 from __future__ import annotations
 
@@ -7,7 +6,7 @@ import base64
 from dataclasses import dataclass
 from typing import Any, Final
 
-#: Paths on the peer listener.
+#: The paths of the endpoints on the peer listener.
 STATE_PATH: Final = "/dualmode/state"
 WATCHES_PATH: Final = "/dualmode/watches"
 
@@ -16,7 +15,7 @@ _NUMBERS: Final = ("applied_index", "size_bytes", "in_use_bytes", "quota_bytes")
 
 @dataclass(frozen=True, slots=True)
 class MemberState:
-    """How far a member is, and what it holds. A quota of 0 is none."""
+    """A member's progress and storage use. A quota of 0 means no quota."""
 
     version: str
     applied_index: int
@@ -27,7 +26,7 @@ class MemberState:
     auth_revision: int | None = None
 
     def to_json(self) -> dict[str, Any]:
-        """For the peer page."""
+        """Return the JSON form that the peer endpoint serves."""
         return {
             "version": self.version,
             "applied_index": self.applied_index,
@@ -39,7 +38,7 @@ class MemberState:
 
     @classmethod
     def from_json(cls, fields: Any) -> MemberState:
-        """Raises ValueError, KeyError or TypeError for what is none."""
+        """Parse the JSON form. Raises ValueError, KeyError or TypeError if it is invalid."""
         index, size, in_use, quota = (int(fields[name]) for name in _NUMBERS)
         auth_revision = None if fields.get("auth_revision") is None else int(fields["auth_revision"])
         return cls(str(fields["version"]), index, size, in_use, quota, auth_revision)
@@ -47,19 +46,19 @@ class MemberState:
 
 @dataclass(frozen=True, slots=True)
 class ClientWatches:
-    """Watches of one client on one interval. `user` is empty where nobody has logged in."""
+    """One client's watches on one key range. `user` is empty if the client is not authenticated."""
 
     client: str
     user: str
     key: bytes
-    #: As in a request: empty for one key, a zero byte for all from the key on.
+    #: As in a request: empty for a single key, or a zero byte for all keys from `key` on.
     range_end: bytes
     count: int
-    #: Some of them have not heard of everything yet: the client reads slowly, or began far back.
+    #: Whether any of the watches is still catching up, because the client reads slowly or started at an old revision.
     is_behind: bool
 
     def to_json(self) -> dict[str, Any]:
-        """For the peer page, and the page for browsers."""
+        """Return the JSON form that the peer endpoint and the status page use."""
         return {
             "client": self.client,
             "user": self.user,
@@ -71,7 +70,7 @@ class ClientWatches:
 
     @classmethod
     def from_json(cls, fields: Any) -> ClientWatches:
-        """Raises ValueError, KeyError or TypeError for what is none."""
+        """Parse the JSON form. Raises ValueError, KeyError or TypeError if it is invalid."""
         key, range_end = (base64.b64decode(fields[name], validate=True) for name in ("key", "range_end"))
         is_behind = bool(fields["is_behind"])
         return cls(str(fields["client"]), str(fields["user"]), key, range_end, int(fields["count"]), is_behind)

@@ -1,5 +1,4 @@
-"""Decides: the stream of all kinds of messages between two members: a length of eight bytes, then a message, again and
-again (etcd rafthttp `message`)."""
+"""The codec of the general message stream (etcd rafthttp `message`): messages prefixed with an 8-byte length."""
 
 from __future__ import annotations
 
@@ -12,30 +11,29 @@ from dualmode.raft import Message, MessageType
 
 _LENGTH: Final = 8
 _BEAT: Final = encode_message(Message(MessageType.HEARTBEAT))
-#: Says only that somebody is there.
+#: The link heartbeat, which only shows that the connection is alive.
 HEARTBEAT: Final = len(_BEAT).to_bytes(_LENGTH, "big") + _BEAT
 
 
 class MessageEncoder:
-    """Makes the bytes of one stream."""
+    """The encoder of one message stream."""
 
     heartbeat = HEARTBEAT
 
     def encode(self, message: Message) -> bytes:
-        """One message, framed."""
+        """Encode `message` with its length prefix."""
         encoded = encode_message(message)
         return len(encoded).to_bytes(_LENGTH, "big") + encoded
 
 
 class MessageDecoder:
-    """Reads one stream, in any cut."""
+    """An incremental decoder of one message stream."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> list[Message]:
-        """The messages that are complete now; heartbeats of the stream, and kinds that only a later release knows, left
-        out. Raises `PeerError`."""
+        """Return the messages that `data` completes, skipping link heartbeats and unknown types. Raises `PeerError`."""
         buffer = self._buffer
         buffer += data
         found: list[Message] = []

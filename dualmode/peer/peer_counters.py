@@ -1,4 +1,4 @@
-"""Decides: what is counted of the traffic with one peer."""
+"""Counters of the traffic with one peer."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.runtime.metrics import Histogram, exponential_buckets
 
 
 class SnapshotCounters:
-    """Of the snapshots that go one way, to or from the peer."""
+    """Counters of the snapshots sent to, or received from, one peer."""
 
     __slots__ = ("done", "failed", "seconds", "under_way")
 
@@ -21,7 +21,7 @@ class SnapshotCounters:
 
     @contextmanager
     def counting(self) -> Iterator[None]:
-        """Around one of them; what is raised means that it did not arrive."""
+        """Count the enclosed snapshot transfer, as failed if the block raises."""
         began = trio.current_time()
         self.under_way += 1
         try:
@@ -37,7 +37,7 @@ class SnapshotCounters:
 
 
 class PeerCounters:
-    """Plain numbers for the metrics etcd_network_peer_* and etcd_network_snapshot_*."""
+    """The values behind the metrics etcd_network_peer_* and etcd_network_snapshot_*."""
 
     __slots__ = (
         "disconnects",

@@ -1,7 +1,7 @@
-"""Does: posts to a peer what it has asked for no stream for (etcd's "pipeline"): a few ways, each with one message.
+"""Sending messages by POST to a peer that has no open stream (etcd's "pipeline").
 
-A way is a task that posts one message after the other, so that a peer gets no more connections than there are ways, and
-they last. What is too much is refused at once.
+A few worker tasks each post one message at a time, so the peer sees a small number of persistent connections. When the
+queue is full, further messages are rejected immediately.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ if TYPE_CHECKING:
 else:
     httpx = lazily("httpx")
 
-#: Messages posted to one peer at a time (etcd: connPerPipeline).
+#: Maximum number of concurrent POSTs to one peer (etcd's connPerPipeline).
 PEER_POSTS: Final = 4
-#: etcd's pipeline buffer: messages that wait for one of them.
+#: Maximum number of messages waiting for a worker (etcd's pipelineBufSize).
 PEER_WAITING_POSTS: Final = 64
 
 
 class _RefusedError(PeerError):
-    """The peer has answered with an error."""
+    """The peer responded with an error status."""
 
 
 def data_dir_of(answer: httpx.Response) -> bytes | None:
-    """What it says of the peer's data dir."""
+    """Return the response's data directory header, or None."""
     found: str | None = answer.headers.get(HEADER.decode())
     return None if found is None else found.encode("latin-1")
 
 
 class Peer(Protocol):
-    """A `RemotePeer`: who is posted to, and who hears how that goes."""
+    """The part of `RemotePeer` that a pipeline uses."""
 
     member_id: int
     counters: PeerCounters
@@ -60,7 +60,7 @@ class Peer(Protocol):
 
 
 class Pipeline:
-    """The ways to one peer. `client` gives what a post is made with."""
+    """The POST workers and queue for one peer. `client` provides the HTTP client for each request."""
 
     def __init__(
         self,
@@ -77,7 +77,10 @@ class Pipeline:
         self._waiting: deque[Message] = deque()
 
     def send(self, message: Message) -> bool:
-        """False when that is too much. A proposal does not wait here: its client may give it up until it has left."""
+        """Post or queue `message`, and return False if there is no capacity.
+
+        A proposal is never queued here, because its client must be able to cancel it until it is sent.
+        """
         if self._under_way < PEER_POSTS:
             is_begun = self._start_task(self._post_all, message)
             self._under_way += is_begun
@@ -88,7 +91,7 @@ class Pipeline:
         return True
 
     async def _post_all(self, message: Message) -> None:
-        """This one, and what waits behind it."""
+        """Post `message`, and then all queued messages."""
         try:
             await self._post(message)
             while self._waiting:
@@ -104,13 +107,15 @@ class Pipeline:
             peer.complain(f"cannot connect to it: {reason_of(error)}")
             peer.failed([message])
         except (httpx.HTTPError, OSError, PeerError, ValueError) as error:
-            if not isinstance(error, _RefusedError):  # of which the peer has told
+            if not isinstance(error, _RefusedError):  # `Peer.refused` has already logged that one.
                 peer.complain(f"cannot send to it: {reason_of(error)}")
             peer.failed()
 
     async def _post_to_any(self, body: bytes) -> None:
-        """To the first address that takes it. Where it may have arrived no other is tried: a forwarded proposal that is
-        taken twice is done twice."""
+        """Post `body` to the first URL that accepts it.
+
+        If the message may have arrived, no other URL is tried, because a duplicated proposal would be applied twice.
+        """
         peer = self._peer
         fields = dict(request_fields(self._identity)) | {"Content-Type": "application/protobuf"}
         fields |= self._identity.data_dirs.fields(peer.member_id)

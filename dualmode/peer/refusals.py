@@ -1,4 +1,4 @@
-"""Decides: what it means that a peer refuses us, for somebody who reads the log."""
+"""Log messages for requests that a peer rejects, and for those that this member rejects."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Final
 
 from dualmode.peer.identity_headers import CLUSTER_MISMATCH, INCOMPATIBLE_VERSION
 
-#: Of a request that is addressed to another member than the one that answers (412).
+#: The body of the 412 response to a request that is addressed to a different member.
 ADDRESSEE_MISMATCH: Final = "to field mismatch"
 _WORDS: Final = {
     CLUSTER_MISMATCH: (
@@ -24,12 +24,12 @@ _WORDS: Final = {
 
 
 def says_removed(status: int, text: str) -> bool:
-    """Whether we are told that we are no member any more."""
+    """Return whether an error response means that this member has been removed."""
     return status == 410 or (status == 403 and "removed member" in text)
 
 
 def in_words(status: int, text: str) -> str:
-    """Empty for what passes by itself: the peer has not heard of us yet."""
+    """Return the log message for an error response, or an empty string if the peer just does not know us yet."""
     if status == 404:
         return ""
     known = (words for sign, words in _WORDS.items() if status == 412 and sign in text)

@@ -12,28 +12,28 @@ from dualmode.peer.identity_headers import CLUSTER, CLUSTER_MISMATCH, VERSION, s
 from dualmode.peer.interface import PeerIdentity
 from dualmode.runtime import log
 
-#: Peers ask again ten times a second.
+#: The minimum interval between log lines for one reason. Rejected peers retry ten times per second.
 REFUSAL_TOLD_SECONDS: Final = 30.0
 
 _log = log.get("rafthttp")
 
 
 class RefusedRequests:
-    """Of one member."""
+    """A rate-limited log of the requests rejected for their identity headers, as when two clusters meet."""
 
     def __init__(self, identity: PeerIdentity) -> None:
         self._identity = identity
-        #: Refusal -> when it was in the log.
+        #: When each reason was last logged.
         self._told_at: dict[str, float] = {}
 
     def tell(self, refusal: str, head: RequestHead) -> None:
-        """One of `identity_headers`; each now and then."""
+        """Log a request that was rejected for `refusal`, unless that reason was logged recently."""
         now = trio.current_time()
         if now - self._told_at.get(refusal, -math.inf) < REFUSAL_TOLD_SECONDS:
             return
         self._told_at[refusal] = now
         sender, urls = sender_of(head)
-        # The first is etcd's wording, which start scripts and alerts look for.
+        # Start-up scripts and alerts look for etcd's wording of the cluster ID mismatch.
         what = "request cluster ID mismatch" if refusal == CLUSTER_MISMATCH else f"refused a member: {refusal}"
         _log.warning(
             what,
@@ -46,5 +46,5 @@ class RefusedRequests:
 
 
 def _printable(value: bytes | None) -> str:
-    """It comes from a stranger."""
+    """Escape and truncate an untrusted header value for the log."""
     return ascii((value or b"").decode("latin-1")[:200])[1:-1]

@@ -1,8 +1,8 @@
-"""Does: one other member: the two streams we read from it, the two it reads from us, and posts where there are none.
+"""The connections with one peer: two inbound streams, two outbound streams, and POSTs as a fallback.
 
-Who wants to receive dials. So we GET both of its streams and read them; what we have to say goes out on the streams
-that it has asked of us, and by POST (the "pipeline") while it has not. Nothing here waits to send: what a peer does not
-take in time is dropped and reported, since Raft sends again what matters.
+In etcd's protocol the receiver dials. This member requests both of the peer's streams and reads them. It sends on the
+streams that the peer has requested, or by POST (the "pipeline") while there are none. Sending never waits: a message
+that cannot be sent is dropped and reported, and Raft retransmits what it needs.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from dualmode.runtime import log
 if TYPE_CHECKING:
     import httpx
 
-#: A peer that cannot be reached is told of once in this time.
+#: The minimum interval between warnings of one kind about a peer.
 PEER_COMPLAINT_SECONDS: Final = 30.0
 
 _log = log.get("rafthttp")
@@ -39,7 +39,7 @@ _APPEND_MESSAGE: Final = MessageType.APPEND
 
 
 class RemotePeer:
-    """One other member, or (`is_remote`) somebody who speaks to us and may become one: that is only posted to."""
+    """Another member. With `is_remote`, it is a node that is not yet in the membership and is only sent POSTs."""
 
     def __init__(
         self,
@@ -58,18 +58,18 @@ class RemotePeer:
     ) -> None:
         self.member_id = member_id
         self.peer_urls = peer_urls
-        #: As it says on its streams; None while none has been open.
+        #: The version in the peer's stream responses, or None if none has been received yet.
         self.server_version: str | None = None
-        #: The process that answers at its address, while it is read.
+        #: The ID of the process that serves the peer's address, while a stream is open.
         self._run = ""
-        #: Whether it has come with another data dir than it had.
+        #: Whether the peer has presented a different data directory than before.
         self.is_another = False
-        #: Whether another member answers at its address.
+        #: Whether a different member responds at the peer's address.
         self.is_elsewhere = False
         self.is_remote = is_remote
         self.counters = PeerCounters()
         self._scope = trio.CancelScope()
-        #: Since when a stream from this peer is read; None while none is.
+        #: The time since which a stream from this peer has been open, or None.
         self.active_since: float | None = None
         self._identity = identity
         self._receiver = receiver
@@ -78,49 +78,49 @@ class RemotePeer:
         self._attached: dict[str, Attached] = {}
         self._reading = 0
         self._failed_urls = 0
-        #: Dials since the last one that got through.
+        #: The number of failed connection attempts since the last successful one.
         self._failed_dials = 0
         #: The URLs that have refused a connection since the last stream was lost. None while a stream is being read,
         #: and once the peer has been reported down, so that each loss is reported at most once.
         self._refusing_urls: set[str] | None = None
-        #: Cause -> when it was in the log.
+        #: When each kind of warning was last logged.
         self._told_at: dict[str, float] = {}
 
     # --- Addresses -------------------------------------------------------------------------------------------
 
     @property
     def urls(self) -> tuple[str, ...]:
-        """Its peer URLs in the order in which they should be tried."""
+        """The peer's URLs, in the order in which to try them."""
         urls = self.peer_urls
         first = self._failed_urls % len(urls) if urls else 0
         return urls[first:] + urls[:first]
 
     def avoid(self, url: str) -> None:
-        """This address did not work: another one comes first from now on."""
+        """Move `url` to the end of `urls` after a failure, if it is the first."""
         if self.urls[:1] == (url,):
             self._failed_urls += 1
 
     # --- Sending ---------------------------------------------------------------------------------------------
 
     def attach(self, kind: str, attached: Attached) -> None:
-        """The peer has asked for a stream; a newer one takes the place of an older one."""
+        """Register a stream that the peer has requested, closing any previous one of that kind."""
         former = self._attached.pop(kind, None)
         if former is not None:
             former.close()
         self._attached[kind] = attached
 
     def detach(self, kind: str, attached: Attached) -> None:
-        """A stream is over."""
+        """Unregister a stream that has ended."""
         if self._attached.get(kind) is attached:
             del self._attached[kind]
 
     def beat(self) -> None:
-        """Says on all streams that somebody is there."""
+        """Send a link heartbeat on every outbound stream."""
         for attached in self._attached.values():
             attached.beat()
 
     def send(self, messages: list[Message]) -> None:
-        """Sends by the way that each kind of message takes (etcd `peer.pick`)."""
+        """Send each message on the stream for its type, or by POST if there is none (etcd's `peer.pick`)."""
         streams = self._attached
         general = streams.get(MESSAGE)
         appends = streams.get(APPEND) or general
@@ -144,7 +144,7 @@ class RemotePeer:
             self.failed(messages)
 
     def failed(self, unsent: Sequence[Message] = ()) -> None:
-        """`unsent`: what has surely not arrived."""
+        """Report a failure to send. `unsent` holds the messages that are certain not to have arrived."""
         self.counters.send_failures += 1
         for message in unsent:
             if message.type is MessageType.PROPOSAL:
@@ -152,7 +152,7 @@ class RemotePeer:
         self._receiver.report_unreachable(self.member_id)
 
     def refused(self, status: int, text: str, data_dir: bytes | None) -> None:
-        """It has answered with an error, and said so much of its data dir."""
+        """Handle an error response from the peer. `data_dir` is its data directory header."""
         self.is_elsewhere = status == 412 and ADDRESSEE_MISMATCH in text
         if says_removed(status, text):
             self._receiver.on_removed()
@@ -163,11 +163,13 @@ class RemotePeer:
             if self.is_elsewhere:
                 self._receiver.on_other_data_dir()
 
-    # --- Its data dir ----------------------------------------------------------------------------------------
+    # --- Data directory --------------------------------------------------------------------------------------
 
     def is_kept_apart(self, header: bytes | None, answers: bool = False) -> bool:
-        """Whether nothing may come from this peer, or go there, by what it says of its data dir. Else it is known by
-        that from now on. `answers`: it has said so at its own address."""
+        """Check the peer's data directory header, and return whether it conflicts. If not, store its ID.
+
+        `is_response` means that the header came from the peer's own address, in response to a request.
+        """
         data_dirs = self._identity.data_dirs
         difference = data_dirs.difference(self.member_id, header, "" if answers else self._run)
         self.is_another = difference is Difference.ITS
@@ -183,14 +185,14 @@ class RemotePeer:
     # --- Receiving -------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Reads both streams of a peer until it is removed."""
+        """Read both of the peer's streams until the peer is removed."""
         with self._scope:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._reader.run, MESSAGE)
                 nursery.start_soon(self._reader.run, APPEND)
 
     def dialled(self, *, is_there: bool) -> None:
-        """A stream was asked for, and a connection could be made or not."""
+        """Record whether a connection for a stream could be established."""
         self._failed_dials = 0 if is_there else self._failed_dials + 1
 
     def connection_refused(self, url: str) -> None:
@@ -204,12 +206,12 @@ class RemotePeer:
 
     @property
     def _is_away(self) -> bool:
-        """Whether nobody was at any of its addresses just now. Its streams are dialled on, so that will show."""
+        """Whether the last dial to each of the peer's URLs failed. The stream readers keep dialling."""
         return self._failed_dials > 0 and self._failed_dials >= len(self.peer_urls)
 
     def began(self, kind: str) -> None:
-        """One of its streams is read."""
-        # etcd's words: container images wait for them to learn that a member is back in its cluster.
+        """Record that an inbound stream has been established."""
+        # Container images wait for this etcd message to detect that a member has rejoined its cluster.
         _log.info("established TCP streaming connection with remote peer", stream=kind, peer_id=f"{self.member_id:x}")
         self._reading += 1
         self._refusing_urls = None
@@ -219,7 +221,7 @@ class RemotePeer:
             _log.info("peer became active", peer_id=f"{self.member_id:x}")
 
     def ended(self, reason: str) -> None:
-        """One of them is lost."""
+        """Record that an inbound stream has been lost."""
         self._reading -= 1
         if not self._reading:
             self.active_since = None
@@ -230,11 +232,11 @@ class RemotePeer:
             _log.warning("peer became inactive", peer_id=f"{self.member_id:x}", urls=urls, error=reason)
 
     def complain(self, text: str) -> None:
-        """Into the log, now and then: each way to it that is tried has other words for the same trouble."""
+        """Log a connection problem, rate-limited because streams and POSTs report the same one in different words."""
         self._tell_once("", text)
 
     def compare_clock(self, ahead_seconds: float) -> None:
-        """Says so when it differs from ours."""
+        """Warn if the peer's clock differs from this member's."""
         if ahead_seconds:
             side = "ahead of" if ahead_seconds > 0 else "behind"
             self._tell_once(
@@ -250,7 +252,7 @@ class RemotePeer:
             _log.warning("trouble with a peer", peer_id=f"{self.member_id:x}", urls=list(self.peer_urls), error=text)
 
     def close(self) -> None:
-        """It is no member any more: its tasks and streams end."""
+        """Stop the peer's tasks and close its streams, after its removal."""
         self._scope.cancel()
         for attached in self._attached.values():
             attached.close()

@@ -1,5 +1,4 @@
-"""Does: what the peer listener answers: streams, posted messages, snapshots, and the plain pages of 4.5 of etcd's
-peer protocol."""
+"""The routes of the peer listener: streams, posted messages, snapshots and request-response endpoints."""
 
 from __future__ import annotations
 
@@ -40,12 +39,12 @@ from dualmode.peer.snapshot_route import SnapshotRoute
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import MessageType
 
-#: etcd's bound of a pipeline body is its memory; this is one append of the largest kind with room to spare.
+#: Maximum size of a posted message, well above the largest append. etcd has no limit.
 PEER_PIPELINE_BYTES: Final = 64 * 1024 * 1024
 
 
 def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
-    """Everything of the peer listener; 404 for the rest."""
+    """Return the mux of the peer listener."""
     builder = MuxBuilder()
     builder.path(b"/raft", PipelineRoute(transport))
     builder.path(b"/raft/snapshot", SnapshotRoute(transport))
@@ -67,7 +66,7 @@ def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
 
 
 class StreamRoute:
-    """A peer asks for a stream of what we have to say."""
+    """The route on which a peer requests a stream of this member's messages."""
 
     body_limit = 0
 
@@ -86,8 +85,8 @@ class StreamRoute:
         sender = parse_id(head.path.partition(b"?")[0].rpartition(b"/")[2])
         if sender is None:
             error(link, stream_id, 404, "invalid from", more)
-        # Who looks for another member, or has another history, hears nothing from us about who was removed: it would
-        # end, and may be a member of a cluster that was restored since.
+        # A sender that addresses another member, or has a conflicting data directory, is not told that it was removed.
+        # It would exit, although it may belong to a cluster that has been restored since.
         elif addressee_of(head) not in (None, b"%x" % identity.member_id):
             error(link, stream_id, 412, "to field mismatch", more)
         elif refuse_other_data_dir(transport, link, stream_id, head, sender, more):
@@ -113,31 +112,31 @@ class StreamRoute:
         return _Detach(lambda: peer.detach(self._kind, attached))
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """A body says nothing here."""
+        """Serve the request without its body, which has no meaning here."""
         self.serve(link, stream_id, head, b"")
 
 
 class _Detach:
-    """The Sink of a stream: hears only of its end."""
+    """The `Sink` of an outbound stream, which unregisters the stream when its connection ends."""
 
     def __init__(self, detach: Callable[[], None]) -> None:
         self._detach = detach
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """See routing.Sink."""
+        """Ignore request data."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink."""
+        """Ignore the end of the request."""
 
     def on_reset(self, error_code: int) -> None:
         self._detach()
 
     def on_drained(self) -> None:
-        """See routing.Sink."""
+        """Do nothing, because messages that did not fit were dropped."""
 
 
 class PipelineRoute:
-    """A peer posts one message."""
+    """The route on which a peer posts a single Raft message."""
 
     body_limit = PEER_PIPELINE_BYTES
 
@@ -175,7 +174,7 @@ Page = Callable[[RequestHead, bytes], Awaitable[tuple[int, bytes, str]]]
 
 
 class _Page:
-    """The Route of a plain page; its answer is awaited."""
+    """The route of a request-response endpoint, whose handler runs in a task."""
 
     body_limit = limits.PEER_BODY_BYTES
 
@@ -205,7 +204,7 @@ class _Page:
 
 
 class _PageError(Exception):
-    """A page that is answered with an error: status and text."""
+    """An HTTP error response from an endpoint."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -214,14 +213,14 @@ class _PageError(Exception):
 
 
 class PlainPages:
-    """The pages, made from the member's answers."""
+    """The handlers of the request-response endpoints. Each returns a status, a body and a content type."""
 
     def __init__(self, transport: PeerTransport, service: PeerService) -> None:
         self._transport = transport
         self._service = service
 
     async def probing(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """Whether somebody is here, and what the time is."""
+        """Respond to a probe with the current time."""
         now = datetime.now(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
         return 200, _json({"OK": True, "Now": now}), TEXT
 
@@ -230,19 +229,19 @@ class PlainPages:
         return ((b"x-etcd-cluster-id", b"%x" % self._transport.identity.cluster_id),)
 
     async def members(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """Who the members are; the cluster's id is in a header."""
+        """List the members. The cluster ID is sent in a header."""
         return 200, _members(self._service.members()), JSON
 
     async def version(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """As on the client listener."""
+        """Report the versions, as /version on the client listener does."""
         return 200, _json(self._service.versions()).rstrip(), JSON
 
     async def downgrade_enabled(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """Whether a downgrade is under way."""
+        """Report whether a downgrade is in progress."""
         return 200, b"true" if self._service.is_downgrade_enabled() else b"false", TEXT
 
     async def promote(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """A promotion that another member was asked for; the id is in decimal."""
+        """Promote a learner on behalf of another member. The member ID in the path is decimal."""
         text = head.path.partition(b"?")[0].rpartition(b"/")[2].decode("latin-1")
         if not (text.isascii() and text.isdigit()) or len(text) > 20:
             raise _PageError(404, f"member {text} not found in cluster")
@@ -282,7 +281,7 @@ class PlainPages:
         return 200, renewal_batches.encode(results), "application/octet-stream"
 
     async def time_to_live(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """A lease that another member was asked about."""
+        """Report a lease's remaining TTL to a follower."""
         request = _decoded(leasepb.LeaseInternalRequest, body).LeaseTimeToLiveRequest
         found = await _leased(self._service.time_to_live(request.ID, request.keys))
         inner = etcdserverpb.LeaseTimeToLiveResponse.FromString(found)
@@ -291,7 +290,7 @@ class PlainPages:
         return 200, bytes(answer.SerializeToString()), "application/protobuf"
 
     async def hash_kv(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """The hash of what is stored here up to a revision."""
+        """Report the KV hash up to the requested revision."""
         theirs = head.get(b"x-etcd-cluster-id")
         if theirs is not None and theirs != b"%x" % self._transport.identity.cluster_id:
             raise _PageError(412, "cluster ID mismatch")
@@ -316,11 +315,11 @@ class PlainPages:
         return 200, _json(fields), JSON
 
     async def state(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """How this member is."""
+        """Report this member's progress and storage use."""
         return 200, _json(self._service.state().to_json()), JSON
 
     async def watches(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
-        """What its clients watch."""
+        """Report the watches of this member's clients."""
         return 200, _json([one.to_json() for one in self._service.watches()]), JSON
 
 

@@ -1,8 +1,8 @@
-"""Does: takes a snapshot that the leader posts: a message, then the database, straight into a file.
+"""Receiving a snapshot from the leader directly into a file.
 
-The body is the length of the message in eight bytes, the message, and the database up to the end. It is never held in
-memory: what has come is written before more is read. A file is named only when it is whole and on the disk, so a cut
-leaves nothing behind.
+The request body is an 8-byte length, the Raft message, and then the database. Each chunk is written before more is
+read, so the database is never held in memory. The file gets its final name only when it is complete and synced, and an
+interrupted transfer leaves nothing behind.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from dualmode.raft import Message, MessageType
 from dualmode.runtime import log, platform
 from dualmode.runtime.waking import Signal
 
-#: Message part of a snapshot between members (etcd 3.6.14): the JSON of the membership, not the database.
+#: Maximum size of a snapshot's Raft message, which holds the membership but not the database (as in etcd 3.6.14).
 PEER_SNAPSHOT_MESSAGE_BYTES: Final = 64 * 1024 * 1024
 
 _log = log.get("rafthttp")
@@ -34,11 +34,11 @@ _LENGTH: Final = 8
 
 
 class _UnusableError(Exception):
-    """The database came whole, and is of no use."""
+    """The database was received completely but cannot be used."""
 
 
 class SnapshotRoute:
-    """`POST /raft/snapshot`."""
+    """The route of `POST /raft/snapshot`."""
 
     body_limit = STREAMED
 
@@ -53,11 +53,11 @@ class SnapshotRoute:
         return intake
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Never called: bodies are streamed."""
+        """Do nothing. This is never called, because the body is streamed."""
 
 
 class _Intake:
-    """One snapshot that comes in: a Sink, and the task that writes."""
+    """One incoming snapshot: the request's `Sink`, and the task that writes the file."""
 
     def __init__(self, transport: PeerTransport, link: Link, stream_id: int) -> None:
         self._transport = transport
@@ -83,10 +83,10 @@ class _Intake:
         self._wake.set()
 
     def on_drained(self) -> None:
-        """See routing.Sink."""
+        """Do nothing, because the response is small."""
 
     async def run(self) -> None:
-        """Takes it all in and answers."""
+        """Receive the snapshot and send the response."""
         more = answer_fields(self._transport.identity)
         try:
             message, rest = await self._read_message()
@@ -112,7 +112,7 @@ class _Intake:
         self._link.respond(self._stream_id, Fields((b":status", b"204"), *more), b"")
 
     async def _take(self, message: Message, rest: bytes) -> None:
-        """Raises `PeerError` and `OSError` while it comes, `_UnusableError` for what has come."""
+        """Write the database to a file and pass it on. Raises `PeerError`, `OSError` or `_UnusableError`."""
         file = await self._write_file(message, rest)
         try:
             await self._transport.receiver.receive_snapshot(message, file)
@@ -120,7 +120,7 @@ class _Intake:
             raise _UnusableError(str(fault)) from fault
 
     async def _next(self) -> bytes:
-        """What has arrived; b"" at the end. Raises `PeerError` when the sender is lost."""
+        """Return the next data, or b"" at the end of the body. Raises `PeerError` if the connection is lost."""
         while not self._arrived:
             if self._is_lost:
                 raise PeerError("the sender is lost")
@@ -134,7 +134,7 @@ class _Intake:
         return data
 
     async def _read_message(self) -> tuple[Message, bytes]:
-        """The message, and what came behind it."""
+        """Return the Raft message and the data that arrived after it."""
         data = await self._at_least(b"", _LENGTH)
         size = int.from_bytes(data[:_LENGTH], "big")
         if size > PEER_SNAPSHOT_MESSAGE_BYTES:

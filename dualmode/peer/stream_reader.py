@@ -1,4 +1,4 @@
-"""Does: reads one of a peer's two streams for as long as the peer is a member, and dials again when it is lost."""
+"""Keeping a stream from a peer open, by redialling whenever it is lost."""
 
 from __future__ import annotations
 
@@ -23,18 +23,18 @@ from dualmode.peer.peer_counters import PeerCounters
 from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
 
-#: etcd dials a stream again after this long.
+#: The interval between connection attempts, as in etcd.
 PEER_REDIAL_SECONDS: Final = 0.1
 #: The first delay after a working stream was lost. Redialling at once shows whether the peer has exited.
 PEER_FIRST_REDIAL_SECONDS: Final = 0.001
 
 
-#: What ends a stream, and is tried again.
+#: The errors after which a stream is redialled.
 FAULTS: Final = (PeerError, OSError, trio.TooSlowError, trio.ClosedResourceError, ValueError)
 
 
 class Peer(Protocol):
-    """A `RemotePeer`: who is read, and who hears how that goes."""
+    """The part of `RemotePeer` that a stream reader uses."""
 
     member_id: int
     peer_urls: tuple[str, ...]
@@ -57,7 +57,7 @@ class Peer(Protocol):
 
 
 class StreamReader:
-    """Hands what `peer` says to `receiver`. The peer may be silent for `read_seconds`."""
+    """Delivers the messages of `peer` to `receiver`. A stream that is silent for `read_seconds` is redialled."""
 
     def __init__(
         self,
@@ -80,7 +80,7 @@ class StreamReader:
         self._local_address = local_address
 
     async def run(self, kind: str) -> None:
-        """Until cancelled."""
+        """Keep the stream of type `kind` open until cancelled."""
         backoff = Backoff(PEER_REDIAL_SECONDS, PEER_REDIAL_SECONDS)
         for attempt in count():
             urls = self._peer.peer_urls

@@ -1,4 +1,4 @@
-"""Does: TLS toward peers, from the settings of their listener: a member serves and calls with one certificate."""
+"""Client-side TLS for peer connections, derived from the settings of the peer listener."""
 
 from __future__ import annotations
 
@@ -14,14 +14,15 @@ from dualmode.urls import Url
 def peer_client_tls(
     group: TlsSettings, fixtures: Path, urls: Iterable[Url], report: Callable[[str], None], server_name: str = ""
 ) -> tuple[ClientTls, ClientTls]:
-    """(for streams, for calls): two, since the library for calls sets on its contexts which protocols it offers. With
-    automatic TLS nobody can be verified, and nobody is (as etcd has it). Raises StartError for files that cannot be
-    used."""
+    """Return separate TLS configurations for streams and for calls, because httpx modifies its context's ALPN.
+
+    With automatic TLS, peers are not verified, as in etcd. Raises StartError if a file is unusable.
+    """
     cert_file = group.client_cert_file or group.cert_file
     key_file = group.client_key_file or group.key_file
     automatic = group.is_automatic and not group.cert_file
     if automatic and any(url.is_tls for url in urls):
-        from dualmode.edge.tls.self_signed import self_signed_pair  # what makes certificates is long to import
+        from dualmode.edge.tls.self_signed import self_signed_pair  # Slow to import.
 
         hosts = [url.host for url in urls if url.is_tls and not url.is_unix]
         now = datetime.datetime.now(datetime.UTC)

@@ -1,7 +1,7 @@
-"""Does: the way to all other members: who they are, and everything that goes to them and comes from them.
+"""The transport between this member and all its peers.
 
-The replica hands in what Raft wants sent (`send` never waits) and hears what peers say through its `RaftReceiver`; the
-member says who the peers are. `run` owns all tasks.
+The replica passes outgoing messages to `send`, which never waits, and receives incoming ones through its
+`RaftReceiver`. The member keeps the set of peers up to date. `run` owns all tasks.
 """
 
 from __future__ import annotations
@@ -37,24 +37,24 @@ if TYPE_CHECKING:
 else:
     httpx = lazily("httpx")
 
-#: What a peer that does not read may have waiting before messages to it are dropped: some appends of 1 MiB.
+#: The unsent bytes on a stream above which messages to the peer are dropped. It allows several 1 MiB appends.
 PEER_UNSENT_BYTES: Final = 16 * 1024 * 1024
-#: Remotes: members that speak to us before we have heard of them, as many as can join at once.
+#: Maximum number of remotes: nodes that contact this member before the log has announced them.
 PEER_REMOTES: Final = 64
-#: A third of it: a stream that has nothing to say says so.
+#: The interval of link heartbeats, which is a third of the default read timeout.
 PEER_HEARTBEAT_SECONDS: Final = 5.0 / 3
-#: etcd's probes of the way to a peer.
+#: The interval of the probes that measure round-trip time and clock difference.
 PEER_PROBE_SECONDS: Final = 4.0
-#: Connections for plain calls that are kept open to peers.
+#: Maximum number of idle connections kept for POSTs and probes.
 PEER_IDLE_CONNECTIONS: Final = 16
-#: How long a peer may take to make a snapshot its own after all of it has been sent: 2 GiB at a slow disk.
+#: How long a peer may take to install a snapshot once it has been sent. It allows for 2 GiB on a slow disk.
 PEER_SNAPSHOT_ANSWER_SECONDS: Final = 600.0
 
 _log = log.get("rafthttp")
 
 
 class PeerTransport:
-    """All peers of one member. `stream_tls` is for the streams, `call_tls` makes the context of plain calls."""
+    """The connections to all peers. `stream_tls` configures the streams, and `call_tls` all other requests."""
 
     def __init__(
         self,
@@ -69,17 +69,19 @@ class PeerTransport:
         unsent_bytes: int = PEER_UNSENT_BYTES,
         local_address: str | None = None,
     ) -> None:
-        """Peers may be silent for `read_seconds`, and take so long as `write_seconds` to take something posted. They
-        are called from `local_address`; None: as the system has it."""
+        """`read_seconds` and `write_seconds` are the I/O timeouts.
+
+        Connections originate from `local_address`, or from the system's default if it is None.
+        """
         self.identity = identity
         self.refused_requests = RefusedRequests(identity)
-        #: Who hears what peers say: whoever runs this.
+        #: The receiver of incoming messages, set by `run`.
         self.receiver: RaftReceiver
         self.snapshot_dir = snapshot_dir
-        #: So much of a stream may wait for its peer.
+        #: The unsent bytes on a stream above which messages are dropped.
         self.unsent_bytes = unsent_bytes
         self.peers: dict[int, RemotePeer] = {}
-        #: Of the streams of appends to all of them.
+        #: The encoding cache that all append streams share.
         self.entry_blocks = EntryBlocks()
         self._polling = polling
         self._stream_tls = stream_tls
@@ -88,14 +90,14 @@ class PeerTransport:
         self._write_seconds = write_seconds
         self._local_address = local_address
         self._tasks = TaskOwner()
-        #: Readers of peers that were known before `run`.
+        #: The stream readers of peers that were added before `run` started.
         self._readers: list[Callable[[], Awaitable[None]]] = []
         self._connections = ReloadingPool(self._make_client)
 
-    # --- Who they are ----------------------------------------------------------------------------------------
+    # --- Membership ------------------------------------------------------------------------------------------
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
-        """A member. Known already: it gets these URLs."""
+        """Add a peer, or update its URLs if it is already known."""
         known = self.peers.get(member_id)
         if known is not None and not known.is_remote:
             known.peer_urls = tuple(peer_urls)
@@ -109,7 +111,7 @@ class PeerTransport:
             self._readers.append(peer.run)
 
     def add_remote(self, member_id: int, peer_urls: Sequence[str]) -> None:
-        """Somebody who speaks to us and may become a member: answers go to it by POST."""
+        """Add a node that has contacted this member but is not yet in the membership. It is sent only POSTs."""
         remotes = sum(peer.is_remote for peer in self.peers.values())
         if member_id in self.peers or member_id == self.identity.member_id or remotes >= PEER_REMOTES:
             return
@@ -133,14 +135,14 @@ class PeerTransport:
         return peer
 
     def remove_peer(self, member_id: int) -> None:
-        """It is no member any more."""
+        """Remove a peer and close its connections."""
         peer = self.peers.pop(member_id, None)
         if peer is not None:
             peer.close()
             self.identity.data_dirs.forget(member_id)
 
     def set_peers(self, members: Iterable[tuple[int, Sequence[str]]]) -> None:
-        """These are all there are."""
+        """Replace the set of peers with `members`, keeping the remotes."""
         wanted = dict(members)
         for member_id in [one for one in self.peers if one not in wanted and not self.peers[one].is_remote]:
             self.remove_peer(member_id)
@@ -148,23 +150,23 @@ class PeerTransport:
             self.add_peer(member_id, urls)
 
     def active_since(self, member_id: int) -> float | None:
-        """Since when (trio's clock) a peer is connected; None when it is not."""
+        """Return the trio time since which a peer has been connected, or None if it is not."""
         peer = self.peers.get(member_id)
         return None if peer is None else peer.active_since
 
     def server_version(self, member_id: int) -> str | None:
-        """The release of a peer, as it has said itself; None for one that has not been connected yet."""
+        """Return the version that a peer has reported, or None if it has never been connected."""
         peer = self.peers.get(member_id)
         return None if peer is None else peer.server_version
 
     def caller_fields(self, member_id: int) -> dict[str, str]:
-        """What a call to a member says of who makes it."""
+        """Return the headers that identify this member in a request to a peer."""
         return dict(request_fields(self.identity)) | self.identity.data_dirs.fields(member_id)
 
     # --- Sending ---------------------------------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Sends what can be sent now. What is for nobody (a member that was removed) is dropped."""
+        """Send `messages` without waiting. Those addressed to unknown or removed members are dropped."""
         peers = self.peers
         if len(messages) == 1:
             peer = peers.get(messages[0].to)
@@ -180,7 +182,7 @@ class PeerTransport:
                 peer.send(group)
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
-        """Posts a snapshot; the receiver hears how it ended."""
+        """Start posting a snapshot. The outcome is reported to the receiver."""
         if not self.start_soon(self._send_snapshot, message, source):
             source.close()
 
@@ -219,7 +221,7 @@ class PeerTransport:
             try:
                 async with aclosing(body()) as content, self._client() as http:
                     answer = await http.post(f"{url}/raft/snapshot", content=content, headers=fields, timeout=timeout)
-            except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # nothing of the database has been read
+            except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # `source` is still unread.
                 peer.avoid(url)
                 fault = error
                 continue
@@ -239,7 +241,7 @@ class PeerTransport:
     async def run(
         self, receiver: RaftReceiver, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Runs until cancelled. Peers are added from then on: `receiver` hears what they say."""
+        """Run the transport until cancelled, delivering incoming messages to `receiver`."""
         self.receiver = receiver
         try:
             async with trio.open_nursery() as nursery:
@@ -254,7 +256,7 @@ class PeerTransport:
             await self._connections.close()
 
     def start_soon(self, function: Callable[..., Awaitable[Any]], *args: Any) -> bool:
-        """Starts a task that lives no longer than the transport; False where that has not begun, or has ended."""
+        """Start a task that ends with the transport. Return False if the transport is not running."""
         return self._tasks.start(function, *args)
 
     async def _beat(self) -> None:
@@ -264,7 +266,7 @@ class PeerTransport:
                 peer.beat()
 
     async def _probe(self) -> None:
-        """How long the way to a peer takes there and back."""
+        """Periodically measure the round-trip time and clock difference of each connected peer."""
         while True:
             await trio.sleep(PEER_PROBE_SECONDS)
             async with trio.open_nursery() as nursery:
@@ -285,7 +287,7 @@ class PeerTransport:
         peer.counters.round_trip_seconds.observe(trio.current_time() - began)
 
     def _client(self) -> AbstractAsyncContextManager[httpx.AsyncClient]:
-        """For a call: everything that is not a stream."""
+        """Return a context manager that provides the HTTP client for one request."""
         context = False if self._call_tls is None else self._call_tls.context(trio.current_time())
         return self._connections.for_call(context)
 
