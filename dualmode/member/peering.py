@@ -1,7 +1,6 @@
-"""Does: puts this member among its peers: the transport follows the membership, Raft's messages find their way, and
-whoever needs another member can ask it.
+"""Connects a member to its peers, and runs the tasks that involve other members.
 
-Made when there are peer listeners. Tools, and tests of a member alone, do without.
+It exists only if there are peer listeners. Tools and single-member tests run without it.
 """
 
 from __future__ import annotations
@@ -32,22 +31,21 @@ from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message
 from dualmode.runtime import log
 
-#: A member that was removed is there for the others for so long, unless one of them says that it knows.
+#: How long a removed member keeps serving its peers, unless one of them confirms the removal sooner.
 REMOVED_STOP_SECONDS: Final = 1.0
-#: etcd waits so long for peers before it hurries the first election.
+#: How long to wait for a peer connection before hastening the first election, as in etcd.
 TICK_ADVANCE_WAIT_SECONDS: Final = 5.0
 
 _log = log.get("member")
 
 
 class Peering:
-    """One member's dealings with the others. `run` owns its tasks; `removed` is set when it is no member any more."""
+    """A member's interaction with its peers. `run` owns the tasks, and `removed` is set if the member is removed."""
 
     def __init__(self, member: MemberServer, transport: PeerTransport, remotes: tuple[Member, ...] = ()) -> None:
-        """`remotes` are the members of a cluster that is being joined: they are spoken to before the log says who they
-        are."""
+        """`remotes` are the members of a cluster that is being joined, contacted before the log lists them."""
         self.removed = trio.Event()
-        #: Another member has told us that we are removed.
+        #: Set when another member has confirmed that this one was removed.
         self._is_known = trio.Event()
         self._superseded = trio.Event()
         self._member = member
@@ -87,7 +85,7 @@ class Peering:
         )
         member.compactor.before_deletion = self._keep_compaction_hash
         self.overview = Overview(self._replica, self.client, self._answers)
-        #: Its task runs only once the member takes part: before, nobody can have elected anybody.
+        #: The caller starts its task once the replica runs, because no leader can be known before that.
         self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
 
     async def _keep_compaction_hash(self, previous: int, revision: int) -> None:
@@ -96,11 +94,11 @@ class Peering:
             await self._member.maintenance.hasher.keep_compaction_hash(previous, revision)
 
     def mux(self) -> Mux:
-        """Of the peer listener."""
+        """Return the mux of the peer listener."""
         return peer_mux(self.transport, self._answers)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Works until cancelled."""
+        """Run the transport and the cluster's background tasks until cancelled."""
         member = self._member
         try:
             async with trio.open_nursery() as nursery:
@@ -123,8 +121,10 @@ class Peering:
             await self.client.close()
 
     async def announce(self, name: str, client_urls: list[str]) -> None:
-        """Tells the cluster who this member is; a member alone settles the cluster's version too. Client listeners open
-        after this: what answers a client is known to the cluster by name and URLs."""
+        """Publish this member's name and client URLs, and set the cluster version if it is the only member.
+
+        Client listeners open afterwards, so the cluster knows every member that serves clients.
+        """
         await self.announcer.publish(name, client_urls)
         membership = self._replica.applier.membership
         while membership.cluster_version is None and len(membership) == 1:
@@ -134,19 +134,21 @@ class Peering:
         _log.info("enabled capabilities for version", cluster_version=membership.cluster_version)
 
     async def become_voter(self) -> None:
-        """Returns when this member votes: a learner is promoted as soon as it has caught up."""
+        """Wait until this member is a voter, requesting its promotion while it is a learner."""
         replica, own_id = self._replica, self._replica.node.id
         while own_id not in replica.conf_state.voters:
             if replica.is_learner:
                 try:
                     await self._member.cluster.promote_anywhere(own_id)
                 except RpcError as error:
-                    _log.info("not promoted yet", reason=error.message)
+                    _log.info("this learner has not been promoted yet", reason=error.message)
             await trio.sleep(limits.AUTOPILOT_SECONDS)
 
     async def hand_over(self) -> None:
-        """Before a leader stops, the voter that has been connected for longest becomes leader, so that nobody waits
-        for an election timeout; given up when that takes longer than one."""
+        """Before a leader stops, transfer leadership to the voter that has been connected the longest.
+
+        This waits for at most one election timeout.
+        """
         replica, since = self._replica, self.transport.active_since
         if not replica.is_leader or replica.has_sole_voter:
             return
@@ -158,23 +160,24 @@ class Peering:
         _log.info("handing over the leadership", to=f"{successor:x}")
         replica.transfer_leadership(successor)
         with trio.move_on_after(self._member.settings.election_seconds):
-            while replica.is_leader:  # noqa: ASYNC110 - nobody tells of every change of leader
+            while replica.is_leader:  # noqa: ASYNC110 - there is no event
                 await trio.sleep(limits.LEADER_RETRY_SECONDS)
 
     async def leave(self) -> None:
-        """Before a removed member ends, the others have to hear of it. If it led, until one of them knows it for good,
-        they need its vote to elect anybody."""
+        """Wait until the other members have learned of this member's removal.
+
+        If it was the leader, they may need its vote until one of them has durably committed the removal.
+        """
         is_leading = self._replica.is_leader
         with trio.move_on_after(REMOVED_STOP_SECONDS):
             await self._is_known.wait()
         if is_leading and not self._is_succeeded:
-            _log.info("removed, and waiting until the other members have heard of it")
-            while not (self._is_succeeded or self._is_known.is_set()):  # noqa: ASYNC110 - nobody tells of every change
+            _log.info("this member was removed; waiting until the other members have applied the removal")
+            while not (self._is_succeeded or self._is_known.is_set()):  # noqa: ASYNC110 - there is no event
                 await trio.sleep(limits.LEADER_RETRY_SECONDS)
 
     async def _hurry_first_election(self) -> None:
-        """Nobody leads yet, or the leader is about to be heard: not much is left of the first election timeout once
-        peers are connected (etcd `adjustTicks`)."""
+        """Skip most of the first election timeout once a peer is connected (etcd's `adjustTicks`)."""
         settings = self._member.settings
         if not settings.initial_tick_advance or self._replica.has_sole_voter:
             return
@@ -212,7 +215,7 @@ class Peering:
 
     def _note_removal(self) -> None:
         if not self.removed.is_set():
-            # What clients have asked for here can only be done elsewhere. Their calls would wait for nothing.
+            # Requests waiting here can no longer complete, so fail them now.
             self._replica.pending.stop()
             _log.error(
                 "the member has been permanently removed from the cluster: the data-dir used by it must be removed"
@@ -222,32 +225,32 @@ class Peering:
     def on_other_data_dir(self) -> None:
         voters = self._replica.conf_state.voters
         peers = [self.transport.peers[one] for one in voters if one in self.transport.peers]
-        # Whose address another member has may have been replaced, which this one will be told. Not so where somebody
-        # has begun anew: that comes of restoring alone.
-        is_restored = any(one.is_another for one in peers)
-        lost = sum(one.is_another or one.is_elsewhere for one in peers)
+        # A peer whose address another member has taken may simply have been replaced, which the log will show. Only a
+        # restore leaves a peer with a new data directory.
+        is_restored = any(one.has_new_data_dir for one in peers)
+        lost = sum(one.has_new_data_dir or one.is_address_taken for one in peers)
         if is_restored and len(voters) - lost < len(voters) // 2 + 1:
             self._superseded.set()
 
     async def _end_when_superseded(self) -> None:
-        """It could only go on giving clients what was true once."""
+        """Stop the member once its cluster has been replaced, because it could only serve stale data."""
         await self._superseded.wait()
         raise OtherHistoryError(
-            "the cluster of this data dir is gone: most of its members were restored from a backup, or began anew, "
-            f"since this one ran last. For a member of the new one, {REPLACE}. To go on with these data instead, stop "
-            "the others, and start this one once with --force-new-cluster"
+            "the cluster of this data directory no longer exists: most of its members were restored from a backup or "
+            f"reinitialised since this member last ran. To join the new cluster, {REPLACE}. To keep this member's data "
+            "instead, stop the other members and start this one once with --force-new-cluster"
         )
 
     async def receive_snapshot(self, message: Message, file: Path) -> None:
         await self._member.snapshot_receiver.receive(message, file)
 
     async def _leave_when_removed(self) -> None:
-        """In a task, so that whoever asked for it is told first."""
+        """Handle the removal in a task, so that the client that requested it gets its response first."""
         await self._member.left.wait()
         self._note_removal()
 
     @property
     def _is_succeeded(self) -> bool:
-        """Whether another member leads and has committed something, and so all that was agreed on before."""
+        """Whether another member is the leader and has committed an entry, and thus all earlier ones."""
         node = self._replica.node
         return node.leader not in (0, node.id) and self._replica.store.applied_term == node.term

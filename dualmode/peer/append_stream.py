@@ -115,7 +115,7 @@ class AppendDecoder:
             elif kind == _MESSAGE:
                 end = _end_of_message(source, position)
             else:
-                raise PeerError(f"a unit of kind {kind} on a stream of appends")
+                raise PeerError(f"unknown unit type {kind} on the append stream")
             if not end:
                 break
             unit = bytes(source[position:end])
@@ -134,7 +134,7 @@ class AppendDecoder:
         if count is None:
             return 0
         if count > PEER_APPEND_ENTRIES:
-            raise PeerError(f"an append of {count} entries: at most {PEER_APPEND_ENTRIES} are taken")
+            raise PeerError(f"an append of {count} entries exceeds the limit of {PEER_APPEND_ENTRIES}")
         end = spans[-1][1] if spans else 1 + _NUMBER
         available = len(source) - start
         while len(spans) < count:
@@ -197,7 +197,7 @@ class AppendDecoder:
     def _message_of(self, unit: bytes) -> Message:
         message = decode_message(unit[1 + _NUMBER :])
         if message.type is not MessageType.APPEND:
-            raise PeerError(f"{message.type.printed} on a stream of appends")
+            raise PeerError(f"unexpected {message.type.printed} on the append stream")
         self._term = message.term
         self._lead = b"%b\x10%b\x18" % (_PLAIN, varint(message.term))
         self._index = message.entries[-1].index if message.entries else message.index
@@ -221,4 +221,4 @@ def _number(source: bytes | bytearray, position: int) -> int | None:
 
 def _check_size(size: int) -> None:
     if size > limits.PEER_MESSAGE_BYTES:
-        raise PeerError(f"an append of {size} bytes: at most {limits.PEER_MESSAGE_BYTES} are taken")
+        raise PeerError(f"an append of {size} bytes exceeds the limit of {limits.PEER_MESSAGE_BYTES}")

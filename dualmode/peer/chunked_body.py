@@ -68,5 +68,5 @@ class ChunkedBody:
 
     def _wait_for(self, rest: bytes, may_become_right: bool) -> None:
         if not may_become_right:
-            raise PeerError(f"not HTTP/1.1: no chunk begins or ends with {rest[:40]!r}")
+            raise PeerError(f"not HTTP/1.1: invalid chunk boundary {rest[:40]!r}")
         self._rest = rest

@@ -29,16 +29,16 @@ else:
     httpx = lazily("httpx")
 
 #: Maximum size of a response. The largest ones list the keys of a lease.
-PEER_ANSWER_BYTES: Final = 64 * 1024 * 1024
+PEER_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 
 #: Calls in flight through httpx. Others wait outside its pool, whose cost grows with the number of waiting calls.
 CONCURRENT_CALLS: Final = 32
 
-Made = TypeVar("Made")
+Parsed = TypeVar("Parsed")
 
 
 @dataclass(frozen=True, slots=True)
-class _Answer:
+class _Response:
     """A complete HTTP response."""
 
     url: str
@@ -62,7 +62,7 @@ class PeerClient:
         self,
         tls: ClientTls | None,
         timeout_seconds: float = limits.PEER_CALL_SECONDS,
-        answer_bytes: int = PEER_ANSWER_BYTES,
+        answer_bytes: int = PEER_RESPONSE_BYTES,
         local_address: str | None = None,
     ) -> None:
         """Connections originate from `local_address`, or from the system's default if it is None."""
@@ -86,24 +86,24 @@ class PeerClient:
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
         """Return the cluster ID and the member list of the peer at `url`."""
-        answer = await self._call("GET", f"{url}/members")
-        cluster_id = parse_id(answer.cluster_id.encode())
-        if answer.status_code != 200 or cluster_id is None:
-            raise PeerError(f"{url}/members: {_told(answer)}")
-        return cluster_id, _members(answer)
+        response = await self._call("GET", f"{url}/members")
+        cluster_id = parse_id(response.cluster_id.encode())
+        if response.status_code != 200 or cluster_id is None:
+            raise PeerError(f"{url}/members: {_describe(response)}")
+        return cluster_id, _members(response)
 
     async def version(self, url: str) -> dict[str, str]:
         """Return the fields of the peer's /version response: etcdserver, etcdcluster and storage."""
-        answer = await self._call("GET", f"{url}/version")
-        fields = _json(answer) if answer.status_code == 200 else None
+        response = await self._call("GET", f"{url}/version")
+        fields = _json(response) if response.status_code == 200 else None
         if not isinstance(fields, dict):
-            raise PeerError(f"{url}/version: {_told(answer)}")
+            raise PeerError(f"{url}/version: {_describe(response)}")
         return {str(name): str(value) for name, value in fields.items()}
 
     async def is_downgrade_enabled(self, url: str) -> bool:
         """Return whether the peer reports a downgrade in progress."""
-        answer = await self._call("GET", f"{url}/downgrade/enabled")
-        return answer.status_code == 200 and answer.text.strip() == "true"
+        response = await self._call("GET", f"{url}/downgrade/enabled")
+        return response.status_code == 200 and response.text.strip() == "true"
 
     async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
         """Renew leases at the leader and return a result for each (see `renewal_batches`).
@@ -141,12 +141,12 @@ class PeerClient:
         """
         body = json.dumps({"revision": revision}).encode()
         headers = {**(caller or {}), "X-Etcd-Cluster-ID": f"{cluster_id:x}", "Content-Type": "application/json"}
-        answer = await self._call("GET", f"{url}/members/hashkv", body, headers, extra_seconds)
-        text = answer.text
+        response = await self._call("GET", f"{url}/members/hashkv", body, headers, extra_seconds)
+        text = response.text
         for refusal in (errors.COMPACTED, errors.FUTURE_REVISION, errors.CLUSTER_ID_MISMATCH):
-            if answer.status_code != 200 and refusal.message.removeprefix("etcdserver: ") in text:
+            if response.status_code != 200 and refusal.message.removeprefix("etcdserver: ") in text:
                 raise refusal
-        fields = _json(answer) if answer.status_code == 200 else None
+        fields = _json(response) if response.status_code == 200 else None
         try:
             return KvHash(
                 int(fields["header"].get("revision", 0)),  # type: ignore[index]
@@ -155,32 +155,32 @@ class PeerClient:
                 int(fields.get("hash_revision", 0)),  # type: ignore[union-attr]
             )
         except (TypeError, KeyError, AttributeError, ValueError):
-            raise PeerError(f"{url}/members/hashkv: {_told(answer)}") from None
+            raise PeerError(f"{url}/members/hashkv: {_describe(response)}") from None
 
     async def state(self, url: str) -> MemberState | None:
         """Return a member's state, or None if it lacks the endpoint, as etcd does."""
-        fields = await self._own_page(url + STATE_PATH)
-        return None if fields is None else _made(lambda: MemberState.from_json(fields), url)
+        fields = await self._get_optional(url + STATE_PATH)
+        return None if fields is None else _parsed(lambda: MemberState.from_json(fields), url)
 
     async def metrics(self, client_url: str) -> str:
         """Return the Prometheus metrics that a member serves at one of its client URLs."""
-        answer = await self._call("GET", f"{client_url}/metrics")
-        if answer.status_code != 200:
-            raise PeerError(f"{client_url}/metrics: {_told(answer)}")
-        return answer.text
+        response = await self._call("GET", f"{client_url}/metrics")
+        if response.status_code != 200:
+            raise PeerError(f"{client_url}/metrics: {_describe(response)}")
+        return response.text
 
     async def watches(self, url: str) -> list[ClientWatches] | None:
         """Return the watches of a member's clients, or None if it lacks the endpoint, as etcd does."""
-        listed = await self._own_page(url + WATCHES_PATH)
-        return None if listed is None else _made(lambda: [ClientWatches.from_json(one) for one in listed], url)
+        listed = await self._get_optional(url + WATCHES_PATH)
+        return None if listed is None else _parsed(lambda: [ClientWatches.from_json(one) for one in listed], url)
 
-    async def _own_page(self, url: str) -> Any:
-        answer = await self._call("GET", url)
-        if answer.status_code == 404:
+    async def _get_optional(self, url: str) -> Any:
+        response = await self._call("GET", url)
+        if response.status_code == 404:
             return None
-        if answer.status_code != 200:
-            raise PeerError(f"{url}: {_told(answer)}")
-        return _json(answer)
+        if response.status_code != 200:
+            raise PeerError(f"{url}: {_describe(response)}")
+        return _json(response)
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
         """Ask the leader to promote a learner, on behalf of the user identified by `token`.
@@ -188,14 +188,14 @@ class PeerClient:
         Raises MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER or LEARNER_NOT_READY.
         """
         headers = {"Authorization": token} if token else None
-        answer = await self._call("POST", f"{url}/members/promote/{member_id}", headers=headers)
-        if answer.status_code == 200:
-            return _members(answer)
-        if answer.status_code == 404:
+        response = await self._call("POST", f"{url}/members/promote/{member_id}", headers=headers)
+        if response.status_code == 200:
+            return _members(response)
+        if response.status_code == 404:
             raise errors.MEMBER_NOT_FOUND
-        if answer.status_code == 412:
-            raise errors.LEARNER_NOT_READY if "in sync" in answer.text else errors.MEMBER_NOT_LEARNER
-        raise PeerError(f"{url}/members/promote: {_told(answer)}")
+        if response.status_code == 412:
+            raise errors.LEARNER_NOT_READY if "in sync" in response.text else errors.MEMBER_NOT_LEARNER
+        raise PeerError(f"{url}/members/promote: {_describe(response)}")
 
     async def promote_as_client(self, url: str, member_id: int, token: str | None) -> list[Member]:
         """Promote a learner through the leader's client URL, and raise the `RpcError` that the leader returns.
@@ -203,14 +203,14 @@ class PeerClient:
         etcd before 3.5.28 and 3.6.8 ignores a token that is sent to its peer port.
         """
         body = json.dumps({"ID": str(member_id)}).encode()
-        answer = await self._call("POST", f"{url}/v3/cluster/member/promote", body, {"Authorization": token or ""})
-        fields = _json(answer)
+        response = await self._call("POST", f"{url}/v3/cluster/member/promote", body, {"Authorization": token or ""})
+        fields = _json(response)
         try:
-            if answer.status_code == 200:
+            if response.status_code == 200:
                 return [Member.from_json(one | {"id": one["ID"]}) for one in fields["members"]]
             refusal = RpcError(Code(fields["code"]), str(fields["message"]))
         except (KeyError, TypeError, ValueError):
-            raise PeerError(f"{url}: {_told(answer)}") from None
+            raise PeerError(f"{url}: {_describe(response)}") from None
         raise refusal
 
     async def _call(
@@ -220,7 +220,7 @@ class PeerClient:
         body: bytes = b"",
         headers: dict[str, str] | None = None,
         extra_seconds: float = 0.0,
-    ) -> _Answer:
+    ) -> _Response:
         timeout_seconds = self._timeout_seconds + extra_seconds
         # A plaintext call can use any pool, which avoids the slow loading of the system's CAs.
         context = self._tls.context(trio.current_time()) if url.startswith("https:") else self._connections.context
@@ -231,20 +231,20 @@ class PeerClient:
                         self._call_slots,
                         http.stream(method, url, content=body or None, headers=headers) as response,
                     ):
-                        return await _answer(url, response, self._answer_bytes)
+                        return await _read(url, response, self._answer_bytes)
         except trio.TooSlowError:
-            raise PeerError(f"{url}: no answer within {timeout_seconds:g} s") from None
+            raise PeerError(f"{url}: no response within {timeout_seconds:g} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
             raise PeerError(f"{url}: {reason_of(error)}") from None
 
 
-async def _answer(url: str, response: httpx.Response, most_bytes: int) -> _Answer:
+async def _read(url: str, response: httpx.Response, max_bytes: int) -> _Response:
     content = bytearray()
     async for piece in response.aiter_bytes():
         content += piece
-        if len(content) > most_bytes:
-            raise PeerError(f"{url}: an answer of more than {most_bytes} bytes")
-    return _Answer(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))
+        if len(content) > max_bytes:
+            raise PeerError(f"{url}: the response exceeds {max_bytes} bytes")
+    return _Response(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))
 
 
 async def _renew(connection: LeaseConnection, lease_ids: list[int]) -> list[int]:
@@ -277,26 +277,26 @@ def _lease_body(response: Response) -> bytes:
     return response.content
 
 
-def _made(make: Callable[[], Made], url: str) -> Made:
+def _parsed(make: Callable[[], Parsed], url: str) -> Parsed:
     try:
         return make()
     except (KeyError, TypeError, ValueError):
-        raise PeerError(f"{url}: not what a member says of itself") from None
+        raise PeerError(f"{url}: invalid member status in the response") from None
 
 
-def _members(answer: _Answer) -> list[Member]:
+def _members(response: _Response) -> list[Member]:
     try:
-        return [Member.from_json(fields) for fields in _json(answer) or []]
+        return [Member.from_json(fields) for fields in _json(response) or []]
     except (KeyError, TypeError, ValueError, AttributeError):
-        raise PeerError(f"{answer.url}: not a list of members") from None
+        raise PeerError(f"{response.url}: not a list of members") from None
 
 
-def _json(answer: _Answer) -> Any:
+def _json(response: _Response) -> Any:
     try:
-        return json.loads(answer.content)
+        return json.loads(response.content)
     except (ValueError, RecursionError):
-        raise PeerError(f"{answer.url}: not JSON") from None
+        raise PeerError(f"{response.url}: not JSON") from None
 
 
-def _told(answer: _Answer) -> str:
-    return f"{answer.status_code} {answer.text.strip()[:200]}"
+def _describe(response: _Response) -> str:
+    return f"{response.status_code} {response.text.strip()[:200]}"

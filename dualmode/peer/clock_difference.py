@@ -10,13 +10,13 @@ from typing import Final
 CLOCK_DIFFERENCE_SECONDS: Final = 1.0
 
 
-def clock_difference(answer: bytes, asked_at: float, answered_at: float) -> float:
+def clock_difference(response: bytes, asked_at: float, answered_at: float) -> float:
     """Return how many seconds the peer's clock is ahead (negative if behind), or 0 if it is within tolerance.
 
     The two times are this member's Unix times before and after the probe.
     """
     try:
-        theirs = datetime.fromisoformat(json.loads(answer)["Now"]).timestamp()
+        theirs = datetime.fromisoformat(json.loads(response)["Now"]).timestamp()
     except (ValueError, KeyError, TypeError, RecursionError, OverflowError):
         return 0.0
     difference = theirs - (asked_at + answered_at) / 2

@@ -27,7 +27,7 @@ from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries
 
 #: The size of the cache of encoded member IDs.
-REMEMBERED_MEMBERS: Final = 256
+CACHED_MEMBER_IDS: Final = 256
 
 #: Enum members by wire value.
 _ENTRY_TYPES: Final = {kind.value: kind for kind in EntryType}
@@ -36,7 +36,7 @@ _MESSAGE_TYPES: Final = {kind.value: kind for kind in MessageType}
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 
 
-@lru_cache(maxsize=REMEMBERED_MEMBERS)
+@lru_cache(maxsize=CACHED_MEMBER_IDS)
 def _member_varint(member_id: int) -> bytes:
     """Encode a member ID. The result is cached, because every message contains two of these long varints."""
     return varint(member_id)

@@ -23,9 +23,9 @@ HEADER: Final = b"x-dualmode-data-dir"
 #: The body of the 412 response to a conflicting peer. The response headers carry the details.
 MISMATCH: Final = "data dir mismatch"
 _NOTHING: Final = "-"
-_WORDS: Final = 4
+_FIELD_COUNT: Final = 4
 #: The instructions for rejoining the cluster with an empty data directory.
-REPLACE: Final = "delete the data dir and start with --initial-cluster-state existing --replace-lost-member"
+REPLACE: Final = "delete the data directory and start with --initial-cluster-state existing --replace-lost-member"
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,32 +40,32 @@ class DataDir:
     begun_at: int | None = None
 
 
-class Difference(Enum):
+class Conflict(Enum):
     """A conflict between data directories. Each value is the log message, with the cause and the remedy."""
 
-    ITS = (
-        "it was restored from a backup, or began anew. If the whole cluster was, this member is of the one before: "
-        f"{REPLACE} here. If only that member was, do so there"
+    PEER_REPLACED = (
+        "the peer was restored from a backup or reinitialised. If the whole cluster was, this member belongs to the "
+        f"previous one: on this member, {REPLACE}. If only the peer was, do that on the peer"
     )
-    OURS = (
-        "it is of the cluster as it was before this member was restored from a backup. If all members were restored, "
-        f"{REPLACE} there. If only this one was, do so here"
+    SELF_REPLACED = (
+        "the peer belongs to the cluster as it was before this member was restored from a backup. If all members were "
+        f"restored, then on the peer, {REPLACE}. If only this member was, do that here"
     )
     BACKUP = (
-        "it was restored from another backup than this member: delete the data dir of one of them, and restore it from "
-        "the file that the other was restored from"
+        "the peer was restored from a different backup than this member: delete the data directory of one of them, "
+        "and restore it from the same file as the other"
     )
     MIXED_UP = (
-        "at its address, or at this member's, the data dir of another member is used: start each member with its own. "
-        "No data dir has to be deleted for that"
+        "the peer or this member runs with another member's data directory: start each member with its own. "
+        "No data directory needs to be deleted"
     )
     COPY = (
-        "another process runs with a copy of its data dir: stop that, and delete the copy. A member that is wanted "
-        "besides is added with `member add` and starts with an empty data dir"
+        "another process runs with a copy of the peer's data directory: stop it and delete the copy. To add a member, "
+        "run `member add` and start it with an empty data directory"
     )
 
 
-class _Said(NamedTuple):
+class _Header(NamedTuple):
     """The fields of the data directory header."""
 
     id: str
@@ -102,40 +102,44 @@ class KnownDataDirs:
         begun_at = _NOTHING if self.own.begun_at is None else str(self.own.begun_at)
         return {HEADER.decode(): f"{self.own.id} {self._run} {begun_at} {self.known.get(peer_id, _NOTHING)}"}
 
-    def answer_fields(self, peer_id: int) -> Pairs:
+    def response_fields(self, peer_id: int) -> Pairs:
         """Return the extra headers of a response to a peer."""
         return tuple((name.encode(), value.encode()) for name, value in self.fields(peer_id).items())
 
-    def difference(self, peer_id: int, header: bytes | None, reading_run: str = "") -> Difference | None:
+    def conflict(self, peer_id: int, header: bytes | None, reading_run: str = "") -> Conflict | None:
         """Return the conflict that a peer's `header` reveals, or None.
 
         `reading_run` identifies the process that currently serves the peer's own address, if it is known.
         """
         if not self.own.id:
             return None
-        known, said = self.known.get(peer_id), _parse(header)
-        if said is None:
-            return Difference.ITS if known else None
+        known, received = self.known.get(peer_id), _parse(header)
+        if received is None:
+            return Conflict.PEER_REPLACED if known else None
         others = {self.own.id, *(one for other_id, one in self.known.items() if other_id != peer_id)}
-        if said.id in others or (said.yours != self.own.id and said.yours in self.known.values()):
-            return Difference.MIXED_UP
-        if known is not None and said.id != known:
-            return Difference.ITS
-        if said.yours not in (_NOTHING, self.own.id):
-            return Difference.OURS
-        if known is None and self.own.begun_at is not None and said.begun_at not in (_NOTHING, str(self.own.begun_at)):
-            return Difference.BACKUP
-        return Difference.COPY if reading_run and said.run != reading_run else None
+        if received.id in others or (received.yours != self.own.id and received.yours in self.known.values()):
+            return Conflict.MIXED_UP
+        if known is not None and received.id != known:
+            return Conflict.PEER_REPLACED
+        if received.yours not in (_NOTHING, self.own.id):
+            return Conflict.SELF_REPLACED
+        if (
+            known is None
+            and self.own.begun_at is not None
+            and received.begun_at not in (_NOTHING, str(self.own.begun_at))
+        ):
+            return Conflict.BACKUP
+        return Conflict.COPY if reading_run and received.run != reading_run else None
 
     def learn(self, peer_id: int, header: bytes | None) -> str:
         """Store the data directory ID of a peer without conflicts. Return its process ID, or an empty string."""
-        said = _parse(header)
-        if said is None or not self.own.id:
+        received = _parse(header)
+        if received is None or not self.own.id:
             return ""
-        if self.known.get(peer_id) != said.id:
-            self.known[peer_id] = said.id
+        if self.known.get(peer_id) != received.id:
+            self.known[peer_id] = received.id
             self.on_learnt()
-        return said.run
+        return received.run
 
     def forget(self, peer_id: int) -> None:
         """Forget the data directory of a removed member."""
@@ -143,7 +147,7 @@ class KnownDataDirs:
             self.on_learnt()
 
 
-def _parse(header: bytes | None) -> _Said | None:
+def _parse(header: bytes | None) -> _Header | None:
     """Parse the header, or return None if it is missing or malformed. Extra fields of later releases are ignored."""
     words = (header or b"").decode("latin-1").split()
-    return _Said(*words[:_WORDS]) if len(words) >= _WORDS else None
+    return _Header(*words[:_FIELD_COUNT]) if len(words) >= _FIELD_COUNT else None

@@ -112,8 +112,8 @@ async def opened_stream(
                 response = await _response(socket_stream, connection)
         except trio.TooSlowError:
             raise PeerError(
-                f"{target.address} takes connections and says nothing for {read_seconds:g} s: the member there hangs, "
-                "or waits for its disk, or it is something else that listens"
+                f"{target.address} accepted the connection but did not respond within {read_seconds:g} s: the member "
+                "is hung or waiting for its disk, or another program listens on that port"
             ) from None
         yield OpenedStream(socket_stream, connection, response)
     finally:
@@ -128,7 +128,7 @@ async def connect(target: Url, local_address: str | None) -> socket.socket:
     except trio.TooSlowError:
         raise UnreachableError(
             f"no connection to {target.address} within {limits.PEER_DIAL_SECONDS:g} s: its machine is down, or a "
-            "firewall drops what is sent there"
+            "firewall drops the packets"
         ) from None
     except OSError as error:
         kind = RefusedConnectionError if _is_refused(error) else UnreachableError
@@ -149,9 +149,9 @@ async def _response(socket_stream: SocketStream, connection: h11.Connection) -> 
         if isinstance(event, h11.Response):
             return event
         if event is not h11.NEED_DATA and not isinstance(event, h11.InformationalResponse):
-            raise PeerError("it has closed the connection before it answered")
+            raise PeerError("the peer closed the connection without responding")
         if event is h11.NEED_DATA and not await _feed(socket_stream, connection):
-            raise PeerError("it has closed the connection before it answered")
+            raise PeerError("the peer closed the connection without responding")
 
 
 def _next(connection: h11.Connection) -> Any:

@@ -21,7 +21,7 @@ INCOMPATIBLE_VERSION: Final = "incompatible version"
 CLUSTER_MISMATCH: Final = "cluster ID mismatch"
 _HEX_DIGITS: Final = b"0123456789abcdefABCDEF"
 #: The version assumed for a sender that reports none, which predates these headers.
-_UNSAID: Final = (2, 0)
+_UNKNOWN_VERSION: Final = (2, 0)
 
 
 def request_fields(identity: PeerIdentity, to: int | None = None) -> list[tuple[str, str]]:
@@ -36,21 +36,21 @@ def request_fields(identity: PeerIdentity, to: int | None = None) -> list[tuple[
     return fields if to is None else [*fields, ("X-Raft-To", f"{to:x}")]
 
 
-def answer_fields(identity: PeerIdentity, says_version: bool = False) -> Pairs:
+def response_fields(identity: PeerIdentity, with_version: bool = False) -> Pairs:
     """Return the identity headers of a response."""
     fields: Pairs = ((CLUSTER, b"%x" % identity.cluster_id),)
-    return (*fields, (VERSION, identity.server_version.encode())) if says_version else fields
+    return (*fields, (VERSION, identity.server_version.encode())) if with_version else fields
 
 
 def release_of(version: bytes | str | None) -> tuple[int, int]:
     """Return the major and minor number of `version`. A missing or invalid one is treated as very old."""
     if version is None:
-        return _UNSAID
+        return _UNKNOWN_VERSION
     text = version.decode("latin-1") if isinstance(version, bytes) else version
     parts = text.split(".")
     # isdigit alone also accepts superscripts, which int rejects.
     if len(text) > 64 or len(parts) < 2 or not all(part.isascii() and part.isdigit() for part in parts[:2]):
-        return _UNSAID
+        return _UNKNOWN_VERSION
     return int(parts[0]), int(parts[1])
 
 

@@ -41,7 +41,7 @@ class MessageDecoder:
         while end - position >= _LENGTH:
             size = int.from_bytes(buffer[position : position + _LENGTH], "big")
             if size > limits.PEER_MESSAGE_BYTES:
-                raise PeerError(f"a message of {size} bytes: at most {limits.PEER_MESSAGE_BYTES} are taken")
+                raise PeerError(f"a message of {size} bytes exceeds the limit of {limits.PEER_MESSAGE_BYTES}")
             start = position + _LENGTH
             if end - start < size:
                 break
@@ -51,7 +51,7 @@ class MessageDecoder:
             except UnknownMessageError:
                 continue
             if message.type is MessageType.SNAPSHOT:
-                raise PeerError("MsgSnap on a stream: its database would be missing")
+                raise PeerError("unexpected MsgSnap on a stream, which cannot carry the database")
             if message.type is not MessageType.HEARTBEAT or message.to or message.sender:
                 found.append(message)
         if position:

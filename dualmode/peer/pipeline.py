@@ -35,9 +35,9 @@ class _RefusedError(PeerError):
     """The peer responded with an error status."""
 
 
-def data_dir_of(answer: httpx.Response) -> bytes | None:
+def data_dir_of(response: httpx.Response) -> bytes | None:
     """Return the response's data directory header, or None."""
-    found: str | None = answer.headers.get(HEADER.decode())
+    found: str | None = response.headers.get(HEADER.decode())
     return None if found is None else found.encode("latin-1")
 
 
@@ -52,7 +52,7 @@ class Peer(Protocol):
 
     def avoid(self, url: str) -> None: ...
 
-    def complain(self, text: str) -> None: ...
+    def warn(self, text: str) -> None: ...
 
     def refused(self, status: int, text: str, data_dir: bytes | None) -> None: ...
 
@@ -104,11 +104,11 @@ class Pipeline:
         try:
             await self._post_to_any(encode_message(message))
         except (httpx.ConnectError, httpx.ConnectTimeout) as error:
-            peer.complain(f"cannot connect to it: {reason_of(error)}")
+            peer.warn(f"cannot connect to the peer: {reason_of(error)}")
             peer.failed([message])
         except (httpx.HTTPError, OSError, PeerError, ValueError) as error:
             if not isinstance(error, _RefusedError):  # `Peer.refused` has already logged that one.
-                peer.complain(f"cannot send to it: {reason_of(error)}")
+                peer.warn(f"cannot send to the peer: {reason_of(error)}")
             peer.failed()
 
     async def _post_to_any(self, body: bytes) -> None:
@@ -119,19 +119,19 @@ class Pipeline:
         peer = self._peer
         fields = dict(request_fields(self._identity)) | {"Content-Type": "application/protobuf"}
         fields |= self._identity.data_dirs.fields(peer.member_id)
-        fault: Exception = PeerError("it has no peer URLs")
+        failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
             try:
                 async with self._client() as http:
-                    answer = await http.post(f"{url}/raft", content=body, headers=fields)
+                    response = await http.post(f"{url}/raft", content=body, headers=fields)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 peer.avoid(url)
-                fault = error
+                failure = error
                 continue
-            if answer.status_code == 204:
+            if response.status_code == 204:
                 peer.counters.sent_bytes += len(body)
                 return
             peer.avoid(url)
-            peer.refused(answer.status_code, answer.text, data_dir_of(answer))
-            fault = _RefusedError()
-        raise fault
+            peer.refused(response.status_code, response.text, data_dir_of(response))
+            failure = _RefusedError()
+        raise failure

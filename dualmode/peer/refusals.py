@@ -2,35 +2,79 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
-from dualmode.peer.identity_headers import CLUSTER_MISMATCH, INCOMPATIBLE_VERSION
+import trio
+
+from dualmode.http.interface import RequestHead
+from dualmode.peer.identity_headers import CLUSTER, CLUSTER_MISMATCH, INCOMPATIBLE_VERSION, VERSION, sender_of
+from dualmode.peer.interface import PeerIdentity
+from dualmode.runtime import log
+
+#: The minimum interval between log lines for one reason. Rejected peers retry ten times per second.
+REFUSAL_LOG_INTERVAL_SECONDS: Final = 30.0
+
+_log = log.get("rafthttp")
+
 
 #: The body of the 412 response to a request that is addressed to a different member.
 ADDRESSEE_MISMATCH: Final = "to field mismatch"
-_WORDS: Final = {
+_MESSAGES: Final = {
     CLUSTER_MISMATCH: (
-        "cluster ID mismatch: it is of another cluster. Who joins one starts with --initial-cluster-state existing, "
-        "and an empty data dir; members that begin one together need the same --initial-cluster and "
-        "--initial-cluster-token"
+        "cluster ID mismatch: the peer belongs to another cluster. To join a cluster, start with an empty data "
+        "directory and --initial-cluster-state existing. The members of a new cluster need the same --initial-cluster "
+        "and --initial-cluster-token"
     ),
-    INCOMPATIBLE_VERSION: "incompatible version: one of the two is too old for the other. Update that one",
+    INCOMPATIBLE_VERSION: "incompatible version: upgrade the older of the two members",
     ADDRESSEE_MISMATCH: (
-        "another member answers at its address. It was replaced, and this member hears of that next; or members were "
-        "started with each other's data dirs; or the cluster was restored from a backup since this member ran last, "
-        "and does without its data dir"
+        "another member responds at the peer's address. Either the peer was replaced and this member has not learned "
+        "of it yet, or members were started with each other's data directories, or the cluster was restored from a "
+        "backup since this member last ran"
     ),
 }
 
 
-def says_removed(status: int, text: str) -> bool:
+def is_removal_notice(status: int, text: str) -> bool:
     """Return whether an error response means that this member has been removed."""
     return status == 410 or (status == 403 and "removed member" in text)
 
 
-def in_words(status: int, text: str) -> str:
+def describe_refusal(status: int, text: str) -> str:
     """Return the log message for an error response, or an empty string if the peer just does not know us yet."""
     if status == 404:
         return ""
-    known = (words for sign, words in _WORDS.items() if status == 412 and sign in text)
-    return next(known, f"it refuses us: {status} {text.strip()[:200]}")
+    known = (words for sign, words in _MESSAGES.items() if status == 412 and sign in text)
+    return next(known, f"the peer rejected the request: {status} {text.strip()[:200]}")
+
+
+class RefusedRequests:
+    """A rate-limited log of the requests rejected for their identity headers, as when two clusters meet."""
+
+    def __init__(self, identity: PeerIdentity) -> None:
+        self._identity = identity
+        #: When each reason was last logged.
+        self._logged_at: dict[str, float] = {}
+
+    def record(self, refusal: str, head: RequestHead) -> None:
+        """Log a request that was rejected for `refusal`, unless that reason was logged recently."""
+        now = trio.current_time()
+        if now - self._logged_at.get(refusal, -math.inf) < REFUSAL_LOG_INTERVAL_SECONDS:
+            return
+        self._logged_at[refusal] = now
+        sender, urls = sender_of(head)
+        # Start-up scripts and alerts look for etcd's wording of the cluster ID mismatch.
+        what = "request cluster ID mismatch" if refusal == CLUSTER_MISMATCH else f"refused a member: {refusal}"
+        _log.warning(
+            what,
+            local_member_cluster_id=f"{self._identity.cluster_id:x}",
+            remote_peer_cluster_id=_printable(head.get(CLUSTER)),
+            remote_peer_server_version=_printable(head.get(VERSION)),
+            remote_peer_id=f"{sender:x}",
+            urls=[_printable(url.encode("latin-1")) for url in urls[:4]],
+        )
+
+
+def _printable(value: bytes | None) -> str:
+    """Escape and truncate an untrusted header value for the log."""
+    return ascii((value or b"").decode("latin-1")[:200])[1:-1]

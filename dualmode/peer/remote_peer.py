@@ -17,12 +17,12 @@ import trio
 from dualmode import limits
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
-from dualmode.peer.attached_stream import APPEND, MESSAGE, Attached
-from dualmode.peer.data_dir_identity import MISMATCH, Difference
+from dualmode.peer.data_dir_identity import MISMATCH, Conflict
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
+from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
 from dualmode.peer.peer_counters import PeerCounters
 from dualmode.peer.pipeline import Pipeline
-from dualmode.peer.refusals import ADDRESSEE_MISMATCH, in_words, says_removed
+from dualmode.peer.refusals import ADDRESSEE_MISMATCH, describe_refusal, is_removal_notice
 from dualmode.peer.stream_reader import StreamReader
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import log
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     import httpx
 
 #: The minimum interval between warnings of one kind about a peer.
-PEER_COMPLAINT_SECONDS: Final = 30.0
+PEER_WARNING_INTERVAL_SECONDS: Final = 30.0
 
 _log = log.get("rafthttp")
 
@@ -63,9 +63,9 @@ class RemotePeer:
         #: The ID of the process that serves the peer's address, while a stream is open.
         self._run = ""
         #: Whether the peer has presented a different data directory than before.
-        self.is_another = False
+        self.has_new_data_dir = False
         #: Whether a different member responds at the peer's address.
-        self.is_elsewhere = False
+        self.is_address_taken = False
         self.is_remote = is_remote
         self.counters = PeerCounters()
         self._scope = trio.CancelScope()
@@ -75,7 +75,7 @@ class RemotePeer:
         self._receiver = receiver
         self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, local_address)
         self._pipeline = Pipeline(self, identity, client, start_task)
-        self._attached: dict[str, Attached] = {}
+        self._attached: dict[str, OutboundStream] = {}
         self._reading = 0
         self._failed_urls = 0
         #: The number of failed connection attempts since the last successful one.
@@ -84,7 +84,7 @@ class RemotePeer:
         #: and once the peer has been reported down, so that each loss is reported at most once.
         self._refusing_urls: set[str] | None = None
         #: When each kind of warning was last logged.
-        self._told_at: dict[str, float] = {}
+        self._logged_at: dict[str, float] = {}
 
     # --- Addresses -------------------------------------------------------------------------------------------
 
@@ -102,22 +102,22 @@ class RemotePeer:
 
     # --- Sending ---------------------------------------------------------------------------------------------
 
-    def attach(self, kind: str, attached: Attached) -> None:
+    def attach(self, kind: str, attached: OutboundStream) -> None:
         """Register a stream that the peer has requested, closing any previous one of that kind."""
         former = self._attached.pop(kind, None)
         if former is not None:
             former.close()
         self._attached[kind] = attached
 
-    def detach(self, kind: str, attached: Attached) -> None:
+    def detach(self, kind: str, attached: OutboundStream) -> None:
         """Unregister a stream that has ended."""
         if self._attached.get(kind) is attached:
             del self._attached[kind]
 
-    def beat(self) -> None:
+    def send_heartbeat(self) -> None:
         """Send a link heartbeat on every outbound stream."""
         for attached in self._attached.values():
-            attached.beat()
+            attached.send_heartbeat()
 
     def send(self, messages: list[Message]) -> None:
         """Send each message on the stream for its type, or by POST if there is none (etcd's `peer.pick`)."""
@@ -133,10 +133,10 @@ class RemotePeer:
         if rest:
             self._send_on(general, rest)
 
-    def _send_on(self, attached: Attached | None, messages: list[Message]) -> None:
+    def _send_on(self, attached: OutboundStream | None, messages: list[Message]) -> None:
         if attached is None:
             for message in messages:
-                if self._is_away or not self._pipeline.send(message):
+                if self._is_unreachable or not self._pipeline.send(message):
                     self.failed([message])
         elif sent := attached.send(messages):
             self.counters.sent_bytes += sent
@@ -153,32 +153,32 @@ class RemotePeer:
 
     def refused(self, status: int, text: str, data_dir: bytes | None) -> None:
         """Handle an error response from the peer. `data_dir` is its data directory header."""
-        self.is_elsewhere = status == 412 and ADDRESSEE_MISMATCH in text
-        if says_removed(status, text):
+        self.is_address_taken = status == 412 and ADDRESSEE_MISMATCH in text
+        if is_removal_notice(status, text):
             self._receiver.on_removed()
         elif status == 412 and MISMATCH in text:
-            self.is_kept_apart(data_dir, answers=True)
-        elif words := in_words(status, text):
-            self.complain(words)
-            if self.is_elsewhere:
+            self.has_data_dir_conflict(data_dir, is_response=True)
+        elif words := describe_refusal(status, text):
+            self.warn(words)
+            if self.is_address_taken:
                 self._receiver.on_other_data_dir()
 
     # --- Data directory --------------------------------------------------------------------------------------
 
-    def is_kept_apart(self, header: bytes | None, answers: bool = False) -> bool:
+    def has_data_dir_conflict(self, header: bytes | None, is_response: bool = False) -> bool:
         """Check the peer's data directory header, and return whether it conflicts. If not, store its ID.
 
         `is_response` means that the header came from the peer's own address, in response to a request.
         """
         data_dirs = self._identity.data_dirs
-        difference = data_dirs.difference(self.member_id, header, "" if answers else self._run)
-        self.is_another = difference is Difference.ITS
-        if difference is None:
+        conflict = data_dirs.conflict(self.member_id, header, "" if is_response else self._run)
+        self.has_new_data_dir = conflict is Conflict.PEER_REPLACED
+        if conflict is None:
             run = data_dirs.learn(self.member_id, header) if not self.is_remote else ""
-            self._run = run if answers else self._run
+            self._run = run if is_response else self._run
             return False
-        self._tell_once(difference.name, difference.value)
-        if self.is_another:
+        self._warn_once(conflict.name, conflict.value)
+        if self.has_new_data_dir:
             self._receiver.on_other_data_dir()
         return True
 
@@ -191,9 +191,9 @@ class RemotePeer:
                 nursery.start_soon(self._reader.run, MESSAGE)
                 nursery.start_soon(self._reader.run, APPEND)
 
-    def dialled(self, *, is_there: bool) -> None:
+    def dialled(self, *, is_connected: bool) -> None:
         """Record whether a connection for a stream could be established."""
-        self._failed_dials = 0 if is_there else self._failed_dials + 1
+        self._failed_dials = 0 if is_connected else self._failed_dials + 1
 
     def connection_refused(self, url: str) -> None:
         """Record a refused connection, and report the peer down once all its URLs have refused one."""
@@ -205,22 +205,22 @@ class RemotePeer:
                 self._receiver.report_down(self.member_id)
 
     @property
-    def _is_away(self) -> bool:
+    def _is_unreachable(self) -> bool:
         """Whether the last dial to each of the peer's URLs failed. The stream readers keep dialling."""
         return self._failed_dials > 0 and self._failed_dials >= len(self.peer_urls)
 
-    def began(self, kind: str) -> None:
+    def stream_opened(self, kind: str) -> None:
         """Record that an inbound stream has been established."""
         # Container images wait for this etcd message to detect that a member has rejoined its cluster.
         _log.info("established TCP streaming connection with remote peer", stream=kind, peer_id=f"{self.member_id:x}")
         self._reading += 1
         self._refusing_urls = None
-        self.is_elsewhere = False
+        self.is_address_taken = False
         if self._reading == 1:
             self.active_since = trio.current_time()
             _log.info("peer became active", peer_id=f"{self.member_id:x}")
 
-    def ended(self, reason: str) -> None:
+    def stream_closed(self, reason: str) -> None:
         """Record that an inbound stream has been lost."""
         self._reading -= 1
         if not self._reading:
@@ -231,25 +231,25 @@ class RemotePeer:
             urls = list(self.peer_urls)
             _log.warning("peer became inactive", peer_id=f"{self.member_id:x}", urls=urls, error=reason)
 
-    def complain(self, text: str) -> None:
+    def warn(self, text: str) -> None:
         """Log a connection problem, rate-limited because streams and POSTs report the same one in different words."""
-        self._tell_once("", text)
+        self._warn_once("", text)
 
     def compare_clock(self, ahead_seconds: float) -> None:
         """Warn if the peer's clock differs from this member's."""
         if ahead_seconds:
             side = "ahead of" if ahead_seconds > 0 else "behind"
-            self._tell_once(
+            self._warn_once(
                 "clock",
-                f"its clock is {abs(ahead_seconds):.1f} s {side} this member's: have both set by NTP. Certificates and "
-                "JWT tokens are judged by it",
+                f"its clock is {abs(ahead_seconds):.1f} s {side} this member's: synchronise both with NTP, because "
+                "certificates and JWT tokens are validated against the clock",
             )
 
-    def _tell_once(self, cause: str, text: str) -> None:
+    def _warn_once(self, cause: str, text: str) -> None:
         now = trio.current_time()
-        if now - self._told_at.get(cause, -math.inf) >= PEER_COMPLAINT_SECONDS:
-            self._told_at[cause] = now
-            _log.warning("trouble with a peer", peer_id=f"{self.member_id:x}", urls=list(self.peer_urls), error=text)
+        if now - self._logged_at.get(cause, -math.inf) >= PEER_WARNING_INTERVAL_SECONDS:
+            self._logged_at[cause] = now
+            _log.warning("problem with a peer", peer_id=f"{self.member_id:x}", urls=list(self.peer_urls), error=text)
 
     def close(self) -> None:
         """Stop the peer's tasks and close its streams, after its removal."""

@@ -17,24 +17,24 @@ from dualmode.errors import PeerError, RpcError, UnknownMessageError
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, Mux, Sink
 from dualmode.peer import renewal_batches
-from dualmode.peer.answers import (
-    JSON,
-    REMOVED_BODY,
-    TEXT,
-    answer,
-    check_sender,
-    error,
-    is_kept_apart,
-    refuse_by_headers,
-    refuse_other_data_dir,
-)
-from dualmode.peer.attached_stream import APPEND, MESSAGE, Attached
 from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
-from dualmode.peer.identity_headers import addressee_of, answer_fields, parse_id, sender_of
+from dualmode.peer.identity_headers import addressee_of, parse_id, response_fields, sender_of
 from dualmode.peer.interface import PeerService
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH
+from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
+from dualmode.peer.responses import (
+    JSON,
+    REMOVED_BODY,
+    TEXT,
+    check_sender,
+    error,
+    has_data_dir_conflict,
+    refuse_by_headers,
+    refuse_other_data_dir,
+    respond,
+)
 from dualmode.peer.snapshot_route import SnapshotRoute
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import MessageType
@@ -50,18 +50,18 @@ def peer_mux(transport: PeerTransport, service: PeerService) -> Mux:
     builder.path(b"/raft/snapshot", SnapshotRoute(transport))
     for kind in (MESSAGE, APPEND):
         builder.prefix(f"/raft/stream/{kind}/".encode(), StreamRoute(transport, kind))
-    pages = PlainPages(transport, service)
-    builder.path(b"/raft/probing", _Page(pages.probing))
-    builder.path(b"/members", _Page(pages.members, fields=pages.cluster_id_fields))
-    builder.path(b"/version", _Page(pages.version))
-    builder.path(b"/downgrade/enabled", _Page(pages.downgrade_enabled))
-    builder.path(b"/members/hashkv", _Page(pages.hash_kv))
-    builder.prefix(b"/members/promote/", _Page(pages.promote, b"POST"))
-    builder.path(b"/leases", _Page(pages.keep_alive, b"POST"))
-    builder.path(renewal_batches.PATH, _Page(pages.keep_alive_batch, b"POST"))
-    builder.path(b"/leases/internal", _Page(pages.time_to_live, b"POST"))
-    builder.path(STATE_PATH.encode(), _Page(pages.state))
-    builder.path(WATCHES_PATH.encode(), _Page(pages.watches))
+    endpoints = PeerEndpoints(transport, service)
+    builder.path(b"/raft/probing", _Endpoint(endpoints.probing))
+    builder.path(b"/members", _Endpoint(endpoints.members, fields=endpoints.cluster_id_fields))
+    builder.path(b"/version", _Endpoint(endpoints.version))
+    builder.path(b"/downgrade/enabled", _Endpoint(endpoints.downgrade_enabled))
+    builder.path(b"/members/hashkv", _Endpoint(endpoints.hash_kv))
+    builder.prefix(b"/members/promote/", _Endpoint(endpoints.promote, b"POST"))
+    builder.path(b"/leases", _Endpoint(endpoints.keep_alive, b"POST"))
+    builder.path(renewal_batches.PATH, _Endpoint(endpoints.keep_alive_batch, b"POST"))
+    builder.path(b"/leases/internal", _Endpoint(endpoints.time_to_live, b"POST"))
+    builder.path(STATE_PATH.encode(), _Endpoint(endpoints.state))
+    builder.path(WATCHES_PATH.encode(), _Endpoint(endpoints.watches))
     return builder.build()
 
 
@@ -76,7 +76,7 @@ class StreamRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         transport, identity = self._transport, self._transport.identity
-        more = answer_fields(identity, says_version=True)
+        more = response_fields(identity, with_version=True)
         if head.method != b"GET":
             error(link, stream_id, 405, "Method Not Allowed", ((b"allow", b"GET"), *more))
             return None
@@ -101,13 +101,15 @@ class StreamRoute:
         elif addressee_of(head) is None:
             error(link, stream_id, 412, "to field mismatch", more)
         else:
-            return self._attach(link, stream_id, sender, (*more, *identity.data_dirs.answer_fields(sender)))
+            return self._attach(link, stream_id, sender, (*more, *identity.data_dirs.response_fields(sender)))
         return None
 
     def _attach(self, link: Link, stream_id: int, sender: int, more: Pairs) -> Sink:
         link.start_response(stream_id, Fields((b":status", b"200"), *more))
         peer = self._transport.peers[sender]
-        attached = Attached(link, stream_id, self._kind, self._transport.entry_blocks, self._transport.unsent_bytes)
+        attached = OutboundStream(
+            link, stream_id, self._kind, self._transport.entry_blocks, self._transport.unsent_bytes
+        )
         peer.attach(self._kind, attached)
         return _Detach(lambda: peer.detach(self._kind, attached))
 
@@ -145,13 +147,13 @@ class PipelineRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         transport = self._transport
-        more = answer_fields(transport.identity)
+        more = response_fields(transport.identity)
         if not check_sender(transport, link, stream_id, head):
             return None
         try:
             message = decode_message(body)
             if message.type is MessageType.SNAPSHOT:
-                raise PeerError("a snapshot without its database")
+                raise PeerError("a snapshot message must be posted with its database")
         except UnknownMessageError:
             link.respond(stream_id, Fields((b":status", b"204"), *more), b"")
             return None
@@ -160,26 +162,26 @@ class PipelineRoute:
             return None
         if message.to == transport.identity.member_id:
             if transport.receiver.is_removed(message.sender):
-                answer(link, stream_id, 403, REMOVED_BODY, JSON, more)
+                respond(link, stream_id, 403, REMOVED_BODY, JSON, more)
                 return None
             transport.receiver.receive(message)
         link.respond(stream_id, Fields((b":status", b"204"), *more), b"")
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        error(link, stream_id, 400, "error reading raft message", answer_fields(self._transport.identity))
+        error(link, stream_id, 400, "error reading raft message", response_fields(self._transport.identity))
 
 
-Page = Callable[[RequestHead, bytes], Awaitable[tuple[int, bytes, str]]]
+Handler = Callable[[RequestHead, bytes], Awaitable[tuple[int, bytes, str]]]
 
 
-class _Page:
+class _Endpoint:
     """The route of a request-response endpoint, whose handler runs in a task."""
 
     body_limit = limits.PEER_BODY_BYTES
 
-    def __init__(self, page: Page, method: bytes = b"GET", fields: Callable[[], Pairs] = tuple) -> None:
-        self._page = page
+    def __init__(self, handler: Handler, method: bytes = b"GET", fields: Callable[[], Pairs] = tuple) -> None:
+        self._handler = handler
         self._fields = fields
         self._method = method
 
@@ -188,22 +190,22 @@ class _Page:
             error(link, stream_id, 405, "Method Not Allowed", ((b"allow", self._method),))
             return None
 
-        async def respond() -> None:
+        async def run() -> None:
             try:
-                status, content, content_type = await self._page(head, body)
-            except _PageError as refused:
+                status, content, content_type = await self._handler(head, body)
+            except _EndpointError as refused:
                 error(link, stream_id, refused.status, refused.text)
                 return
-            answer(link, stream_id, status, content, content_type, self._fields())
+            respond(link, stream_id, status, content, content_type, self._fields())
 
-        link.spawn(respond)
+        link.spawn(run)
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         error(link, stream_id, 400, "error reading body")
 
 
-class _PageError(Exception):
+class _EndpointError(Exception):
     """An HTTP error response from an endpoint."""
 
     def __init__(self, status: int, text: str) -> None:
@@ -212,7 +214,7 @@ class _PageError(Exception):
         self.text = text
 
 
-class PlainPages:
+class PeerEndpoints:
     """The handlers of the request-response endpoints. Each returns a status, a body and a content type."""
 
     def __init__(self, transport: PeerTransport, service: PeerService) -> None:
@@ -244,17 +246,17 @@ class PlainPages:
         """Promote a learner on behalf of another member. The member ID in the path is decimal."""
         text = head.path.partition(b"?")[0].rpartition(b"/")[2].decode("latin-1")
         if not (text.isascii() and text.isdigit()) or len(text) > 20:
-            raise _PageError(404, f"member {text} not found in cluster")
+            raise _EndpointError(404, f"member {text} not found in cluster")
         try:
             members = await self._service.promote(int(text))
         except RpcError as refused:
             if refused == errors.MEMBER_NOT_FOUND:
-                raise _PageError(404, "membership: ID not found") from None
+                raise _EndpointError(404, "membership: ID not found") from None
             if refused == errors.MEMBER_NOT_LEARNER:
-                raise _PageError(412, "membership: can only promote a learner member") from None
+                raise _EndpointError(412, "membership: can only promote a learner member") from None
             if refused == errors.LEARNER_NOT_READY:
-                raise _PageError(412, refused.message) from None
-            raise _PageError(500, '{"message":"Internal Server Error"}') from None
+                raise _EndpointError(412, refused.message) from None
+            raise _EndpointError(500, '{"message":"Internal Server Error"}') from None
         return 200, _members(members), JSON
 
     async def keep_alive(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
@@ -276,7 +278,7 @@ class PlainPages:
         """Renew a batch of leases for a dualmode follower."""
         lease_ids = renewal_batches.decode(body)
         if lease_ids is None:
-            raise _PageError(400, "error unmarshalling request")
+            raise _EndpointError(400, "error unmarshalling request")
         results = await _leased(self._service.keep_alive(lease_ids))
         return 200, renewal_batches.encode(results), "application/octet-stream"
 
@@ -286,26 +288,26 @@ class PlainPages:
         found = await _leased(self._service.time_to_live(request.ID, request.keys))
         inner = etcdserverpb.LeaseTimeToLiveResponse.FromString(found)
         inner.header.SetInParent()
-        answer = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=inner)
-        return 200, bytes(answer.SerializeToString()), "application/protobuf"
+        response = leasepb.LeaseInternalResponse(LeaseTimeToLiveResponse=inner)
+        return 200, bytes(response.SerializeToString()), "application/protobuf"
 
     async def hash_kv(self, head: RequestHead, body: bytes) -> tuple[int, bytes, str]:
         """Report the KV hash up to the requested revision."""
         theirs = head.get(b"x-etcd-cluster-id")
         if theirs is not None and theirs != b"%x" % self._transport.identity.cluster_id:
-            raise _PageError(412, "cluster ID mismatch")
-        if is_kept_apart(self._transport, head, sender_of(head)[0]):
-            raise _PageError(412, MISMATCH)
+            raise _EndpointError(412, "cluster ID mismatch")
+        if has_data_dir_conflict(self._transport, head, sender_of(head)[0]):
+            raise _EndpointError(412, MISMATCH)
         try:
             revision = json.loads(body or b"{}").get("revision", 0)
             if type(revision) is not int:
                 raise TypeError
         except (ValueError, AttributeError, TypeError, RecursionError):
-            raise _PageError(400, "error unmarshalling request") from None
+            raise _EndpointError(400, "error unmarshalling request") from None
         try:
             found = await self._service.hash_kv(revision)
         except RpcError as refused:
-            raise _PageError(400, refused.message.removeprefix("etcdserver: ")) from None
+            raise _EndpointError(400, refused.message.removeprefix("etcdserver: ")) from None
         fields = {
             "header": {"revision": found.revision},
             "hash": found.hash,
@@ -328,17 +330,17 @@ async def _leased(asked: Awaitable[Any]) -> Any:
         return await asked
     except RpcError as refused:
         if refused == errors.LEASE_NOT_FOUND:
-            raise _PageError(404, "lease not found") from None
+            raise _EndpointError(404, "lease not found") from None
         if refused == errors.TIMEOUT_WAIT_APPLIED:
-            raise _PageError(408, "waiting for node to catch up its applied index has timed out") from None
-        raise _PageError(400, "not a primary lessor") from None
+            raise _EndpointError(408, "waiting for node to catch up its applied index has timed out") from None
+        raise _EndpointError(400, "not a primary lessor") from None
 
 
 def _decoded(kind: Any, body: bytes) -> Any:
     try:
         return kind.FromString(body)
     except DecodeError:
-        raise _PageError(400, "error unmarshalling request") from None
+        raise _EndpointError(400, "error unmarshalling request") from None
 
 
 def _members(members: list[Member]) -> bytes:

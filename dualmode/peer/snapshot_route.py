@@ -18,9 +18,9 @@ import trio
 from dualmode.errors import DualmodeError, PeerError
 from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, Sink
-from dualmode.peer.answers import JSON, REMOVED_BODY, answer, check_sender, error
 from dualmode.peer.codec import decode_message
-from dualmode.peer.identity_headers import answer_fields
+from dualmode.peer.identity_headers import response_fields
+from dualmode.peer.responses import JSON, REMOVED_BODY, check_sender, error, respond
 from dualmode.peer.transport import PeerTransport
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import log, platform
@@ -48,15 +48,15 @@ class SnapshotRoute:
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if not check_sender(self._transport, link, stream_id, head):
             return None
-        intake = _Intake(self._transport, link, stream_id)
-        link.spawn(intake.run)
-        return intake
+        incoming = _IncomingSnapshot(self._transport, link, stream_id)
+        link.spawn(incoming.run)
+        return incoming
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         """Do nothing. This is never called, because the body is streamed."""
 
 
-class _Intake:
+class _IncomingSnapshot:
     """One incoming snapshot: the request's `Sink`, and the task that writes the file."""
 
     def __init__(self, transport: PeerTransport, link: Link, stream_id: int) -> None:
@@ -87,27 +87,27 @@ class _Intake:
 
     async def run(self) -> None:
         """Receive the snapshot and send the response."""
-        more = answer_fields(self._transport.identity)
+        more = response_fields(self._transport.identity)
         try:
             message, rest = await self._read_message()
             if message.to != self._transport.identity.member_id:
                 error(self._link, self._stream_id, 412, "to field mismatch", more)
                 return
             if self._transport.receiver.is_removed(message.sender):
-                answer(self._link, self._stream_id, 403, REMOVED_BODY, JSON, more)
+                respond(self._link, self._stream_id, 403, REMOVED_BODY, JSON, more)
                 return
             peer = self._transport.peers.get(message.sender)
             with nullcontext() if peer is None else peer.counters.received_snapshots.counting():
                 await self._take(message, rest)
-        except _UnusableError as fault:
-            _log.warning("a snapshot from the leader cannot be used, it will send another", error=str(fault))
-            error(self._link, self._stream_id, 500, f"failed to process raft message ({fault})", more)
+        except _UnusableError as failure:
+            _log.warning("cannot use the snapshot from the leader, which will send another", error=str(failure))
+            error(self._link, self._stream_id, 500, f"failed to process raft message ({failure})", more)
             return
-        except PeerError as fault:
-            error(self._link, self._stream_id, 400, f"failed to decode raft message ({fault})", more)
+        except PeerError as failure:
+            error(self._link, self._stream_id, 400, f"failed to decode raft message ({failure})", more)
             return
-        except OSError as fault:
-            error(self._link, self._stream_id, 500, f"failed to save KV snapshot ({fault})", more)
+        except OSError as failure:
+            error(self._link, self._stream_id, 500, f"failed to save KV snapshot ({failure})", more)
             return
         self._link.respond(self._stream_id, Fields((b":status", b"204"), *more), b"")
 
@@ -116,14 +116,14 @@ class _Intake:
         file = await self._write_file(message, rest)
         try:
             await self._transport.receiver.receive_snapshot(message, file)
-        except DualmodeError as fault:
-            raise _UnusableError(str(fault)) from fault
+        except DualmodeError as failure:
+            raise _UnusableError(str(failure)) from failure
 
     async def _next(self) -> bytes:
         """Return the next data, or b"" at the end of the body. Raises `PeerError` if the connection is lost."""
         while not self._arrived:
             if self._is_lost:
-                raise PeerError("the sender is lost")
+                raise PeerError("the connection to the sender was lost")
             if self._is_done:
                 return b""
             await self._wake.wait()
@@ -138,7 +138,7 @@ class _Intake:
         data = await self._at_least(b"", _LENGTH)
         size = int.from_bytes(data[:_LENGTH], "big")
         if size > PEER_SNAPSHOT_MESSAGE_BYTES:
-            raise PeerError(f"a message of {size} bytes")
+            raise PeerError(f"the snapshot message of {size} bytes is too large")
         data = await self._at_least(data, _LENGTH + size)
         message = decode_message(data[_LENGTH : _LENGTH + size])
         if message.type is not MessageType.SNAPSHOT or message.snapshot is None:
@@ -157,20 +157,20 @@ class _Intake:
 
     async def _write_file(self, message: Message, rest: bytes) -> Path:
         assert message.snapshot is not None
-        folder = self._transport.snapshot_dir
-        making = folder / f"tmp-{message.sender:x}-{id(self):x}"
-        path = folder / f"{message.snapshot.metadata.index:016x}-{message.sender:x}-{id(self):x}.snap.db"
+        directory = self._transport.snapshot_dir
+        temporary = directory / f"tmp-{message.sender:x}-{id(self):x}"
+        path = directory / f"{message.snapshot.metadata.index:016x}-{message.sender:x}-{id(self):x}.snap.db"
         _log.info("receiving database snapshot", sender=f"{message.sender:x}", path=str(path))
         try:
-            await self._fill(making, rest)
-            await trio.to_thread.run_sync(os.replace, making, path)
+            await self._fill(temporary, rest)
+            await trio.to_thread.run_sync(os.replace, temporary, path)
         except BaseException:
-            making.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
             raise
         return path
 
-    async def _fill(self, making: Path, piece: bytes) -> None:
-        descriptor = await trio.to_thread.run_sync(os.open, making, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    async def _fill(self, temporary: Path, piece: bytes) -> None:
+        descriptor = await trio.to_thread.run_sync(os.open, temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
             piece = piece or await self._next()
             while piece:

@@ -12,13 +12,13 @@ from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.peer.append_stream import AppendDecoder
-from dualmode.peer.attached_stream import APPEND
 from dualmode.peer.data_dir_identity import HEADER
 from dualmode.peer.dial import RefusedConnectionError, opened_stream
 from dualmode.peer.identity_headers import VERSION, request_fields
 from dualmode.peer.inbound_stream import InboundStream
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
 from dualmode.peer.message_stream import MessageDecoder
+from dualmode.peer.outbound_stream import APPEND
 from dualmode.peer.peer_counters import PeerCounters
 from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url
@@ -30,7 +30,7 @@ PEER_FIRST_REDIAL_SECONDS: Final = 0.001
 
 
 #: The errors after which a stream is redialled.
-FAULTS: Final = (PeerError, OSError, trio.TooSlowError, trio.ClosedResourceError, ValueError)
+STREAM_ERRORS: Final = (PeerError, OSError, trio.TooSlowError, trio.ClosedResourceError, ValueError)
 
 
 class Peer(Protocol):
@@ -41,19 +41,19 @@ class Peer(Protocol):
     server_version: str | None
     counters: PeerCounters
 
-    def dialled(self, *, is_there: bool) -> None: ...
+    def dialled(self, *, is_connected: bool) -> None: ...
 
     def connection_refused(self, url: str) -> None: ...
 
-    def began(self, kind: str) -> None: ...
+    def stream_opened(self, kind: str) -> None: ...
 
-    def ended(self, reason: str) -> None: ...
+    def stream_closed(self, reason: str) -> None: ...
 
-    def complain(self, text: str) -> None: ...
+    def warn(self, text: str) -> None: ...
 
     def refused(self, status: int, text: str, data_dir: bytes | None) -> None: ...
 
-    def is_kept_apart(self, header: bytes | None, answers: bool = False) -> bool: ...
+    def has_data_dir_conflict(self, header: bytes | None, is_response: bool = False) -> bool: ...
 
 
 class StreamReader:
@@ -89,12 +89,12 @@ class StreamReader:
                 try:
                     if await self._read_once(kind, parse_url(url)) >= PEER_REDIAL_SECONDS:
                         backoff = Backoff(PEER_FIRST_REDIAL_SECONDS, PEER_REDIAL_SECONDS)
-                except FAULTS as error:
+                except STREAM_ERRORS as error:
                     if isinstance(error, UnreachableError):
-                        self._peer.dialled(is_there=False)
+                        self._peer.dialled(is_connected=False)
                     if isinstance(error, RefusedConnectionError):
                         self._peer.connection_refused(url)
-                    self._peer.complain(reason_of(error))
+                    self._peer.warn(reason_of(error))
             await trio.sleep(backoff.next_delay_seconds())
 
     async def _read_once(self, kind: str, target: Url) -> float:
@@ -106,7 +106,7 @@ class StreamReader:
             target, self._tls, path, fields, self._start_task, self._read_seconds, self._local_address
         )
         async with opened as stream:
-            self._peer.dialled(is_there=True)
+            self._peer.dialled(is_connected=True)
             version = stream.get(VERSION)
             if version is not None:
                 self._peer.server_version = version.decode("latin-1")
@@ -114,7 +114,7 @@ class StreamReader:
                 text = (await stream.read_all()).decode("latin-1")
                 self._peer.refused(stream.status, text, stream.get(HEADER))
                 return 0.0
-            if self._peer.is_kept_apart(stream.get(HEADER), answers=True):
+            if self._peer.has_data_dir_conflict(stream.get(HEADER), is_response=True):
                 return 0.0
             decoder = (
                 AppendDecoder(self._identity.member_id, self._peer.member_id) if kind == APPEND else MessageDecoder()
@@ -122,15 +122,15 @@ class StreamReader:
             inbound = InboundStream(
                 stream.socket_stream, stream.body, decoder, self._receiver, self._peer.counters, self._polling
             )
-            self._peer.began(kind)
+            self._peer.stream_opened(kind)
             began_at = trio.current_time()
-            reason = "it has ended the stream"
+            reason = "the peer ended the stream"
             try:
                 await inbound.run(stream.buffered, self._read_seconds)
             except trio.TooSlowError:
-                reason = f"it has said nothing for {self._read_seconds:g} s"
-            except FAULTS as error:
+                reason = f"the peer was silent for {self._read_seconds:g} s"
+            except STREAM_ERRORS as error:
                 reason = reason_of(error)
             finally:
-                self._peer.ended(reason)
+                self._peer.stream_closed(reason)
             return trio.current_time() - began_at

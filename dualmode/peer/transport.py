@@ -25,7 +25,7 @@ from dualmode.peer.codec import encode_message
 from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PeerIdentity, RaftReceiver, SnapshotSource
 from dualmode.peer.pipeline import data_dir_of
-from dualmode.peer.refused_requests import RefusedRequests
+from dualmode.peer.refusals import RefusedRequests
 from dualmode.peer.remote_peer import RemotePeer
 from dualmode.raft import Message
 from dualmode.runtime import log
@@ -48,7 +48,7 @@ PEER_PROBE_SECONDS: Final = 4.0
 #: Maximum number of idle connections kept for POSTs and probes.
 PEER_IDLE_CONNECTIONS: Final = 16
 #: How long a peer may take to install a snapshot once it has been sent. It allows for 2 GiB on a slow disk.
-PEER_SNAPSHOT_ANSWER_SECONDS: Final = 600.0
+PEER_SNAPSHOT_RESPONSE_SECONDS: Final = 600.0
 
 _log = log.get("rafthttp")
 
@@ -215,26 +215,26 @@ class PeerTransport:
                     yield chunk
 
         fields = self.caller_fields(message.to) | {"Content-Type": "application/octet-stream"}
-        timeout = httpx.Timeout(self._write_seconds, read=PEER_SNAPSHOT_ANSWER_SECONDS)
-        fault: Exception = PeerError("it has no peer URLs")
+        timeout = httpx.Timeout(self._write_seconds, read=PEER_SNAPSHOT_RESPONSE_SECONDS)
+        failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
             try:
                 async with aclosing(body()) as content, self._client() as http:
-                    answer = await http.post(f"{url}/raft/snapshot", content=content, headers=fields, timeout=timeout)
+                    response = await http.post(f"{url}/raft/snapshot", content=content, headers=fields, timeout=timeout)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # `source` is still unread.
                 peer.avoid(url)
-                fault = error
+                failure = error
                 continue
             except (httpx.HTTPError, OSError):
                 peer.avoid(url)
                 raise
-            if answer.status_code == 204:
+            if response.status_code == 204:
                 _log.info("sent database snapshot", to=f"{message.to:x}")
                 return
             peer.avoid(url)
-            peer.refused(answer.status_code, answer.text, data_dir_of(answer))
-            raise PeerError(f"{url}: {answer.status_code} {answer.text.strip()[:200]}")
-        raise fault
+            peer.refused(response.status_code, response.text, data_dir_of(response))
+            raise PeerError(f"{url}: {response.status_code} {response.text.strip()[:200]}")
+        raise failure
 
     # --- Tasks -----------------------------------------------------------------------------------------------
 
@@ -249,7 +249,7 @@ class PeerTransport:
                 nursery.start_soon(self._polling.run)
                 while self._readers:
                     nursery.start_soon(self._readers.pop(0))
-                nursery.start_soon(self._beat)
+                nursery.start_soon(self._send_heartbeats)
                 nursery.start_soon(self._probe)
                 task_status.started()
         finally:
@@ -259,11 +259,11 @@ class PeerTransport:
         """Start a task that ends with the transport. Return False if the transport is not running."""
         return self._tasks.start(function, *args)
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         while True:
             await trio.sleep(PEER_HEARTBEAT_SECONDS)
             for peer in self.peers.values():
-                peer.beat()
+                peer.send_heartbeat()
 
     async def _probe(self) -> None:
         """Periodically measure the round-trip time and clock difference of each connected peer."""
@@ -279,8 +279,8 @@ class PeerTransport:
         try:
             asked_at = time.time()
             async with self._client() as http:
-                answer = await http.get(f"{url}/raft/probing")
-            peer.compare_clock(clock_difference(answer.content, asked_at, time.time()))
+                response = await http.get(f"{url}/raft/probing")
+            peer.compare_clock(clock_difference(response.content, asked_at, time.time()))
         except (httpx.HTTPError, OSError, ValueError):
             peer.avoid(url)
             return

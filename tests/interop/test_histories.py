@@ -18,7 +18,7 @@ from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
 
-REPLACE = "delete the data dir and start with --initial-cluster-state existing --replace-lost-member"
+REPLACE = "delete the data directory and start with --initial-cluster-state existing --replace-lost-member"
 
 
 @pytest.fixture
@@ -85,8 +85,8 @@ def test_a_member_of_the_lost_cluster_comes_back_after_the_restore(cluster: Clus
     cluster.ctl("put", "since", "1")
     old = cluster.members["m3"]
     cluster.launch(old)
-    assert REPLACE in ends_saying(old, "the cluster of this data dir is gone")
-    says(cluster.members["m1"], "it is of the cluster as it was before this member was restored")
+    assert REPLACE in ends_saying(old, "the cluster of this data directory no longer exists")
+    says(cluster.members["m1"], "belongs to the cluster as it was before this member was restored")
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["kept", "since"]
     shutil.rmtree(old.directory)
     initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
@@ -112,7 +112,7 @@ def test_what_the_old_cluster_has_removed_ends_no_restored_member(cluster: Clust
     old = cluster.members["m3"]
     cluster.launch(old)  # and so it is there before those that are restored
     start(cluster, "m1", "m2")
-    ends_saying(old, "the cluster of this data dir is gone")
+    ends_saying(old, "the cluster of this data directory no longer exists")
     cluster.ctl("put", "since", "1", via="m2")
 
 
@@ -130,7 +130,7 @@ def test_a_member_is_restored_alone_while_the_others_go_on(cluster: Cluster) -> 
     cluster.launch(alone)
     eventually(lambda: (alone.directory / "member" / "identity.json").read_text().endswith("false}\n"), "m3 has begun")
     start(cluster, "m1", "m2")
-    says(cluster.members["m1"], "If only that member was, do so there")
+    says(cluster.members["m1"], "If only the peer was, do that on the peer")
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["since"]
 
 
@@ -144,7 +144,7 @@ def test_members_are_restored_from_different_backups(cluster: Cluster) -> None:
     restore(cluster, newer, "m2")
     for name in ("m1", "m2"):
         cluster.launch(cluster.members[name])
-    says(cluster.members["m1"], "it was restored from another backup than this member")
+    says(cluster.members["m1"], "restored from a different backup than this member")
     cluster.kill("m1")
     restore(cluster, newer, "m1")
     start(cluster, "m1")
@@ -164,7 +164,7 @@ def test_a_copy_of_a_data_dir_runs_beside_the_original(cluster: Cluster) -> None
     )
     cluster.launch(copy)
     try:
-        says(cluster.members["m1"], "another process runs with a copy of its data dir")
+        says(cluster.members["m1"], "another process runs with a copy of the peer's data directory")
         cluster.ctl("put", "and", "1", via="m3")
     finally:
         copy.running.kill()
@@ -183,7 +183,7 @@ def test_an_older_copy_is_put_in_place_of_a_data_dir(cluster: Cluster) -> None:
     shutil.rmtree(member.directory)
     copied.rename(member.directory)
     cluster.launch(member)
-    assert REPLACE in ends_saying(member, "this member has lost what it had acknowledged")
+    assert REPLACE in ends_saying(member, "this member has lost log entries that it had acknowledged")
 
 
 def test_a_member_that_was_removed_comes_back(cluster: Cluster) -> None:
@@ -219,7 +219,7 @@ def test_a_member_comes_back_to_a_cluster_that_etcd_has_restored(cluster: Cluste
     start(cluster, "m1", "m2")
     cluster.ctl("put", "since", "1")
     cluster.launch(cluster.members["m3"])
-    ends_saying(cluster.members["m3"], "the cluster of this data dir is gone")
+    ends_saying(cluster.members["m3"], "the cluster of this data directory no longer exists")
     assert keys(cluster, "m1") == ["since"]
 
 

@@ -88,10 +88,10 @@ def test_blanks_before_an_extension_are_passed_over() -> None:
     ],
 )
 def test_what_is_no_chunk_is_refused(data: bytes) -> None:
-    with pytest.raises(PeerError, match="no chunk begins or ends with"):
+    with pytest.raises(PeerError, match="invalid chunk boundary"):
         ChunkedBody().feed(data)
     body = ChunkedBody()
-    with pytest.raises(PeerError, match="no chunk begins or ends with"):
+    with pytest.raises(PeerError, match="invalid chunk boundary"):
         [body.feed(bytes((byte,))) for byte in data]
 
 

@@ -161,7 +161,7 @@ async def test_a_promotion_at_a_client_url() -> None:
 
 async def test_who_does_not_answer_is_waited_for_so_long() -> None:
     async with saying(b"HTTP/1.1 200 OK\r\n") as url:
-        with pytest.raises(PeerError, match=r"no answer within 0\.05 s"):
+        with pytest.raises(PeerError, match=r"no response within 0\.05 s"):
             await PeerClient(None, timeout_seconds=0.05).members(url)
 
 
@@ -187,7 +187,7 @@ async def test_where_nobody_has_said_whom_to_trust_a_peer_is_verified_all_the_sa
 
 async def test_an_answer_without_end_is_not_read_to_its_end() -> None:
     async with saying(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 5000) as url:
-        with pytest.raises(PeerError, match="more than 1000 bytes"):
+        with pytest.raises(PeerError, match="exceeds 1000 bytes"):
             await PeerClient(None, answer_bytes=1000).members(url)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.peer.data_dir_identity import DataDir, Difference, KnownDataDirs
+from dualmode.peer.data_dir_identity import Conflict, DataDir, KnownDataDirs
 
 
 class Member:
@@ -15,13 +15,13 @@ class Member:
         self.data_dirs = KnownDataDirs(data_dir, run)
 
     def says_to(self, other: Member) -> bytes | None:
-        return next((value for _, value in self.data_dirs.answer_fields(other.number)), None)
+        return next((value for _, value in self.data_dirs.response_fields(other.number)), None)
 
 
-def meet(one: Member, other: Member) -> tuple[Difference | None, Difference | None]:
+def meet(one: Member, other: Member) -> tuple[Conflict | None, Conflict | None]:
     """What each finds wrong with the other; nothing: they know each other from now on."""
     said = one.says_to(other), other.says_to(one)
-    found = one.data_dirs.difference(other.number, said[1]), other.data_dirs.difference(one.number, said[0])
+    found = one.data_dirs.conflict(other.number, said[1]), other.data_dirs.conflict(one.number, said[0])
     if found == (None, None):
         one.data_dirs.learn(other.number, said[1])
         other.data_dirs.learn(one.number, said[0])
@@ -36,17 +36,17 @@ def test_a_member_of_the_lost_cluster_is_kept_from_the_restored_one() -> None:
     assert meet(first, second) == (None, None)
     assert meet(second, first) == (None, None)
     restored, other = Member(1, DataDir("c", 41)), Member(3, DataDir("d", 41))
-    assert meet(restored, second) == (Difference.OURS, Difference.ITS)
+    assert meet(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
     assert meet(restored, other) == (None, None)
-    assert meet(restored, second) == (Difference.OURS, Difference.ITS)
+    assert meet(restored, second) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
     restored_again = Member(1, DataDir("e", 41))
-    assert meet(restored_again, other) == (Difference.OURS, Difference.ITS)
+    assert meet(restored_again, other) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
 def test_members_of_different_backups_are_kept_apart() -> None:
     one = Member(1, DataDir("a", 41))
-    assert meet(one, Member(2, DataDir("b", 44))) == (Difference.BACKUP, Difference.BACKUP)
-    assert meet(one, Member(2, DataDir("c", 0))) == (Difference.BACKUP, Difference.BACKUP)
+    assert meet(one, Member(2, DataDir("b", 44))) == (Conflict.BACKUP, Conflict.BACKUP)
+    assert meet(one, Member(2, DataDir("c", 0))) == (Conflict.BACKUP, Conflict.BACKUP)
     assert meet(one, Member(2, DataDir("d", 41))) == (None, None)
     assert meet(one, Member(4, DataDir("e", None))) == (None, None)  # it has joined
 
@@ -61,12 +61,12 @@ def test_members_with_each_others_data_dirs_are_not_taken_for_restored_ones() ->
             if one is not other:
                 assert meet(one, other) == (None, None)
     # The second one runs at the address of the first, where the third looks for the latter, and so does it itself.
-    assert third.data_dirs.difference(1, second.says_to(third)) is Difference.MIXED_UP
-    assert second.data_dirs.difference(3, third.says_to(first)) is Difference.MIXED_UP
-    assert second.data_dirs.difference(1, second.says_to(first)) is Difference.MIXED_UP
+    assert third.data_dirs.conflict(1, second.says_to(third)) is Conflict.MIXED_UP
+    assert second.data_dirs.conflict(3, third.says_to(first)) is Conflict.MIXED_UP
+    assert second.data_dirs.conflict(1, second.says_to(first)) is Conflict.MIXED_UP
     assert meet(second, third) == (None, None)
     # A member that was really restored is still found out.
-    assert meet(Member(1, DataDir("d", 7)), third) == (Difference.OURS, Difference.ITS)
+    assert meet(Member(1, DataDir("d", 7)), third) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
 def test_etcds_members_say_nothing_and_are_taken_for_what_their_ids_say() -> None:
@@ -75,15 +75,15 @@ def test_etcds_members_say_nothing_and_are_taken_for_what_their_ids_say() -> Non
     assert meet(ours, theirs) == (None, None)
     assert meet(ours, theirs) == (None, None)
     assert meet(ours, Member(3, DataDir("b", 0))) == (None, None)
-    assert ours.data_dirs.difference(3, None) is Difference.ITS  # restored by etcdutl, and run by etcd
+    assert ours.data_dirs.conflict(3, None) is Conflict.PEER_REPLACED  # restored by etcdutl, and run by etcd
 
 
 def test_two_processes_with_one_data_dir() -> None:
     one, other = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0), "first")
     meet(one, other)
     copy = Member(2, DataDir("b", 0), "second")
-    assert one.data_dirs.difference(2, copy.says_to(one), reading_run="first") is Difference.COPY
-    assert one.data_dirs.difference(2, copy.says_to(one)) is None, "it has been started again"
+    assert one.data_dirs.conflict(2, copy.says_to(one), reading_run="first") is Conflict.COPY
+    assert one.data_dirs.conflict(2, copy.says_to(one)) is None, "it has been started again"
 
 
 def test_what_is_learnt_is_told_once_and_forgotten_with_the_member() -> None:
@@ -99,10 +99,10 @@ def test_what_is_learnt_is_told_once_and_forgotten_with_the_member() -> None:
 @pytest.mark.parametrize("header", [b"", b"a b", b"\xff"])
 def test_a_header_that_is_none_counts_as_nothing_said(header: bytes) -> None:
     known = KnownDataDirs(DataDir("a"), "r")
-    assert known.difference(2, header) is None
+    assert known.conflict(2, header) is None
     assert known.learn(2, header) == ""
     assert known.known == {}
 
 
 def test_a_later_release_may_say_more() -> None:
-    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).difference(2, b"b run - a more") is None
+    assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a more") is None

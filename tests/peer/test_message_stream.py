@@ -39,7 +39,7 @@ def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[in
 
 
 def test_a_message_that_is_too_long_is_refused_before_it_has_come() -> None:
-    with pytest.raises(PeerError, match="at most"):
+    with pytest.raises(PeerError, match="exceeds the limit"):
         MessageDecoder().feed((limits.PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"))
     assert MessageDecoder().feed(limits.PEER_MESSAGE_BYTES.to_bytes(8, "big")) == []
 

@@ -15,7 +15,7 @@ import trio
 from dualmode.edge.tls import ClientTls, ClientTlsOptions, ServerTls, TlsOptions
 from dualmode.edge.tls.self_signed import self_signed_pair
 from dualmode.errors import DualmodeError, StorageError
-from dualmode.peer.attached_stream import APPEND, MESSAGE
+from dualmode.peer.outbound_stream import APPEND, MESSAGE
 from dualmode.peer.pipeline import PEER_POSTS, PEER_WAITING_POSTS
 from dualmode.peer.transport import PEER_REMOTES
 from dualmode.raft import ConfState, Entry, EntryType, Message, MessageType, Snapshot, SnapshotMetadata
@@ -130,7 +130,7 @@ async def test_who_knows_nobody_speaks_to_nobody(tmp_path: Path) -> None:
         assert not a.transport.peers
 
 
-async def test_posts_carry_what_no_stream_is_there_for(tmp_path: Path) -> None:
+async def test_posts_carry_what_no_stream_is_connected_for(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_peer(B, (b.url,))  # b does not know a: its streams are not asked for
         a.transport.send([heartbeat(A, B)])

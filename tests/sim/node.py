@@ -127,7 +127,7 @@ class Life:
             member.lessor._checkpoint_interval_seconds = 1.0  # of leases that live for some seconds
 
     def _observe(self, observer: Observer) -> None:
-        passes: Any = self.member.replica._passes
+        passes: Any = self.member.replica._batches
         run, publish = passes.run, passes._publish
         storage: Any = self.opened.raft_storage
         append = storage.append

@@ -160,7 +160,7 @@ def leases_are_short(life: Life) -> None:
 
 def watches_miss_something(life: Life) -> None:
     """One commit in a while is told to nobody."""
-    passes: Any = life.member.replica._passes
+    passes: Any = life.member.replica._batches
 
     def publish(commits: list[Any]) -> None:
         life.node.observer.on_commits(life, commits)

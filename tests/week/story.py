@@ -27,7 +27,7 @@ _TURNS = frozenset(
         "ready to serve client requests",
         "received signal; shutting down",
         "removed member",
-        "the store takes writes again",
+        "the store accepts writes again",
         "there is a leader again",
         "disk space is available again; accepting writes",
     )

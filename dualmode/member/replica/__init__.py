@@ -1,1 +1,1 @@
-"""The one owner of the Raft node, its log and its disk: propose, log, apply in order, answer."""
+"""The owner of the Raft node, the write-ahead log and the store, which proposes, persists, applies and responds."""

@@ -1,6 +1,7 @@
-"""Does: applies committed entries in passes, and lets go on whoever waits for the applied index to move.
+"""Applying committed entries to the store in batches, and waking the requests that wait for them.
 
-Nothing that grows with the data is done in one go: see `large_deletions.py`.
+A batch's effects and its applied index reach the store atomically, so a crash always leaves the state after some entry.
+Entries whose cost grows with the data are prepared incrementally first (see `large_deletions.py`).
 """
 
 from __future__ import annotations
@@ -28,17 +29,17 @@ from dualmode.runtime import log
 from dualmode.runtime.waking import Signal
 from dualmode.storage.mvcc import Commit, Store
 
-Answers = list[tuple[Reply, bytes | RpcError]]
+Responses = list[tuple[Reply, bytes | RpcError]]
 
 
-#: Between two looks whether it can be written to while a small disk, or a full one, has to be waited for.
+#: The polling interval while the store cannot be written for lack of disk space.
 STORE_FULL_RETRY_SECONDS: Final = 0.01
 
 _log = log.get("replica")
 
 
-class Passes:
-    """Applies entries for the replica, which owns it."""
+class BatchApplier:
+    """Executes a batch of entries: one store write, the responses, and one round of watch events."""
 
     def __init__(
         self,
@@ -61,7 +62,7 @@ class Passes:
     def run(self, entries: list[Entry]) -> None:
         """Apply `entries` as one store batch, then respond to the requests that were proposed on this member."""
         store, applier, waiting = self._store, self._applier, self._waiting
-        answers: Answers = []
+        responses: Responses = []
         applied_before = store.applied_index
         store.begin_pass()
         for entry in entries:
@@ -69,76 +70,76 @@ class Passes:
             if index <= applied_before:
                 continue
             proposal = waiting.take(index, entry.term)
-            if proposal is not None:  # proposed here: nearly all entries of a member alone
+            if proposal is not None:  # It was proposed here while this member was the leader.
                 outcome = applier.apply(proposal.kind, proposal.request, proposal.caller, index)
-                answers.append((proposal.reply, outcome))
+                responses.append((proposal.reply, outcome))
             else:
-                self._apply_unknown(entry, answers)
+                self._apply_unknown(entry, responses)
         last = entries[-1]
         if last.index > applied_before:
             commits = store.end_pass(last.index, last.term)
         else:
             commits = store.end_pass(applied_before, store.applied_term)
-        _answer(answers)
-        if commits:  # behind the answers: whoever writes need not wait until thousands have heard of it
+        _respond(responses)
+        if commits:  # Watch events are queued after the responses, so a writer does not wait for thousands of watchers.
             self._publish(commits)
 
-    def _apply_unknown(self, entry: Entry, answers: Answers) -> None:
-        """An entry that is not known by its index: another member's, a change of members, or a leader's first one."""
-        self._fail_displaced(entry, answers)
+    def _apply_unknown(self, entry: Entry, responses: Responses) -> None:
+        """Apply an entry with no proposal at its index: a forwarded or foreign one, a change of members or a no-op."""
+        self._fail_displaced(entry, responses)
         if entry.type != EntryType.NORMAL:
-            self._apply_change(entry, answers)
+            self._apply_change(entry, responses)
         elif entry.data:
-            self._apply_request(entry, answers)
+            self._apply_request(entry, responses)
 
-    def _apply_request(self, entry: Entry, answers: Answers) -> None:
+    def _apply_request(self, entry: Entry, responses: Responses) -> None:
         decoded = requests.decode(entry.data)
         forwarded = self._waiting.take_forwarded(decoded.request_id)
-        if decoded.kind == requests.TXN:  # only the member that responds reads the ranges
+        if decoded.kind == requests.TXN:  # Only the member that responds reads the ranges.
             proposed = None if forwarded is None or forwarded.kind != requests.TXN else forwarded.request
             decoded.request.range_reader = proposed.range_reader if isinstance(proposed, Transaction) else SKIP_RANGES
         outcome = self._applier.apply(decoded.kind, decoded.request, decoded.caller, entry.index)
         if forwarded is not None:
-            answers.append((forwarded.reply, outcome))
+            responses.append((forwarded.reply, outcome))
 
-    def _fail_displaced(self, entry: Entry, answers: Answers) -> None:
-        """Another entry than the one proposed here was committed at this index."""
+    def _fail_displaced(self, entry: Entry, responses: Responses) -> None:
+        """Fail the local proposal at this index, if any, because another leader's entry was committed there."""
         lost = self._waiting.displaced(entry.index)
         if lost is not None:
-            answers.append((lost.reply, errors.LEADER_CHANGED))
+            responses.append((lost.reply, errors.LEADER_CHANGED))
 
-    def _apply_change(self, entry: Entry, answers: Answers) -> None:
+    def _apply_change(self, entry: Entry, responses: Responses) -> None:
         applied = apply_conf_change(self._node, self._applier.membership, entry)
         self.conf_state = applied.conf_state
         reply = self._changes.take(applied.change_id)
         if reply is not None:
-            answers.append((reply, applied.fault or b""))
+            responses.append((reply, applied.fault or b""))
 
 
-def _answer(answers: Answers) -> None:
-    for reply, outcome in answers:
+def _respond(responses: Responses) -> None:
+    for reply, outcome in responses:
         if type(outcome) is bytes:
             reply.reply(outcome)
         else:
             reply.fail(outcome)  # type: ignore[arg-type]
 
 
-class Applying:
-    """Owned by the replica. Nothing else opens a pass of the store while the server runs."""
+class ApplyScheduler:
+    """Schedules apply batches. While the server runs, nothing else writes a batch to the store."""
 
     def __init__(
         self,
         store: Store,
-        passes: Passes,
+        batches: BatchApplier,
         reads: LinearizableReads,
         counters: ReplicaCounters,
         flusher: Flusher,
         long: LongRequests,
         on_applied: Callable[[], None],
     ) -> None:
-        """`on_applied` is called after each pass."""
+        """`on_applied` is called after each batch."""
         self._store = store
-        self._passes = passes
+        self._batches = batches
         self._reads = reads
         self._counters = counters
         self._flusher = flusher
@@ -155,8 +156,10 @@ class Applying:
         return True
 
     async def apply_all(self, entries: list[Entry]) -> int:
-        """Usually one pass. After a restart there may be thousands of entries: others get the loop in between. Gives
-        the index up to which all is applied: what comes behind has to be prepared first."""
+        """Apply `entries` in bounded batches, yielding between them, and return the last index applied.
+
+        It stops before an entry that has to be prepared first.
+        """
         start = 0
         while start < len(entries):
             if start:
@@ -166,7 +169,7 @@ class Applying:
             if not count and not self.long.is_prepared(piece[0]):
                 return piece[0].index - 1
             if count < len(piece):
-                piece = piece[: count or 1]  # what was prepared has a pass of its own
+                piece = piece[: count or 1]  # A prepared entry gets a batch of its own.
             if not self._store.backend.can_write:
                 await self.until_writable()
             self.apply(piece)
@@ -174,9 +177,9 @@ class Applying:
         return entries[-1].index
 
     def apply(self, entries: list[Entry]) -> None:
-        """One pass; then everybody is answered who waited for it. See `Passes.run`."""
+        """Apply one batch, and send the responses to the writes and reads that were waiting for it."""
         self._flusher.is_gathering = True
-        self._passes.run(entries)
+        self._batches.run(entries)
         store = self._store
         self._counters.applied_index = entries[-1].index
         self._moved.set()
@@ -186,42 +189,40 @@ class Applying:
         self._flusher.flush()
 
     def installed(self, conf_state: ConfState) -> None:
-        """The store is now what a snapshot from the leader said."""
+        """Continue from a snapshot that has replaced the store."""
         self.long.drop()
-        self._passes.conf_state = conf_state
+        self._batches.conf_state = conf_state
         self._counters.applied_index = self._store.applied_index
         self.serve_reads()
 
     def serve_reads(self) -> None:
-        """Answers the reads that need nothing more to be applied."""
+        """Serve the reads whose read index has been applied."""
         self._flusher.is_gathering = True
         for read in self._reads.applied(self._store.applied_index):
             read.serve()
         self._flusher.flush()
 
     async def wait_until(self, index: int) -> None:
-        """Returns once the store has applied the entry at this index."""
+        """Wait until the store has applied the entry at `index`."""
         while self._store.applied_index < index:
             await self._moved.wait()
 
     def mark(self) -> LogSnapshot:
-        """How far the store has got: index, term and members as the last pass has left them, with which it was written.
-        Between passes only."""
+        """Return the index, term and configuration after the last batch. Do not call this during a batch."""
         store = self._store
-        return LogSnapshot(store.applied_index, store.applied_term, self._passes.conf_state)
+        return LogSnapshot(store.applied_index, store.applied_term, self._batches.conf_state)
 
     async def until_writable(self) -> None:
-        """Waits while the store can take nothing: what is in its memory has to be flushed, and there is no room."""
+        """Wait until the store accepts writes. It does not while it lacks the disk space to flush its memtable."""
         began: float | None = None
-        while not self._store.backend.can_write:  # a disk tells nobody
+        while not self._store.backend.can_write:  # Nothing signals that space has been freed.
             began = began or trio.current_time()
             await trio.sleep(STORE_FULL_RETRY_SECONDS)
         if began is not None:
-            _log.info("the store takes writes again", waited_seconds=round(trio.current_time() - began, 3))
+            _log.info("the store accepts writes again", waited_seconds=round(trio.current_time() - began, 3))
 
     def in_pass(self, write: Callable[[Store], None]) -> None:
-        """Runs `write` in a pass of its own, which no entry belongs to: for rows about the store itself. To be called
-        when `until_writable` has just returned."""
+        """Run `write` in a store batch without a log entry, for metadata. Call it right after `until_writable`."""
         store = self._store
         store.begin_pass()
         write(store)

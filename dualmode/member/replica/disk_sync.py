@@ -1,22 +1,17 @@
-"""Does: the one place where the replica waits for the disk.
+"""Running the replica's blocking disk work, either on the event loop or in a thread.
 
-A sync can go two ways. Through a thread of its own it costs a hand-over there and back (30 to 100 microseconds, more
-beside a busy loop, since the thread must win back the interpreter's lock), and the loop goes on meanwhile. Inline it
-costs nothing but its own time, and the loop stands still. On a disk that syncs in 0.1 ms inline is better for
-everyone; on one that takes 5 ms it would stop watches and reads.
+Handing a sync to the thread and back costs 30 to 100 microseconds, and more if the thread must compete with a busy loop
+for the GIL. An inline sync has no overhead but blocks the loop. Inline is better on a disk that syncs in 0.1 ms; at 5
+ms it would delay watches and reads.
 
-So it keeps a score: a slow inline sync raises it by much, a quick one lowers it by little, and from a certain
-score on syncs go through the thread. One stall (every shared disk has them) does not change the way, two close
-together do. What a sync took in the thread says nothing, since waiting for the lock is in it; so then one in a few is
-tried inline, and if that was quick the others follow.
+A score selects the method. A slow inline sync raises it sharply and a fast one lowers it slightly, so a single stall
+changes nothing but two in quick succession do. Timings from the thread include waiting for the GIL and are not used.
+Instead, an occasional sync is tried inline to see whether the disk has recovered.
 
-A thread that wants the interpreter's lock back from a loop that is busy all the time hardly gets it: whenever the loop
-lets go of it, for a call of the kernel or of the store, it has it again before the thread wakes. So whoever keeps the
-loop busy for long is to `let_finish` what the thread is at.
+A single writing client gains nothing from a free loop, and the hand-over adds more than 50% to the cost of its Put. For
+that case, a second score with a higher threshold applies.
 
-How long is slow depends on who waits, and so does how often. One client that writes alone has nothing from a loop that
-goes on, and pays for the hand-overs, which cost more than half as much again as all the rest of a Put. For it there is
-a score of its own, which only a disk loses that would mostly keep a newcomer waiting.
+A busy loop can starve the thread of the GIL, so incremental work calls `let_finish` before each step.
 """
 
 from __future__ import annotations
@@ -32,30 +27,29 @@ import trio
 from dualmode.member.replica.disk_watch import DiskWatch
 from dualmode.runtime.waking import Signal
 
-#: Shorter WAL syncs are done on the loop; a disk with longer ones is synced in a thread (member/replica/disk_sync.py).
+#: A disk whose WAL syncs are usually shorter than this is synced on the event loop.
 INLINE_SYNC_SECONDS: Final = 0.001
-#: The same while one client writes alone and nobody else asks for anything: it waits for the disk either way, and who
-#: comes meanwhile is kept waiting for a sync at most.
-LONE_SYNC_SECONDS: Final = 0.02
-#: Of that many syncs on a slow disk one is tried inline, to see whether it is still slow.
+#: The same threshold while a single client is writing. A second client then waits for at most one sync.
+SINGLE_CLIENT_SYNC_SECONDS: Final = 0.02
+#: On a slow disk, one in this many syncs is tried inline to see whether the disk is still slow.
 SYNCS_BETWEEN_PROBES: Final = 32
 
-#: How long a long piece of work waits for the thread before each of its steps: longer than most disks take.
+#: How long incremental work waits for the thread before each step. Most syncs take less.
 LET_FINISH_SECONDS: Final = 0.002
 
 _TOO_SLOW: Final = 32
-#: What a slow sync adds, where a quick one takes one away: more than one in 17 of them is too many, or one in three.
+#: The points for a slow sync, where a fast one subtracts 1. The tolerated shares are 1 in 17 and 1 in 3.
 _SLOW_FOR_MANY: Final = 16
 _SLOW_FOR_ONE: Final = 2
 
 
-def _not_now(_: object) -> trio.lowlevel.Abort:
-    """A cancellation is heard of at the next checkpoint."""
+def _defer_cancellation(_: object) -> trio.lowlevel.Abort:
+    """Defer a cancellation to the next checkpoint."""
     return trio.lowlevel.Abort.FAILED
 
 
 class _Score:
-    """Whether syncs mostly take less than `quick_seconds`."""
+    """Tracks whether syncs usually take less than `quick_seconds`."""
 
     __slots__ = ("_points", "_quick_seconds", "_slow_points")
 
@@ -69,26 +63,26 @@ class _Score:
         return self._points < _TOO_SLOW
 
     def note(self, seconds: float) -> None:
-        """An inline sync took so long."""
+        """Record the duration of an inline sync."""
         if seconds >= self._quick_seconds:
             self._points = min(self._points + self._slow_points, _TOO_SLOW)
         elif self._points >= _TOO_SLOW:
-            self._points = _TOO_SLOW - 1  # a probe: quick again, but one slow sync sends it back
+            self._points = _TOO_SLOW - 1  # A successful probe returns to inline syncs, until the next slow one.
         elif self._points:
             self._points -= 1
 
 
 class DiskSync:
-    """Runs blocking disk work for the replica, one piece at a time; `observe` is told how long each sync took.
+    """Runs the replica's blocking disk operations one at a time, and reports each sync's duration to `observe`.
 
-    A sync that takes less than `quick_seconds` is quick, and less than `bearable_seconds` bearable.
+    `quick_seconds` and `bearable_seconds` are the thresholds for `is_quick` and `is_bearable`.
     """
 
     def __init__(
         self,
         observe: Callable[[float], None],
         quick_seconds: float = INLINE_SYNC_SECONDS,
-        bearable_seconds: float = LONE_SYNC_SECONDS,
+        bearable_seconds: float = SINGLE_CLIENT_SYNC_SECONDS,
     ) -> None:
         self._observe = observe
         self._quick = _Score(quick_seconds, _SLOW_FOR_MANY)
@@ -96,25 +90,25 @@ class DiskSync:
         self._until_probe = 0
         self._work: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._worker: threading.Thread | None = None
-        #: Whether somebody waits for the thread, and what tells that it is done.
-        self._is_at_work = False
+        #: Whether a task is waiting for the thread, and the signal that the thread has finished.
+        self._is_busy = False
         self._finished = Signal()
-        #: When the work began that the disk is at; 0: it is at none.
+        #: When the current disk operation began, or 0 if there is none.
         self._busy_since = 0.0
         self._watch = DiskWatch(lambda: self._busy_since)
 
     @property
     def is_quick(self) -> bool:
-        """Whether the next sync is to be done inline."""
+        """Whether the next sync should run inline."""
         return self._quick.is_quick or self._until_probe <= 0
 
     @property
     def is_bearable(self) -> bool:
-        """The same where nobody but one client waits for anything."""
+        """Whether the next sync should run inline if only one client would be delayed."""
         return self._bearable.is_quick or self._until_probe <= 0
 
     def sync_inline(self, sync: Callable[[], None]) -> None:
-        """Syncs here and now. Raises what `sync` raises."""
+        """Run `sync` on the event loop and record its duration."""
         started = self._busy_since = time.perf_counter()
         try:
             sync()
@@ -127,15 +121,17 @@ class DiskSync:
         self._bearable.note(seconds)
 
     async def sync(self, sync: Callable[[], None]) -> None:
-        """Syncs in the thread; the loop goes on meanwhile. Raises what `sync` raises."""
+        """Run `sync` in the thread and record its duration."""
         self._until_probe -= 1
         started = time.perf_counter()
         await self.run(sync)
         self._observe(time.perf_counter() - started)
 
     async def run(self, function: Callable[[], object]) -> None:
-        """Runs any blocking function in the thread. It cannot be cancelled half-way: what it is for is partly done
-        already, and its outcome must be known before anything else is. Raises what the function raises."""
+        """Run a blocking function in the thread, and raise what it raises.
+
+        This cannot be cancelled, because the outcome of a write must be known before anything else touches the log.
+        """
         failure: list[BaseException] = []
         token, task = trio.lowlevel.current_trio_token(), trio.lowlevel.current_task()
 
@@ -143,34 +139,34 @@ class DiskSync:
             self._busy_since = time.perf_counter()
             try:
                 function()
-            except BaseException as error:  # handed over to the task that waits
+            except BaseException as error:  # The waiting task raises it.
                 failure.append(error)
             self._busy_since = 0.0
             try:
                 token.run_sync_soon(trio.lowlevel.reschedule, task)
             except trio.RunFinishedError:
-                return  # the loop was torn down; nobody waits any more
+                return  # The event loop has ended, so no task is waiting.
 
         if self._worker is None:
             self._worker = threading.Thread(target=self._serve, name="disk-sync", daemon=True)
             self._worker.start()
-        self._is_at_work = True
+        self._is_busy = True
         self._work.put(work)
-        # What a shielded scope and an event would do, for less: this is waited for with every batch.
-        await trio.lowlevel.wait_task_rescheduled(_not_now)
-        self._is_at_work = False
+        # This runs for every batch, and is cheaper than a shielded scope with an event.
+        await trio.lowlevel.wait_task_rescheduled(_defer_cancellation)
+        self._is_busy = False
         self._finished.set()
         if failure:
             raise failure[0]
 
     async def let_finish(self) -> None:
-        """Returns when the thread has done what it is at, or has had its time for it."""
-        if self._is_at_work:
+        """Wait until the thread has finished its current operation, for at most `LET_FINISH_SECONDS`."""
+        if self._is_busy:
             with trio.move_on_after(LET_FINISH_SECONDS):
                 await self._finished.wait()
 
     def close(self) -> None:
-        """Ends its threads."""
+        """Stop the sync thread and the disk watchdog."""
         self._watch.close()
         if self._worker is not None:
             self._work.put(None)

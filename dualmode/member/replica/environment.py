@@ -1,7 +1,6 @@
-"""Does: everything a member takes from the machine that a simulation or a test gives it differently: chance, the date,
-threads, room on the disk.
+"""The dependencies of a member that simulations and tests replace: randomness, wall time, threads and disk space.
 
-The loop's clock is trio's, which a simulation replaces as a whole.
+The monotonic clock is trio's, which a simulation replaces as a whole.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from dualmode.member.replica.free_space import StatVfs
 
 
 class DiskSyncing(Protocol):
-    """The way to the disk (see `disk_sync.DiskSync`)."""
+    """The interface of `disk_sync.DiskSync`."""
 
     @property
     def is_quick(self) -> bool: ...
@@ -40,19 +39,19 @@ class DiskSyncing(Protocol):
 
 
 class RunBlocking(Protocol):
-    """Runs a function that blocks, while the loop goes on; gives and raises what it does."""
+    """Runs a blocking function without blocking the event loop, and returns its result."""
 
     async def __call__(self, function: Callable[..., Any], /, *arguments: Any) -> Any: ...
 
 
 async def run_in_thread(function: Callable[..., Any], /, *arguments: Any) -> Any:
-    """In one of trio's threads."""
+    """Run `function` in one of trio's worker threads."""
     return await trio.to_thread.run_sync(function, *arguments)
 
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """The defaults are the machine's own."""
+    """A member's replaceable dependencies. The defaults use the real system."""
 
     dice: random.Random = field(default_factory=random.SystemRandom)
     unix_seconds: Callable[[], float] = time.time

@@ -1,5 +1,4 @@
-"""Decides: which streams end when the cluster has lost its leader: those opened with `hasleader: true` (etcd's monitor
-of `v3rpc/interceptor.go`)."""
+"""Closing the streams that were opened with `hasleader: true` when there is no leader, as etcd does."""
 
 from __future__ import annotations
 
@@ -10,12 +9,12 @@ from typing import Final
 from dualmode import errors
 from dualmode.rpc.calls import ServerStream
 
-#: Election timeouts without a leader after which streams that asked for one end (etcd's number).
+#: The number of election timeouts without a leader after which the streams are closed, as in etcd.
 LOOKS_WITHOUT_LEADER: Final = 3
 
 
 class LeaderStreams:
-    """Streams that a client wants to hear no more of when there is no leader. Services hold theirs here."""
+    """The open streams whose clients require a leader."""
 
     __slots__ = ("_looks_without", "_streams")
 
@@ -25,7 +24,7 @@ class LeaderStreams:
 
     @contextmanager
     def holding(self, stream: ServerStream) -> Iterator[None]:
-        """While the stream is served."""
+        """Track `stream` for the duration of the block, if its client requires a leader."""
         if stream.metadata.has_leader:
             self._streams[stream] = None
         try:
@@ -34,13 +33,13 @@ class LeaderStreams:
             self._streams.pop(stream, None)
 
     def look(self, has_leader: bool) -> None:
-        """To be called once in every election timeout."""
+        """Record whether there is a leader. Call this once per election timeout."""
         self._looks_without = 0 if has_leader else self._looks_without + 1
         if self._looks_without >= LOOKS_WITHOUT_LEADER:
             self.leader_lost()
 
     def leader_lost(self) -> None:
-        """No leader has been seen for three election timeouts: these streams end with "no leader"."""
+        """Close all tracked streams with the error "no leader"."""
         streams, self._streams = self._streams, {}
         for stream in streams:
             stream.end(errors.NO_LEADER)

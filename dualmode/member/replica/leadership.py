@@ -1,7 +1,7 @@
-"""Decides: who leads, as this member sees it, since when, and what that means for what it proposes.
+"""This member's view of who the leader is, and the consequences for its proposals.
 
-Also which of etcd's words a request ends with that did not get through: whether the leader was lost while it waited,
-whether this member has lost the others, or nobody knows why (etcd `parseProposeCtxErr`).
+It also selects the error for a request that timed out, like etcd's `parseProposeCtxErr`: the leader failed, the
+connection was lost, or the cause is unknown.
 """
 
 from __future__ import annotations
@@ -20,46 +20,47 @@ _log = log.get("replica")
 
 
 class Leadership:
-    """Kept up by the replica, which calls `look` after every batch of work. Times are on the loop's clock."""
+    """The current leader and its changes. The replica calls `look` after each batch. Times are trio's."""
 
     def __init__(self, node: RawNode, is_connected_since: Callable[[float], bool] = lambda since: True) -> None:
-        """`is_connected_since` tells whether this member has been in touch with its leader, or as leader with a
-        majority, since a time."""
+        """`is_connected_since` tells whether the leader (or, on the leader, a majority) has been connected since a
+        time.
+        """
         self._node = node
         self._is_connected_since = is_connected_since
-        #: 0: none is known.
+        #: The leader's ID, or 0 if none is known.
         self.leader = 0
-        #: As of the last look, in its term.
+        #: Whether this member was the leader at the last `look`, and the term at that time.
         self.is_leading = False
         self.term = 0
         self._elected_at = -math.inf
         self._lost_at = -math.inf
         self._was_refused = False
         self._known = trio.Event()
-        #: Called (on the loop) when this member has become, or ceased to be, leader.
+        #: Called with True when this member becomes the leader, and with False when it steps down.
         self.on_change: list[Callable[[bool], None]] = []
-        #: Called with the id of a new leader, when one is known.
+        #: Called with the ID of each new leader.
         self.on_leader: list[Callable[[int], None]] = []
 
     @property
     def takes_proposals(self) -> bool:
-        """Whether proposing has a chance now: somebody leads, and did not just refuse."""
+        """Whether a proposal may succeed now: there is a leader, and no proposal was dropped since the last tick."""
         return self._node.leader != 0 and not self._was_refused
 
     def refused(self) -> None:
-        """The node has dropped a proposal. It is not asked again before the next tick."""
+        """Record that Raft has dropped a proposal, so that none is attempted before the next tick."""
         self._was_refused = True
 
     def tick(self) -> None:
-        """Time has passed: proposals may be tried again."""
+        """Allow proposals to be attempted again."""
         self._was_refused = False
 
     async def wait_for_leader(self) -> None:
-        """Returns once a leader has been known; it may be lost again by then."""
+        """Wait until a leader has been known at least once. It may have been lost again since."""
         await self._known.wait()
 
     def look(self, now: float) -> bool:
-        """Notes what has changed; True when there is another leader than before (also: none)."""
+        """Update the state from the Raft node, and return whether the leader has changed or was lost."""
         node = self._node
         leader = node.leader
         if leader == self.leader and node.term == self.term:
@@ -87,7 +88,7 @@ class Leadership:
                 callback(leader)
 
     def timeout(self, began_at: float) -> RpcError:
-        """What a request that began then, and waited in vain, is told."""
+        """Return the error for a request that began at `began_at` and has timed out."""
         if self._lost_at >= began_at and self._elected_at >= self._lost_at:
             return errors.TIMEOUT_LEADER_FAIL
         if self.leader and not self._is_connected_since(began_at):

@@ -1,6 +1,6 @@
 """Raft log compaction: flush the store, record a log snapshot, and discard the entries and segments before it.
 
-A log snapshot is the position at the end of a pass (`Applying.mark`), recorded once a later flush has finished. On a
+A log snapshot is the position at the end of a pass (`ApplyScheduler.mark`), recorded once a later flush has finished. On a
 full disk it waits for space, and the log grows in the meantime.
 """
 

@@ -1,14 +1,12 @@
-"""Does: the one owner of the write-ahead log: append, sync, cut, mark snapshots, let go of segments, wait for room.
+"""The single owner of the write-ahead log, which appends, syncs, starts segments and waits for disk space.
 
-What Raft has decided is durable before anyone acts on it. Two ways: `write` waits for the disk; `append_at_once` lets
-it write while the caller goes on in memory, and `sync_at_once` waits for the rest. A commit index alone is not written:
-it goes with the next batch, since a start can do without it.
+Raft's decisions are durable before anything acts on them. A change of the commit index alone is deferred to the next
+batch, because recovery does not need it.
 
-But not one that lets a change of members be applied. Who leaves the cluster is not there to say again that this was
-agreed on: the last of two members, killed before it had written that, would wait for the other's vote for ever.
+The exception is a commit index that commits a membership change. A removed member cannot confirm the commit again, so
+the remaining one of two members, if killed before writing it, would wait for the other's vote forever.
 
-Whoever wants something of the log takes its turn here, the replica's task and the log compactor's alike: nothing is
-appended, and nothing else done to the log, before a sync that is under way has ended.
+The replica and the log compactor share a lock, so nothing touches the log while a sync is in progress.
 """
 
 from __future__ import annotations
@@ -34,9 +32,9 @@ _log = log.get("replica")
 
 
 class LogWriter:
-    """The write-ahead log, and Raft's memory of what is in it. Owned by the replica.
+    """Writes to the write-ahead log and keeps Raft's in-memory storage in step with it.
 
-    `fsync` is False with --unsafe-no-fsync: then a power cut may take what was acknowledged.
+    `fsync` is False with --unsafe-no-fsync, in which case a power failure may lose acknowledged writes.
     """
 
     def __init__(
@@ -54,25 +52,25 @@ class LogWriter:
         if not fsync:
             wal.do_without_sync()
         self._full_retry_seconds = full_retry_seconds
-        self._turn = trio.Lock()
-        #: What Raft has decided and the log does not have yet; only a commit index may stay here for long.
+        self._lock = trio.Lock()
+        #: The hard state that has not been written yet. Only a new commit index stays here for long.
         self._unsaved: HardState | None = None
-        #: Whether Raft has decided entries, or a snapshot, that the log does not have yet.
+        #: Whether there are entries or a snapshot that have not been written yet.
         self._is_behind = False
-        #: Whether that is since there is no room.
-        self._lacks_room = False
+        #: Whether the last write failed for lack of disk space.
+        self._is_disk_full = False
         #: Whether `write_now` has appended a Ready and found no disk space to sync it.
         self._owes_sync = False
-        #: Indexes of changes of members that the log has, and no commit index that it has covers.
+        #: The indexes of the membership changes in the log that no written commit index covers.
         self._changes = _uncommitted_changes(storage)
 
     @property
     def written_bytes(self) -> int:
-        """Since the start."""
+        """The number of bytes written to the log since the start."""
         return self._wal.written_bytes
 
     def settles_change(self, ready: Ready) -> bool:
-        """Whether a change of members may be applied once this has been written, and nobody may hear of it before."""
+        """Return whether `ready` commits a membership change, and so must be synced before its messages are sent."""
         return bool(self._changes) and ready.hard_state is not None and ready.hard_state.commit >= self._changes[0]
 
     def write_now(self, ready: Ready, is_alone: bool) -> bool:
@@ -85,7 +83,7 @@ class LogWriter:
             self._take_state(ready)
             return True
         disk = self._disk_sync
-        if self._turn.locked() or self._wal.is_full or not (disk.is_quick or (is_alone and disk.is_bearable)):
+        if self._lock.locked() or self._wal.is_full or not (disk.is_quick or (is_alone and disk.is_bearable)):
             return False
         self._take_state(ready)
         must_sync = self._append(ready.entries)
@@ -95,7 +93,7 @@ class LogWriter:
             try:
                 disk.sync_inline(self._wal.sync)
             except NoSpaceError as error:  # Some file systems report a full disk only now.
-                self._note_room(error)
+                self._log_disk_space(error)
                 self._owes_sync = True
                 return False
         self._keep(ready.entries)
@@ -109,10 +107,10 @@ class LogWriter:
             self._take_state(ready)
         if not ready.entries and not ready.must_sync and not settles_change:
             return
-        if self._turn.locked():
-            await self._turn.acquire()
+        if self._lock.locked():
+            await self._lock.acquire()
         else:
-            self._turn.acquire_nowait()
+            self._lock.acquire_nowait()
         try:
             must_sync = True if is_appended else self._append(ready.entries)
             while must_sync is None:
@@ -123,38 +121,41 @@ class LogWriter:
             if self._wal.is_full:
                 await self._cut()
         finally:
-            self._turn.release()
+            self._lock.release()
         self._keep(ready.entries)
 
     async def install(self, ready: Ready, snapshot: Snapshot) -> None:
-        """The log goes on behind a snapshot from the leader: what it had before that does not count any more. Synced
-        when this returns; the disk is waited for, and room on it."""
+        """Durably restart the log after a snapshot from the leader, waiting for disk space if necessary."""
         self._take_state(ready)
         metadata = snapshot.metadata
         record = partial(self._wal.save_snapshot, metadata.index, metadata.term, encode_conf_state(metadata.conf_state))
-        async with self._turn:
-            # The record of a snapshot counts once a hard state behind it has committed its index.
-            await self._when_there_is_room(record)
-            await self._when_there_is_room(partial(self._wal.append, ready.entries, self._unsaved))
+        async with self._lock:
+            # A snapshot record is valid only once a later hard state has committed its index.
+            await self._retry_while_full(record)
+            await self._retry_while_full(partial(self._wal.append, ready.entries, self._unsaved))
             self._unsaved, self._is_behind = None, False
-            await self._when_there_is_room(self._wal.sync)
+            await self._retry_while_full(self._wal.sync)
         self._storage.apply_snapshot(Snapshot(b"", metadata))
         self._keep(ready.entries)
 
     async def mark_snapshot(self, index: int, term: int) -> None:
-        """Records that the store has everything up to here on the disk. Synced when this returns. Raises
-        `NoSpaceError` when there is no room, and nothing was written."""
-        async with self._turn:
+        """Durably record that the store has flushed everything up to `index`.
+
+        Raises `NoSpaceError`, without writing anything, if the disk is full.
+        """
+        async with self._lock:
             await self._disk_sync.run(partial(self._wal.save_snapshot, index, term))
 
     async def release(self, index: int, segments_kept: int) -> None:
-        """Lets go of segments that a start from the entry at `index` does not need."""
-        async with self._turn:
+        """Release the segments that recovery from `index` does not need, keeping `segments_kept` of them."""
+        async with self._lock:
             await self._disk_sync.run(partial(self._wal.release, index, segments_kept))
 
     def close(self) -> None:
-        """The log learns how far it was committed. It may fail: it is the end anyway. A commit index that speaks of
-        entries which did not get into the log would make others of the same index count as committed."""
+        """Write the latest commit index, ignoring failures.
+
+        It is skipped if entries are unwritten, because it would then mark other entries at their indexes as committed.
+        """
         if self._unsaved is not None and not self._is_behind:
             with contextlib.suppress(StorageError):
                 self._append([])
@@ -167,15 +168,15 @@ class LogWriter:
                 else:
                     await self._disk_sync.sync(self._wal.sync)
             except NoSpaceError as error:
-                self._note_room(error)
+                self._log_disk_space(error)
                 await trio.sleep(self._full_retry_seconds)
             else:
-                if self._lacks_room:
-                    self._note_room(None)
+                if self._is_disk_full:
+                    self._log_disk_space(None)
                 return
 
     def _keep(self, entries: list[Entry]) -> None:
-        """They are in the log, and from now on in Raft's memory; their bytes are not needed twice there."""
+        """Add written entries to Raft's in-memory storage, and drop their cached encoding."""
         self._storage.append(entries)
         forget_encoded(entries)
         found = _changes(entries)
@@ -191,33 +192,35 @@ class LogWriter:
             self._is_behind = True
 
     def _append(self, entries: list[Entry]) -> bool | None:
-        """Whether a sync is needed; None when the disk is full. The entries are in Raft's memory then and stay there:
-        they are appended when there is room, and who proposed them is told of a timeout, since nobody knows yet."""
+        """Append `entries` and the unsaved hard state. Return whether a sync is needed, or None if the disk is full.
+
+        On a full disk, the entries stay in Raft's memory and are appended later, so their requests may time out.
+        """
         try:
             must_sync = self._wal.append(entries, self._unsaved)
         except NoSpaceError as error:
-            self._note_room(error)
+            self._log_disk_space(error)
             return None
-        if self._lacks_room:
-            self._note_room(None)
+        if self._is_disk_full:
+            self._log_disk_space(None)
         self._unsaved, self._is_behind = None, False
         return must_sync
 
-    def _note_room(self, error: NoSpaceError | None) -> None:
+    def _log_disk_space(self, error: NoSpaceError | None) -> None:
         if error is None:
-            _log.info("there is room to append to the write-ahead log again")
-        elif not self._lacks_room:
-            _log.error("no room to append to the write-ahead log: writes wait until there is", error=str(error))
-        self._lacks_room = error is not None
+            _log.info("disk space for the write-ahead log is available again")
+        elif not self._is_disk_full:
+            _log.error("no disk space for the write-ahead log: writes wait until space is freed", error=str(error))
+        self._is_disk_full = error is not None
 
-    async def _when_there_is_room(self, write: Callable[[], object]) -> None:
+    async def _retry_while_full(self, write: Callable[[], object]) -> None:
         while True:
             try:
                 await self._disk_sync.run(write)
                 return
             except NoSpaceError as error:
                 _log.error(
-                    "no room to append to the write-ahead log: this member waits until there is", error=str(error)
+                    "no disk space for the write-ahead log: this member waits until space is freed", error=str(error)
                 )
                 await trio.sleep(self._full_retry_seconds)
 
@@ -225,9 +228,9 @@ class LogWriter:
         try:
             await self._disk_sync.run(self._wal.cut_if_full)
         except NoSpaceError as error:
-            # The segment in use goes on growing; the next batch tries again.
+            # The current segment keeps growing, and the next batch tries again.
             _log.error(
-                "no room to begin a new segment of the write-ahead log: going on with the old one", error=str(error)
+                "no disk space for a new write-ahead log segment: continuing with the current one", error=str(error)
             )
 
 

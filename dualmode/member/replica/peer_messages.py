@@ -1,7 +1,7 @@
-"""Does: what Raft and its peers say to each other, between the replica's turns and the transport.
+"""The exchange of Raft messages between the replica and the transport.
 
-What arrives is only kept here until the replica's next turn: reading a connection never runs consensus. What Raft sends
-leaves at once, without waiting for anybody; a snapshot is made on the side by whoever sends snapshots.
+Incoming messages are queued until the replica processes them, normally at the end of the same round of reads. Outgoing
+messages are merged and sent without waiting. Snapshots are left to the snapshot sender.
 """
 
 from __future__ import annotations
@@ -22,25 +22,28 @@ _APPEND: Final = MessageType.APPEND
 _ACKNOWLEDGEMENT: Final = MessageType.APPEND_RESPONSE
 
 
-#: Proposals of other members that are kept while there is no leader to take them (etcd's buffer for them).
+#: Maximum number of forwarded proposals that are held while no leader accepts them, as in etcd.
 HELD_PROPOSALS: Final = 4096
 
 
-#: etcd's receive buffer: messages of peers that wait for the replica's next turn.
+#: Maximum number of incoming messages that wait for the replica, as in etcd.
 ARRIVED_MESSAGES: Final = 4096
-#: How long they are kept where nobody says otherwise: etcd's request timeout, 7 s, in ticks.
+#: The default time for which proposals are held: etcd's request timeout of 7 s, in ticks.
 HELD_PROPOSAL_TICKS: Final = 70
 
 _log = log.get("raft")
 
 
 class HeldProposals:
-    """Tried again once a tick. `ticks` is how long one is kept."""
+    """Other members' proposals that were dropped during a leader change. They are retried each tick, for `ticks` ticks.
 
-    def __init__(self, ticks: int, most: int = HELD_PROPOSALS) -> None:
+    No log contains them yet, so passing them to the next leader is safe.
+    """
+
+    def __init__(self, ticks: int, limit: int = HELD_PROPOSALS) -> None:
         self._ticks = ticks
-        self._most = most
-        #: (the tick at which it is given up, the message), the oldest first.
+        self._limit = limit
+        #: The messages with the tick at which each expires, oldest first.
         self._held: list[tuple[int, Message]] = []
         self._now = 0
         self._was_tried = False
@@ -50,32 +53,32 @@ class HeldProposals:
 
     @property
     def may_be_tried(self) -> bool:
-        """Whether there are any, and time has passed since the last try."""
+        """Whether there are proposals that have not been tried since the last tick."""
         return bool(self._held) and not self._was_tried
 
     def hold(self, message: Message) -> bool:
-        """Keeps one; False when there is no room for it."""
+        """Hold a proposal, and return False if the limit has been reached."""
         self._was_tried = True
-        if len(self._held) >= self._most:
+        if len(self._held) >= self._limit:
             return False
         self._held.append((self._now + self._ticks, message))
         return True
 
     def tick(self) -> None:
-        """Time has passed."""
+        """Drop the expired proposals and allow another attempt."""
         if self._held:
             self._now += 1
             self._was_tried = False
             self._held = [one for one in self._held if one[0] > self._now]
 
     def take_all(self) -> list[Message]:
-        """All of them, in the order in which they came; what is refused again comes back by `hold`."""
+        """Remove and return all proposals, oldest first."""
         held, self._held = self._held, []
         return [message for _, message in held]
 
 
 class PeerMessages:
-    """Messages of one member's Raft node, in and out."""
+    """The incoming and outgoing messages of one Raft node."""
 
     def __init__(
         self,
@@ -83,50 +86,50 @@ class PeerMessages:
         wake: Callable[[], None],
         peers: Peers,
         snapshots: WantedSnapshots,
-        most_arrived: int = ARRIVED_MESSAGES,
+        max_arrived: int = ARRIVED_MESSAGES,
         proposal_ticks: int = HELD_PROPOSAL_TICKS,
     ) -> None:
-        """Other members' proposals are kept for `proposal_ticks` while nobody can take them."""
+        """Other members' proposals are held for up to `proposal_ticks` while no leader accepts them."""
         self._node = node
         self._wake = wake
-        self._most_arrived = most_arrived
+        self._max_arrived = max_arrived
         self._held = HeldProposals(proposal_ticks)
         self._arrived: list[Message] = []
         self._reports: list[tuple[int, bool | None]] = []
         self._down: list[int] = []
         self._peers = peers
         self._snapshots = snapshots
-        #: Takes the entries of a proposal that did not reach the leader, and gives those that others have proposed.
+        #: Requeues this member's own entries of an undelivered proposal, and returns the other members' entries.
         self.take_back: Callable[[Sequence[Entry]], Sequence[Entry]] = lambda entries: entries
         self.dropped = 0
-        #: (term, index) of the last acknowledgement to each member since the last tick.
+        #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
 
     @property
     def has_arrived(self) -> bool:
-        """Whether `take_in` has something to do."""
+        """Whether `take_in` has work to do."""
         return bool(self._arrived or self._reports or self._down) or (
             self._held.may_be_tried and self._node.leader != 0
         )
 
-    # --- What the transport calls -------------------------------------------------------------------------------
+    # --- Called by the transport --------------------------------------------------------------------------------
 
     def receive(self, message: Message) -> None:
-        """A peer says something. What finds no room is lost, as on a network: Raft asks again."""
-        if len(self._arrived) >= self._most_arrived:
+        """Queue a message from a peer. If the queue is full it is dropped, and Raft retransmits it."""
+        if len(self._arrived) >= self._max_arrived:
             self.dropped += 1
             return
         self._arrived.append(message)
         self._wake()
 
     def return_proposal(self, message: Message) -> None:
-        """A proposal that was sent to the leader has surely not arrived there."""
+        """Take back a forwarded proposal that is certain not to have reached the leader."""
         entries = self.take_back(message.entries)
         if entries and not self._held.hold(replace(message, sender=self._node.id, entries=entries)):
             self.dropped += 1
 
     def report_unreachable(self, member_id: int) -> None:
-        """Something for this peer could not be sent."""
+        """Report that a message to a peer could not be sent."""
         self._report(member_id, None)
 
     def report_down(self, member_id: int) -> None:
@@ -136,7 +139,7 @@ class PeerMessages:
         self._wake()
 
     def report_snapshot(self, member_id: int, ok: bool) -> None:
-        """A snapshot was taken by this peer, or was not. Every one that Raft wanted sent ends with such a report."""
+        """Report whether a peer has accepted a snapshot. Every snapshot that Raft requests must be reported."""
         self._snapshots.end(member_id, ok)
         self._report(member_id, ok)
 
@@ -145,10 +148,10 @@ class PeerMessages:
             self._reports.append((member_id, ok))
         self._wake()
 
-    # --- What the replica calls ---------------------------------------------------------------------------------
+    # --- Called by the replica ----------------------------------------------------------------------------------
 
     def take_in(self) -> None:
-        """Tells the node everything that has arrived since the last time."""
+        """Pass all queued messages and reports to the Raft node."""
         arrived, self._arrived = self._arrived, []
         reports, self._reports = self._reports, []
         node = self._node
@@ -160,9 +163,9 @@ class PeerMessages:
             except ProposalDropped:
                 self.return_proposal(message)
             except RaftError as error:
-                _log.debug("a message from a peer was refused", error=str(error), sender=f"{message.sender:x}")
+                _log.debug("rejected a message from a peer", error=str(error), sender=f"{message.sender:x}")
             except BrokenInvariant as error:
-                raise OtherHistoryError(f"{_what_is_lost(node, message.sender)} ({error})") from error
+                raise OtherHistoryError(f"{_describe_data_loss(node, message.sender)} ({error})") from error
         for member_id, ok in reports:
             if ok is None:
                 node.report_unreachable(member_id)
@@ -172,55 +175,56 @@ class PeerMessages:
             node.report_down(self._down.pop())
 
     def tick(self) -> None:
-        """Time has passed: an acknowledgement of before may have been lost, so it is given again."""
+        """Age the held proposals, and allow acknowledgements to be repeated in case one was lost."""
         self._acknowledged.clear()
         self._held.tick()
 
     def send(self, messages: Sequence[Message], commit_moved: bool = False) -> None:
-        """Sends what a Ready says must be sent, with no more messages than it takes.
+        """Send the messages of a Ready, merging or omitting redundant ones.
 
-        `commit_moved`: the same Ready brings a new commit index.
+        `commit_moved` means that the Ready also has a new hard state.
         """
         to_peers: list[Message] = []
         for message in merged(messages):
             if message.type is MessageType.SNAPSHOT:
                 self._snapshots.want(message)
-            elif message.type is not MessageType.APPEND_RESPONSE or not self._says_nothing(message, commit_moved):
+            elif message.type is not MessageType.APPEND_RESPONSE or not self._is_redundant(message, commit_moved):
                 to_peers.append(message)
         if to_peers:
             self._peers.send(to_peers)
 
-    def _says_nothing(self, message: Message, commit_moved: bool) -> bool:
-        """Whether the leader has this acknowledgement already: where an append brought nothing but a commit index, an
-        answer tells it nothing. One that it waits for, because an answer was lost, it gets after the next tick: it
-        asks again with its heartbeats."""
+    def _is_redundant(self, message: Message, commit_moved: bool) -> bool:
+        """Record an acknowledgement, and return whether it only repeats the previous one.
+
+        The leader needs no response to an append that carried only a commit index. If the earlier acknowledgement was
+        lost, the leader's heartbeats prompt another one after the next tick.
+        """
         if message.reject:
             return False
-        said = message.term, message.index
+        position = message.term, message.index
         known = self._acknowledged.get(message.to)
-        self._acknowledged[message.to] = said
-        return commit_moved and known == said
+        self._acknowledged[message.to] = position
+        return commit_moved and known == position
 
 
-def _what_is_lost(node: RawNode, sender: int) -> str:
-    """What a message means that contradicts all that was agreed on, and what saves most."""
+def _describe_data_loss(node: RawNode, sender: int) -> str:
+    """Explain a message that contradicts the committed log, with the remedy that loses the least data."""
     if node.leader != node.id:
         return (
-            "this member has lost what it had acknowledged: an older copy of its data dir was put in place, or its "
-            f"disk did not keep what was written. It may have forgotten a vote, too: {REPLACE}"
+            "this member has lost log entries that it had acknowledged: its data directory was replaced by an older "
+            f"copy, or its disk lost synced writes. It may also have forgotten a vote: {REPLACE}"
         )
     return (
-        f"member {sender:x} has what was acknowledged, and this one, which leads, has not: an older copy of somebody's "
-        "data dir was put in place, and a majority went on from there. Delete no data dir. Stop all members, start "
-        f"{sender:x} once with --force-new-cluster, and replace the others by new ones"
+        f"member {sender:x} has acknowledged entries that this leader lacks: a member's data directory was replaced by "
+        "an older copy, and a majority continued from there. Do not delete any data directory. Stop all members, start "
+        f"{sender:x} once with --force-new-cluster, and replace the others with new members"
     )
 
 
 def merged(messages: Sequence[Message]) -> Sequence[Message]:
-    """The same said with fewer messages, in the order that each node is to hear them.
+    """Return fewer messages with the same effect, in the same order for each recipient.
 
-    Appends that follow upon each other become one, with the commit index of the last. Of acknowledgements the last one
-    is enough: it speaks for all that came before.
+    Consecutive appends become one with the latest commit index, and only the last acknowledgement is kept.
     """
     if len(messages) < 2:
         return messages
@@ -232,7 +236,7 @@ def merged(messages: Sequence[Message]) -> Sequence[Message]:
             key = message.to, kind
             before = last.get(key)
             if before is not None:
-                both = _both(found[before], message)
+                both = _merge_pair(found[before], message)
                 if both is not None:
                     found[before] = both
                     continue
@@ -241,8 +245,8 @@ def merged(messages: Sequence[Message]) -> Sequence[Message]:
     return found
 
 
-def _both(first: Message, second: Message) -> Message | None:
-    """One message in place of two of a kind to one node; None where it must be two."""
+def _merge_pair(first: Message, second: Message) -> Message | None:
+    """Return one message that replaces two of the same type and recipient, or None if both are needed."""
     if first.term != second.term:
         return None
     if first.type is _ACKNOWLEDGEMENT:
@@ -263,7 +267,7 @@ def _both(first: Message, second: Message) -> Message | None:
 
 
 def _append(first: Message, entries: Sequence[Entry], second: Message) -> Message:
-    """From where the first begins, with the later commit index."""
+    """Return an append of `entries` that starts where `first` does and has the later commit index."""
     return Message(
         _APPEND,
         to=first.to,

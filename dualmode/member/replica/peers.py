@@ -1,4 +1,4 @@
-"""Decides: what a member needs of the way to the others, and what that is for one that has no others."""
+"""The interface that a member needs from the peer transport, and a stand-in for a member without peers."""
 
 from __future__ import annotations
 
@@ -11,53 +11,53 @@ from dualmode.version import ETCD_VERSION
 
 
 class Peers(Protocol):
-    """The way to the other members (`peer.transport`, or a simulated network)."""
+    """The transport to the other members: `peer.transport` or a simulated network."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Sends what can be sent now and forgets the rest, which it reports. Never blocks."""
+        """Send `messages` without blocking. Those that cannot be sent are dropped and reported."""
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
-        """Begins to send a snapshot, and reports how that ends."""
+        """Start sending a snapshot. The outcome is reported to the replica."""
 
     def active_since(self, member_id: int) -> float | None:
-        """Since when (trio's clock) a member is connected; None when it is not."""
+        """Return the trio time since which a member has been connected, or None if it is not."""
 
     def server_version(self, member_id: int) -> str | None:
-        """The release of a member, as it has said itself; None for one that has not been connected yet."""
+        """Return the version that a member has reported, or None if it has never been connected."""
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
-        """There is such a member, or it has these URLs now."""
+        """Add a peer, or update its URLs."""
 
     def remove_peer(self, member_id: int) -> None:
-        """It is no member any more."""
+        """Remove a peer."""
 
     def set_peers(self, members: Iterable[tuple[int, Sequence[str]]]) -> None:
-        """These are all there are."""
+        """Replace the set of peers with `members`."""
 
 
 class NoPeers:
-    """The way to nobody: of a member that is alone for good (tools, tests)."""
+    """A transport without connections, for tools and tests."""
 
     def send(self, messages: Sequence[Message]) -> None:
-        """There is nobody."""
+        """Discard the messages."""
 
     def send_snapshot(self, message: Message, source: SnapshotSource) -> None:
-        """There is nobody."""
+        """Discard the snapshot."""
         source.close()
 
     def active_since(self, member_id: int) -> float | None:
-        """Nobody is connected."""
+        """Return None, because no peer is ever connected."""
         return None
 
     def server_version(self, member_id: int) -> str | None:
-        """Whoever there may be is of our own release."""
+        """Return this member's own version."""
         return ETCD_VERSION
 
     def add_peer(self, member_id: int, peer_urls: Sequence[str]) -> None:
-        """Nobody is spoken to."""
+        """Do nothing."""
 
     def remove_peer(self, member_id: int) -> None:
-        """Nobody is spoken to."""
+        """Do nothing."""
 
     def set_peers(self, members: Iterable[tuple[int, Sequence[str]]]) -> None:
-        """Nobody is spoken to."""
+        """Do nothing."""

@@ -1,7 +1,7 @@
-"""Does: takes in what services ask for, and keeps until when each may wait: proposals, changes of members, reads.
+"""The requests that wait for consensus: proposals, membership changes and linearizable reads.
 
-A request waits here to be proposed, then for its entry to be applied; a read waits for its place in a round. The
-replica moves them on. Whatever has no answer in time, or at the end of the server, is told so here and nowhere else.
+Services submit requests here, and the replica moves them on. This module also fails them when they time out or the
+server stops.
 """
 
 from __future__ import annotations
@@ -32,29 +32,32 @@ from dualmode.raft import ConfChange, Entry, EntryType
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.local_calls import AwaitableReply
 
-#: Proposals waiting for the next batch; above it clients are told "too many requests".
+#: Maximum number of proposals waiting for a batch. Further ones fail with "too many requests".
 WAITING_PROPOSALS: Final = 50_000
-#: Linearizable reads that wait for the leader's word; more are refused ("too many requests").
+#: Maximum number of waiting linearizable reads. Further ones fail with "too many requests".
 WAITING_READS: Final = 50_000
 
 _Waiting = Proposal | Read | ProposedChange
 
 
 class RequestDeadlines:
-    """Of requests that may all wait for `timeout_seconds`."""
+    """Expires requests on ticks, to avoid a clock read per request. A request may expire late but never early.
+
+    A request is stamped with the time of the previous tick, and its timeout is counted from the following one.
+    """
 
     __slots__ = ("_over", "_ticks", "_timeout_seconds", "deadline")
 
     def __init__(self, timeout_seconds: float, now: float) -> None:
         self._timeout_seconds = timeout_seconds
-        #: The ticks whose requests still have time, and the last one whose requests have not.
+        #: The ticks whose requests may still be waiting, and the last tick whose requests have expired.
         self._ticks = deque([now])
         self._over = -math.inf
-        #: The mark of whoever comes now.
+        #: The deadline with which a request that arrives now is stamped.
         self.deadline = now + timeout_seconds
 
     def tick(self, now: float) -> float:
-        """Time has passed. Gives the mark up to which all have waited for long enough."""
+        """Record a tick, and return the deadline up to which requests have expired."""
         ticks = self._ticks
         ticks.append(now)
         self.deadline = now + self._timeout_seconds
@@ -64,7 +67,7 @@ class RequestDeadlines:
 
 
 class PendingRequests:
-    """The side of the replica that services see. `wake` tells the replica that there is something to do."""
+    """The interface through which services use the replica. `wake` notifies the replica of new work."""
 
     def __init__(
         self,
@@ -79,8 +82,7 @@ class PendingRequests:
         wake: Callable[[], None],
         admit: Callable[[int, Any, Reply], Reply],
     ) -> None:
-        """`admit` is asked before a request that may make the store grow is proposed: it raises `RpcError`, or gives
-        who is to hear its outcome."""
+        """`admit` checks a request that may grow the store. It raises `RpcError` or returns the `Reply` to use."""
         self._leadership = leadership
         self._counters = counters
         self._free_space = free_space
@@ -94,20 +96,20 @@ class PendingRequests:
         self.waiting = WaitingProposals()
         self.changes = ProposedChanges()
         self.reads = LinearizableReads(next_request_id)
-        #: Whether linearizable reads can be answered here without asking anyone: with one voter, while it leads.
+        #: Whether linearizable reads need no ReadIndex, because this member is the leader and the only voter.
         self.can_read_now = False
-        #: The loop's clock as of the last tick: exact enough for time-outs of seconds, and free.
+        #: The time of the last tick, which is precise enough for timeouts of seconds.
         self.now = trio.current_time()
         self._deadlines = RequestDeadlines(request_timeout_seconds, self.now)
         self._is_stopped = False
 
-    # --- What services call ------------------------------------------------------------------------------------
+    # --- Called by services ------------------------------------------------------------------------------------
 
     def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
-        """Sends a request through the log; `reply` hears its outcome. Raises `RpcError` when it is refused at once.
+        """Propose a request, whose outcome is passed to `reply`. Raises `RpcError` if it is rejected immediately.
 
-        `message` is the serialised request as the client sent it, `request` the same decoded. `caller` is for whom,
-        while authentication is on.
+        `message` is the request as the client serialised it, and `request` is its decoded form. `caller` is the
+        authenticated user, if authentication is enabled.
         """
         if self._is_stopped:
             raise errors.STOPPED
@@ -124,14 +126,16 @@ class PendingRequests:
         self._enter(data, request_id, kind, request, reply, caller)
 
     def propose_encoded(self, data: bytes, request_id: int, kind: int, request: Any, reply: Reply) -> None:
-        """The same for the data of an entry that is encoded already, in a form of its own. Raises STOPPED."""
+        """Propose an entry whose data is already encoded. Raises STOPPED."""
         if self._is_stopped:
             raise errors.STOPPED
         self._enter(data, request_id, kind, request, reply, NOBODY)
 
     def propose_as_leader(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
-        """The same for what this member has decided because it leads, by its own clock: `reply` hears LEADER_CHANGED
-        when its term has passed before that could enter the log. Raises STOPPED, NOT_LEADER."""
+        """Propose a decision that is valid only in the leader's current term. Raises STOPPED or NOT_LEADER.
+
+        If the term ends before the entry is appended, `reply` fails with LEADER_CHANGED.
+        """
         if self._is_stopped:
             raise errors.STOPPED
         term = self._leadership.term
@@ -145,23 +149,25 @@ class PendingRequests:
         self, data: bytes, request_id: int, kind: int, request: Any, reply: Reply, caller: Caller, term: int = 0
     ) -> None:
         incoming = self.incoming.proposals
-        if not incoming:  # else the replica knows, or cannot propose before it hears of something else
+        if not incoming:  # Otherwise the replica has been woken already, or is waiting for a leader.
             self._wake()
         incoming.append(Proposal(data, kind, request, reply, self._deadlines.deadline, caller, request_id, term))
 
     def propose_change(self, change: ConfChange, reply: Reply) -> None:
-        """Sends a change of members through the log; `reply` hears an empty answer, or why it did not hold when it was
-        applied. Raises `RpcError` when it is refused at once."""
+        """Propose a membership change. Raises `RpcError` if it is rejected immediately.
+
+        `reply` receives an empty response, or the error with which the change was rejected when it was applied.
+        """
         if self._is_stopped:
             raise errors.STOPPED
         self.changes.add(change, reply, self._deadlines.deadline)
         self._wake()
 
     def when_readable(self, answer: Callable[[], None], reply: Reply) -> None:
-        """Calls `answer` once everything that was acknowledged before this call can be read here; what it raises, and
-        that it takes too long, `reply` is told.
+        """Call `answer` once every write acknowledged before this call is visible on this member.
 
-        With one voter that is now: what it acknowledged it has applied, and nobody else can lead.
+        A timeout, or an `RpcError` from a deferred `answer`, is passed to `reply`. A leader that is the only voter
+        calls `answer` immediately.
         """
         if self.can_read_now:
             answer()
@@ -174,31 +180,33 @@ class PendingRequests:
             self._wake()
 
     async def wait_until_readable(self) -> None:
-        """The same for a task."""
+        """Wait until every write acknowledged before this call is visible on this member."""
         readable = AwaitableReply()
         self.when_readable(lambda: readable.reply(b""), readable)
         await readable.result()
 
     @property
     def pending_proposals(self) -> int:
-        """Requests on their way through the log."""
+        """The number of proposals that have not been applied yet."""
         return len(self.incoming) + len(self.waiting)
 
-    # --- What the replica calls --------------------------------------------------------------------------------
+    # --- Called by the replica ---------------------------------------------------------------------------------
 
     @property
     def has_work(self) -> bool:
-        """Whether something waits to be proposed or asked for; changes of members aside, which have their turns."""
+        """Whether a proposal or a round of reads is waiting to start. Membership changes are not counted."""
         return bool(self.incoming) or self.reads.is_waiting_to_begin
 
     def note_reset(self) -> None:
-        """A client has given up something that it had asked for."""
+        """Record that a client may have cancelled a waiting proposal."""
         if self.incoming:
             self.incoming.may_be_given_up = True
 
     def without_given_up(self, batch: list[Proposal]) -> list[Proposal]:
-        """Of these, which are about to be proposed, the ones whose outcome is still awaited. The others are not done:
-        they would surprise whoever has given up, or asked somebody else meanwhile."""
+        """Return the proposals of `batch` whose clients are still waiting, and fail the others.
+
+        Applying a cancelled write would surprise its client, which may have retried it on another member.
+        """
         self.incoming.may_be_given_up = bool(self.incoming)
         awaited: list[Proposal] = []
         given_up: list[Proposal] = []
@@ -208,8 +216,7 @@ class PendingRequests:
         return awaited
 
     def take_back(self, entries: Sequence[Entry]) -> list[Entry]:
-        """What was sent to the leader has surely not arrived there: it waits again. Gives what is not of this member's
-        clients."""
+        """Requeue this member's proposals among undelivered `entries`, and return the entries of other members."""
         proposals: list[Proposal] = []
         others: list[Entry] = []
         for entry in entries:
@@ -225,7 +232,7 @@ class PendingRequests:
         return others
 
     def fail(self, proposals: list[Proposal], error: RpcError) -> None:
-        """These did not get through."""
+        """Fail `proposals` with `error`."""
         if not proposals:
             return
         self._counters.proposals_failed += len(proposals)
@@ -234,9 +241,9 @@ class PendingRequests:
         self._flush()
 
     def expire(self, now: float) -> None:
-        """Time has passed: whoever has waited too long is told why, as far as that is known."""
+        """Fail the requests that have timed out by `now`, with the most specific error that is known."""
         self.now = now
-        self.note_reset()  # a client that is cut off says nothing, but its time may be over
+        self.note_reset()  # A disconnected client sends no reset, but its deadline may have passed.
         if self.changes.ask_again(now):
             self._wake()
         over = self._deadlines.tick(now)
@@ -249,7 +256,7 @@ class PendingRequests:
             self._flush()
 
     def stop(self) -> None:
-        """Whoever still waits is told that the server has stopped."""
+        """Fail all waiting and future requests with STOPPED."""
         self._is_stopped = True
         self.fail(self.incoming.all() + self.waiting.all(), errors.STOPPED)
         others: list[_Waiting] = [*self.changes.all(), *self.reads.all()]
@@ -258,5 +265,5 @@ class PendingRequests:
         self._flush()
 
     def _timeout(self, deadline: float) -> RpcError:
-        """Why something that had until `deadline` did not get through."""
+        """Return the error for a request that has missed `deadline`."""
         return self._leadership.timeout(deadline - self._request_timeout_seconds)

@@ -1,11 +1,10 @@
-"""Decides: which proposals wait to be proposed or for their entry, and which have waited too long.
+"""The queues and tables of proposals and membership changes that are in flight.
 
-A proposal made on the leader knows its index at once, so it is found by index; the term tells whether the entry that
-was committed there is really its own. One that was sent to the leader is found by the request id in its entry. Indexes
-grow and ids are entered as they are sent, so both tables are in the order of age.
+A proposal made on the leader is looked up by its index, and its term shows whether the committed entry is really its
+own. A forwarded proposal is looked up by the request ID in its entry. Both tables are ordered by age.
 
-What a leader has decided by its own clock holds in its term only: such a proposal is dropped when that has passed, and
-never sent to another leader, who may know better.
+A decision that a leader made by its own clock, such as a lease expiry, is valid only in its term. Such a proposal is
+dropped when the term ends, and is never forwarded to the next leader, which may know better.
 """
 
 from __future__ import annotations
@@ -19,16 +18,16 @@ from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.raft import ConfChange, ConfChangeType
 from dualmode.rpc.calls import Reply
 
-#: A change of members whose entry has not come is proposed again: another one may have been under way.
+#: The time after which a membership change is proposed again, in case the leader dropped it for another one.
 MEMBER_CHANGE_RETRY_SECONDS: Final = 1.0
 
 
-#: The same by size: what one Raft message and one WAL write carry.
+#: Maximum size of a batch, which becomes one Raft message and one WAL write.
 PROPOSED_BYTES_PER_BATCH: Final = 4 * 1024 * 1024
 
 
 class Proposal:
-    """One request on its way through the log. Plain and slotted: one is made for every write."""
+    """A write request in flight. The class is kept small, because one is created per write."""
 
     __slots__ = ("caller", "data", "deadline", "forwarded_term", "kind", "reply", "request", "request_id", "term")
 
@@ -49,16 +48,16 @@ class Proposal:
         self.request = request
         self.caller = caller
         self.reply = reply
-        #: Seconds on the loop's clock.
+        #: In seconds on trio's clock.
         self.deadline = deadline
-        #: Of its entry, once it has one; before, the only term in which it may be proposed (0: any).
+        #: The term of its entry. Until it has one, the only term in which it may be proposed, or 0 for any.
         self.term = term
         #: The term of the leader that it was last forwarded to.
         self.forwarded_term = 0
 
 
 class IncomingProposals:
-    """Proposals that have not been seen by anyone yet: trying to propose them again is safe."""
+    """Proposals that no log or peer has seen yet, and that are therefore safe to propose again."""
 
     def __init__(
         self,
@@ -67,18 +66,18 @@ class IncomingProposals:
     ) -> None:
         self._per_batch = per_batch
         self._bytes_per_batch = bytes_per_batch
-        #: Oldest first; `PendingRequests` adds to them.
+        #: Oldest first. `PendingRequests` appends to it.
         self.proposals: list[Proposal] = []
-        #: Whether one of them may be proposed in one term only.
+        #: Whether any of them may be proposed only in a particular term.
         self.has_bound = False
-        #: Whether somebody may have given one of them up meanwhile.
+        #: Whether any of them may have been cancelled.
         self.may_be_given_up = False
 
     def __len__(self) -> int:
         return len(self.proposals)
 
     def take_batch(self) -> list[Proposal]:
-        """The oldest proposals, bounded by number and size, so that one pass does not hold the loop for long."""
+        """Remove and return the oldest proposals, limited in number and size so that applying them is brief."""
         incoming = self.proposals
         size = count = 0
         for proposal in incoming[: self._per_batch]:
@@ -93,8 +92,7 @@ class IncomingProposals:
         return incoming[:count]
 
     def take_outdated(self, term: int) -> list[Proposal]:
-        """Those that may only be proposed in another term than this one, in which this member leads (-1: it leads in
-        none)."""
+        """Remove and return the proposals bound to a term other than `term`, which is -1 on a non-leader."""
         outdated = [proposal for proposal in self.proposals if proposal.term and proposal.term != term]
         if outdated:
             self.proposals = [proposal for proposal in self.proposals if proposal.term in (0, term)]
@@ -102,11 +100,11 @@ class IncomingProposals:
         return outdated
 
     def put_back(self, batch: list[Proposal]) -> None:
-        """A batch was refused; it comes before all others."""
+        """Return a rejected batch to the front of the queue."""
         self.proposals = batch + self.proposals
 
     def expired(self, now: float) -> list[Proposal]:
-        """Takes out those whose time is over."""
+        """Remove and return the proposals that have timed out."""
         incoming = self.proposals
         if not incoming or incoming[0].deadline > now:
             return []
@@ -114,34 +112,33 @@ class IncomingProposals:
         return [proposal for proposal in incoming if proposal.deadline <= now]
 
     def all(self) -> list[Proposal]:
-        """Takes out all, at the end of the server."""
-        everyone, self.proposals = self.proposals, []
-        return everyone
+        """Remove and return all proposals."""
+        removed, self.proposals = self.proposals, []
+        return removed
 
 
 class WaitingProposals:
-    """Proposals that are in the log, or on their way to the leader's, and not yet applied."""
+    """Proposals that have been appended or forwarded, and not yet applied."""
 
     __slots__ = ("_by_index", "_forwarded", "_kept")
 
     def __init__(self) -> None:
         self._by_index: dict[int, Proposal] = {}
         self._forwarded: dict[int, Proposal] = {}
-        #: The index and the proposal whose entry is being prepared.
+        #: The index and proposal of the entry that is being prepared.
         self._kept: tuple[int, Proposal] | None = None
 
     def __len__(self) -> int:
         return len(self._by_index) + len(self._forwarded) + (self._kept is not None)
 
     def keep(self, index: int, request_id: int) -> None:
-        """The entry at `index` is applied, which takes long: whoever asked for it is answered then, however late."""
+        """Exempt the proposal of the entry at `index` from its timeout while the entry is being prepared."""
         proposal = self._by_index.pop(index, None) or self._forwarded.pop(request_id, None)
         if proposal is not None:
             self._kept = index, proposal
 
     def enter(self, first_index: int, term: int, batch: list[Proposal]) -> list[Proposal]:
-        """A batch has been appended to the log from `first_index` on. Gives those that stood there, or behind, before:
-        another leader has cut them off, so they are lost."""
+        """Track a batch that was appended at `first_index`, and return the earlier proposals that it overwrote."""
         by_index = self._by_index
         lost = self._cut(first_index) if by_index and next(reversed(by_index)) >= first_index else []
         for index, proposal in enumerate(batch, first_index):
@@ -154,18 +151,17 @@ class WaitingProposals:
         return [by_index.pop(index) for index in list(by_index) if index >= first_index]
 
     def enter_forwarded(self, term: int, batch: list[Proposal]) -> None:
-        """A batch has been sent to the leader."""
+        """Track a batch that was forwarded to the leader of `term`."""
         for proposal in batch:
             proposal.forwarded_term = term
             self._forwarded[proposal.request_id] = proposal
 
     def take_forwarded(self, request_id: int) -> Proposal | None:
-        """The proposal that was sent to the leader under this id, when its entry is being applied."""
+        """Remove and return the forwarded proposal with this request ID, if there is one."""
         return self._forwarded.pop(request_id, None) if self._forwarded else None
 
     def take(self, index: int, term: int) -> Proposal | None:
-        """The proposal whose entry is being applied; None when the entry is not one of ours. One that was displaced
-        by another leader's entry is given by `displaced`."""
+        """Remove and return the proposal whose entry has this index and term, if there is one."""
         proposal = self._by_index.get(index)
         if proposal is None:
             return self._take_kept(index)
@@ -181,7 +177,7 @@ class WaitingProposals:
         return proposal
 
     def displaced(self, index: int) -> Proposal | None:
-        """The proposal that stood at an index where another leader's entry was committed: it is lost."""
+        """Remove and return the proposal at `index`, where another leader's entry was committed."""
         return self._by_index.pop(index, None)
 
     def take_abandoned(self, term: int, is_transfer: bool) -> list[Proposal]:
@@ -197,7 +193,7 @@ class WaitingProposals:
         return found
 
     def expired(self, now: float) -> Iterator[Proposal]:
-        """Takes out those whose time is over. They may still be applied; nobody is told then."""
+        """Remove and yield the proposals that have timed out. They may still be applied later."""
         for table in (self._by_index, self._forwarded):
             while table:
                 oldest = next(iter(table))
@@ -206,47 +202,51 @@ class WaitingProposals:
                 yield table.pop(oldest)
 
     def all(self) -> list[Proposal]:
-        """Takes out all, at the end of the server."""
-        everyone = [*self._by_index.values(), *self._forwarded.values()]
+        """Remove and return all proposals."""
+        removed = [*self._by_index.values(), *self._forwarded.values()]
         if self._kept is not None:
-            everyone.append(self._kept[1])
+            removed.append(self._kept[1])
             self._kept = None
         self._by_index.clear()
         self._forwarded.clear()
-        return everyone
+        return removed
 
 
 @dataclass(frozen=True, slots=True)
 class ProposedChange:
-    """A change of members that was asked for here."""
+    """A membership change that was requested on this member."""
 
     change: ConfChange
     reply: Reply
-    #: Seconds on the loop's clock.
+    #: In seconds on trio's clock.
     deadline: float
 
 
 class ProposedChanges:
-    """Those that were asked for at this member."""
+    """The membership changes in flight on this member.
+
+    Raft accepts one change at a time, and a leader silently replaces a forwarded one that comes too early. A change is
+    therefore proposed again if its entry does not appear. Repeating a change is harmless, except for an update of URLs,
+    which could undo a later one and is proposed only once.
+    """
 
     def __init__(self, retry_seconds: float = MEMBER_CHANGE_RETRY_SECONDS) -> None:
         self._retry_seconds = retry_seconds
         self._incoming: list[ProposedChange] = []
-        #: By the id of the change: when it is proposed again, and the change.
+        #: The proposed changes by ID, each with the time at which to propose it again.
         self._in_log: dict[int, tuple[float, ProposedChange]] = {}
 
     def add(self, change: ConfChange, reply: Reply, deadline: float) -> None:
-        """A change is asked for."""
+        """Queue a change."""
         self._incoming.append(ProposedChange(change, reply, deadline))
 
     @property
     def are_waiting_to_enter(self) -> bool:
-        """Whether `enter` has something to do."""
+        """Whether a change is waiting to be proposed."""
         return bool(self._incoming)
 
     def enter(self, propose: Callable[[ConfChange], None], now: float) -> None:
-        """Proposes the one that has waited longest, unless nobody waits for it any more. Where `propose` raises it goes
-        on waiting."""
+        """Propose the oldest change, unless it was cancelled. If `propose` raises, the change stays queued."""
         first = self._incoming[0]
         if first.reply.is_awaited:
             propose(first.change)
@@ -254,9 +254,9 @@ class ProposedChanges:
         del self._incoming[0]
 
     def take(self, change_id: int) -> Reply | None:
-        """Who asked for the change whose entry is being applied, if that was here."""
+        """Remove the change with this ID and return its `Reply`, if it was requested on this member."""
         _, proposed = self._in_log.pop(change_id, (0.0, None))
-        if proposed is None:  # it waits to be proposed again
+        if proposed is None:  # It may be queued for another attempt.
             proposed = next((one for one in self._incoming if one.change.id == change_id != 0), None)
             if proposed is None:
                 return None
@@ -264,7 +264,7 @@ class ProposedChanges:
         return proposed.reply
 
     def ask_again(self, now: float) -> bool:
-        """Those whose entry has not come for long enough wait to enter the log once more; whether there are any."""
+        """Requeue the changes whose entries are overdue, and return whether there were any."""
         overdue = [
             one for at, one in self._in_log.values() if at <= now and one.change.type != ConfChangeType.UPDATE_NODE
         ]
@@ -274,7 +274,7 @@ class ProposedChanges:
         return bool(overdue)
 
     def expired(self, now: float) -> list[ProposedChange]:
-        """Takes out those whose time is over. They may still be applied; nobody is told then."""
+        """Remove and return the changes that have timed out. They may still be applied later."""
         late = [one for one in (*(one for _, one in self._in_log.values()), *self._incoming) if one.deadline <= now]
         if late:
             self._in_log = {one: entry for one, entry in self._in_log.items() if entry[1].deadline > now}
@@ -282,7 +282,7 @@ class ProposedChanges:
         return late
 
     def all(self) -> list[ProposedChange]:
-        """Takes out all, at the end of the server."""
-        everyone = [*self._incoming, *(one for _, one in self._in_log.values())]
+        """Remove and return all changes."""
+        removed = [*self._incoming, *(one for _, one in self._in_log.values())]
         self._incoming, self._in_log = [], {}
-        return everyone
+        return removed

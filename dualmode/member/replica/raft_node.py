@@ -1,4 +1,4 @@
-"""Does: brings the Raft node to the point where log and store are."""
+"""Creation of the Raft node from the recovered log and store."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dualmode.storage.wal import Recovered
 
 
 def raft_storage(recovered: Recovered, log_snapshot: LogSnapshot, applied: LogSnapshot) -> MemoryStorage:
-    """Raft's memory of what the log holds behind `log_snapshot`. `applied` is how far the store has got."""
+    """Return Raft's in-memory storage for the entries after `log_snapshot`. `applied` is the store's position."""
     storage = MemoryStorage()
     if log_snapshot.index:
         point = SnapshotMetadata(log_snapshot.conf_state, log_snapshot.index, log_snapshot.term)
@@ -20,7 +20,7 @@ def raft_storage(recovered: Recovered, log_snapshot: LogSnapshot, applied: LogSn
     storage.append([Entry(EntryType(one.type), one.term, one.index, one.data) for one in recovered.entries])
     if recovered.hard_state is not None:
         term, vote, commit = recovered.hard_state
-        # A commit index alone is written without a sync, so a crash may have lost it; what was applied was committed.
+        # A crash may have lost the latest commit index, but everything that was applied had been committed.
         storage.set_hard_state(HardState(term, vote, max(commit, applied.index, log_snapshot.index)))
     storage.set_applied_conf_state(applied.conf_state)
     return storage
@@ -34,7 +34,7 @@ def make_node(
     pre_vote: bool,
     random_timeout: Callable[[int], int],
 ) -> RawNode:
-    """A member's Raft node. It goes on behind what the store has applied."""
+    """Create a member's Raft node, which resumes applying after `applied_index`."""
     config = Config(
         id=member_id,
         election_ticks=election_ticks,
@@ -50,7 +50,7 @@ def make_node(
 
 
 class _RaftLogger:
-    """The core's reports in our log; its debug lines are not worth their formatting."""
+    """An adapter from the Raft core's logger interface to the member's log."""
 
     def __init__(self) -> None:
         self._log = log.get("raft")

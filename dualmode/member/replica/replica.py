@@ -1,11 +1,12 @@
-"""Does: the one owner of this member's Raft node, log and store: propose, persist, apply, answer.
+"""The replica, which drives the Raft node: it proposes, persists, sends, applies and responds.
 
-All proposals that gather during one turn become one batch: one append to the write-ahead log, one sync, one pass of the
-store, one round of watch delivery, then the answers, which leave in one write per connection. While the disk syncs
-the next batch gathers. Nothing else in the member touches the node, the log's tail or an open pass.
+Work is processed at the end of each round of socket reads, in the poller's callback. The proposals of a round form one
+batch, with one WAL write, one sync and one store write. A batch that has to wait (for a slow or full disk, a snapshot,
+or a long backlog) is completed by the replica's task while the next batch gathers. Nothing else in the member touches
+the Raft node, the tail of the log or an open store batch.
 
-With peers the order within a turn is what keeps promises: a follower says what it has only when that is on its disk; a
-leader may send while it writes, since its own word counts only once it has written (Raft thesis, section 10.2.1).
+Safety depends on the order within a batch. A follower acknowledges entries only once they are on its disk. A leader may
+send them while it writes, because its own copy counts only after the write (Raft thesis, section 10.2.1).
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import trio
 from dualmode import errors
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
-from dualmode.member.replica.applying import Applying, Passes
+from dualmode.member.replica.applying import ApplyScheduler, BatchApplier
 from dualmode.member.replica.free_space import FreeSpace
 from dualmode.member.replica.large_deletions import LongRequests
 from dualmode.member.replica.leadership import Leadership
@@ -50,11 +51,11 @@ from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
 
-#: A slow disk delays one heartbeat after the other: between two lines they are only counted.
+#: The minimum interval between warnings about late heartbeats, which a slow disk causes in series.
 LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
 
 
-#: How often the file system is asked: who fills a disk is quick.
+#: The interval between checks of free disk space. It is short because a disk can fill quickly.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
 #: WAL writes without a read from a second client connection, after which the first client counts as alone.
@@ -83,30 +84,30 @@ class _Batch:
 
 
 class LateHeartbeats:
-    """Of one member."""
+    """Counts a leader's late heartbeats, and logs etcd's warning about them at a limited rate."""
 
     def __init__(self, interval_seconds: float, counters: ReplicaCounters) -> None:
         self._interval_seconds = interval_seconds
         self._counters = counters
-        self._told = 0
-        self._told_at = -math.inf
+        self._logged_count = 0
+        self._logged_at = -math.inf
 
     def note(self, now: float, after_seconds: float) -> None:
-        """One has left so long after the one before."""
+        """Record a heartbeat that was sent `after_seconds` after the previous one."""
         self._counters.late_heartbeats += 1
-        if now - self._told_at < LATE_HEARTBEAT_LOG_SECONDS:
+        if now - self._logged_at < LATE_HEARTBEAT_LOG_SECONDS:
             return
         _log.warning(
             "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk",
             heartbeat_interval=f"{self._interval_seconds * 1000:g}ms",
             took=f"{after_seconds * 1000:.0f}ms",
-            times=self._counters.late_heartbeats - self._told,
+            times=self._counters.late_heartbeats - self._logged_count,
         )
-        self._told, self._told_at = self._counters.late_heartbeats, now
+        self._logged_count, self._logged_at = self._counters.late_heartbeats, now
 
 
 class Replica:
-    """Drives consensus for this member. Services ask its `pending`; `run` is its task."""
+    """Drives consensus for this member. Services submit requests to `pending`, and `run` is its task."""
 
     def __init__(
         self,
@@ -131,8 +132,10 @@ class Replica:
         on_applied: Callable[[], None],
         install: Callable[[Ready, Snapshot], Awaitable[None]],
     ) -> None:
-        """`admit` says whether the quota has room for a request. `on_applied` is called after each pass of the store;
-        `install` puts the state of a snapshot from the leader in place of ours."""
+        """`admit` checks a request against the quotas, and `on_applied` is called after each apply batch.
+
+        `install` replaces this member's state with a snapshot from the leader.
+        """
         self.node = node
         self.store = store
         self.applier = applier
@@ -144,7 +147,7 @@ class Replica:
         self.free_space = free_space
         self._peers = peers
         self.leadership = Leadership(node, self._is_connected_since)
-        #: What services call, and what waits.
+        #: The interface for services, which holds the requests in flight.
         self.pending = pending = PendingRequests(
             self.leadership,
             counters,
@@ -156,10 +159,10 @@ class Replica:
             wake=self._wake_up,
             admit=admit,
         )
-        self._passes = Passes(node, conf_state, applier, pending.waiting, pending.changes, publish)
-        #: What is committed reaches the store here.
+        self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, publish)
+        #: Entries that must be prepared incrementally before they are applied.
         long = LongRequests(applier, pending.waiting)
-        self.applying = Applying(store, self._passes, pending.reads, counters, flusher, long, on_applied)
+        self.applying = ApplyScheduler(store, self._batches, pending.reads, counters, flusher, long, on_applied)
         self._slow_apply_seconds = slow_apply_seconds
         #: The batch that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _Batch | None = None
@@ -172,7 +175,7 @@ class Replica:
         self._writes_until_alone = 0
         self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
-        #: What the transport and the node say to each other.
+        #: The interface for the peer transport.
         self.peer_messages = PeerMessages(
             node, self._wake_up, peers, snapshots, proposal_ticks=max(1, round(request_timeout_seconds / tick_seconds))
         )
@@ -180,16 +183,16 @@ class Replica:
         self.install = install
         self._ticks_due = 0
         self._ticked_at = 0.0
-        self._space_looked_at = -math.inf
+        self._space_checked_at = -math.inf
 
     def transfer_leadership(self, target: int) -> None:
-        """Begins to hand the leadership over; whether it comes to that shows in `node.leader`."""
+        """Start transferring leadership to `target`. Success shows in `node.leader`."""
         self.node.transfer_leader(target)
         self._wake_up()
 
     @property
     def is_leader(self) -> bool:
-        """Whether this member leads."""
+        """Whether this member is the leader."""
         return self.node.leader == self.node.id
 
     @property
@@ -200,28 +203,27 @@ class Replica:
     @property
     def conf_state(self) -> ConfState:
         """The configuration as of the applied index."""
-        return self._passes.conf_state
+        return self._batches.conf_state
 
     @property
     def has_sole_voter(self) -> bool:
-        """Whether this member decides alone."""
-        conf_state = self._passes.conf_state
+        """Whether this member is the only voter."""
+        conf_state = self._batches.conf_state
         return conf_state.voters == (self.node.id,) and not conf_state.voters_outgoing
 
     @property
     def is_learner(self) -> bool:
-        """Whether this member is told everything and decides nothing."""
-        return self.node.id in self._passes.conf_state.learners
+        """Whether this member is a learner."""
+        return self.node.id in self._batches.conf_state.learners
 
     @property
     def slowest_follower_index(self) -> int | None:
-        """Of the members that follow the log as it is written: how far the last of them has come. None: this member
-        does not lead, or nobody follows."""
+        """The lowest match index of the followers in the replicate state, or None if this member leads none."""
         followers = (one for peer, one in self.node.status().progress.items() if peer != self.node.id)
         return min((one.match for one in followers if one.state is ProgressState.REPLICATE), default=None)
 
     def hurry(self, ticks: int) -> None:
-        """Time passes quicker: at a start nobody leads, and waiting for that to show is waiting for nothing."""
+        """Advance Raft's clock by `ticks`, to shorten the wait for the first election."""
         self._ticks_due += ticks
         self._wake_up()
 
@@ -285,13 +287,13 @@ class Replica:
     async def _tick(self) -> None:
         while True:
             now = trio.current_time()
-            if now - self._space_looked_at >= FREE_SPACE_CHECK_SECONDS:
-                self._space_looked_at = now
+            if now - self._space_checked_at >= FREE_SPACE_CHECK_SECONDS:
+                self._space_checked_at = now
                 self.free_space.look()
             self.pending.expire(now)
             await trio.sleep(self._tick_seconds)
-            # Ticks that came while the disk held everything up are not made up for: what others have said meanwhile
-            # has not been heard yet, and a thousand ticks at once would be an election.
+            # Ticks missed during a stall are skipped. The leader's messages from that time have not been processed yet,
+            # so catching up would start a needless election.
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
             self._process_inline()
@@ -304,7 +306,7 @@ class Replica:
             self._ticks_due -= 1
             now, before = trio.current_time(), self._ticked_at
             self._ticked_at = now
-            # etcd's measure of a leader that its disk or its machine holds up.
+            # etcd's criterion for a leader that is delayed by its disk or its machine.
             if self.is_leader and before and now - before > 2 * self._tick_seconds:
                 self._late_heartbeats.note(now, now - before)
             self.node.tick()
@@ -456,11 +458,11 @@ class Replica:
             self._wake_up()
 
     async def _prepare(self) -> None:
-        """Some of what a long request needs; then it is everybody else's turn."""
+        """Run one step of preparing a large deletion, and yield to other tasks."""
         if not self.store.backend.can_write:
             await trio.sleep(self._tick_seconds)
             return
-        with suppress(NoSpaceError):  # the store says when it takes something again
+        with suppress(NoSpaceError):  # `can_write` shows when the store has space again.
             if self.applying.long.step():
                 self.node.resume_applying()
                 self._wake.set()
@@ -492,7 +494,7 @@ class Replica:
             self.node.read_index(context)
 
     def _is_connected_since(self, since: float) -> bool:
-        """To the leader; the leader itself to a majority of the voters."""
+        """Return whether the leader (or, on the leader, a majority) has been connected since `since`."""
         own_id, leader = self.node.id, self.node.leader
         if leader != own_id:
             active = self._peers.active_since(leader)
@@ -503,6 +505,6 @@ class Replica:
         return connected + 1 > len(voters) // 2
 
     def _stop(self) -> None:
-        """The log learns how far it was committed; whoever still waits hears that the server has stopped."""
+        """Write the final commit index and fail all waiting requests."""
         self._log_writer.close()
         self.pending.stop()

@@ -1,10 +1,10 @@
-"""Decides: the replica's counters, plain integers that the metrics read."""
+"""The replica's counters, which the metrics endpoint reads."""
 
 from __future__ import annotations
 
 
 class ReplicaCounters:
-    """Names follow etcd's metrics `etcd_server_*`."""
+    """The values behind the `etcd_server_*` metrics of the same names."""
 
     __slots__ = ("applied_index", "late_heartbeats", "leader_changes", "proposals_failed", "slow_applies")
 

@@ -1,4 +1,4 @@
-"""Does: times the steps of a piece of work, so that a slow one can say which of them took how long (etcd's traces)."""
+"""Step timings for the log message about a slow request, like etcd's traces."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Trace:
-    """The steps of one piece of work. Costs a clock reading a step; nothing is formatted unless it was slow."""
+    """The timed steps of one operation. Each step costs a clock read, and formatting happens only on request."""
 
     __slots__ = ("_now", "_started", "_steps")
 
@@ -18,15 +18,15 @@ class Trace:
         self._steps: list[tuple[str, float]] = []
 
     def step(self, name: str) -> None:
-        """The step of this name has ended."""
+        """Record that the step `name` has ended."""
         self._steps.append((name, self._now()))
 
     def took_seconds(self) -> float:
-        """From the beginning to the last step."""
+        """Return the time from the start to the end of the last step."""
         return self._steps[-1][1] - self._started if self._steps else 0.0
 
     def lines(self) -> list[str]:
-        """Each step with what it took, as etcd prints them."""
+        """Format each step with its duration, as etcd does."""
         lines, before = [], self._started
         for name, at in self._steps:
             lines.append(f"{name} (duration: {(at - before) * 1000:.3f}ms)")
@@ -35,7 +35,7 @@ class Trace:
 
 
 def tell_slow(logger: Any, took_seconds: float, expected_seconds: float, **facts: Any) -> None:
-    """The line about work that held up the loop longer than --warning-apply-duration, in the words of etcd's log."""
+    """Log etcd's warning about an operation that exceeded --warning-apply-duration."""
     logger.warning(
         "apply request took too long",
         took=f"{took_seconds * 1000:.3f}ms",

@@ -1,9 +1,8 @@
-"""Decides: which members Raft wants to have a snapshot, and from where on the log is kept for them.
+"""The snapshots that Raft has requested for lagging members, and the log retained for them.
 
-Such a member goes on in the log behind its snapshot. Were that gone by the time the database is in place, the next
-snapshot would be due, and so on for as long as somebody writes. So it is kept until the member has acknowledged an
-entry behind the snapshot; from then on it follows like the others. One that says nothing more is not waited for for
-ever.
+A member that installs a snapshot continues with the entries after it. If those were compacted meanwhile, it would need
+another snapshot, and so on for as long as writes continue. The log is therefore retained until the member acknowledges
+a later entry, or has been silent for too long.
 """
 
 from __future__ import annotations
@@ -14,14 +13,13 @@ from typing import Final
 
 from dualmode.raft import Message
 
-#: How long the log is kept behind a snapshot that has arrived while its member acknowledges nothing (etcd's
+#: How long the log is retained after a delivered snapshot if the member acknowledges nothing (etcd's
 #: releaseDelayAfterSnapshot).
 SNAPSHOT_LOG_HOLD_SECONDS: Final = 30.0
 
 
 class WantedSnapshots:
-    """By member. Raft's messages say here what they want, and who makes snapshots takes it from here. `now` is the
-    loop's clock in seconds; `wake` tells who makes them."""
+    """Requested and recently sent snapshots, by member. `wake` notifies the snapshot sender of a new request."""
 
     def __init__(
         self,
@@ -32,29 +30,28 @@ class WantedSnapshots:
         self._now = now
         self._wake = wake
         self._hold_seconds = hold_seconds
-        #: By member, so that one is wanted at most once.
+        #: The requests, at most one per member.
         self.messages: dict[int, Message] = {}
-        #: Member -> (index of its snapshot, until when the log is kept for it).
+        #: For each member, the index of its snapshot and the time until which the log is retained for it.
         self._waiting: dict[int, tuple[int, float]] = {}
 
     def want(self, message: Message) -> None:
-        """Raft wants this member to have a snapshot."""
+        """Record Raft's request to send a snapshot."""
         self.messages[message.to] = message
         self._wake()
 
     def begin(self, member_id: int, index: int) -> None:
-        """A snapshot of this index is made for it."""
+        """Start retaining the log for a snapshot at `index`."""
         self._waiting[member_id] = index, math.inf
 
     def end(self, member_id: int, ok: bool) -> None:
-        """The snapshot has arrived, or will not."""
+        """Record whether the snapshot was delivered. If not, the log is no longer retained for it."""
         waiting = self._waiting.pop(member_id, None)
         if ok and waiting is not None:
             self._waiting[member_id] = waiting[0], self._now() + self._hold_seconds
 
     def needed_index(self, acknowledged: Callable[[int], int]) -> int | None:
-        """The index that the log must be kept behind; None when nobody waits for it. `acknowledged` gives how far a
-        member's log has come."""
+        """Return the index after which the log must be retained, or None. `acknowledged` returns a match index."""
         now = self._now()
         self._waiting = {
             member_id: (index, until)

@@ -107,7 +107,7 @@ async def test_a_member_that_was_busy_is_asked_again(end: End, monkeypatch: pyte
     async def members(self: PeerClient, url: str) -> tuple[int, list[Member]]:
         asked.append(url)
         if len(asked) == 1:
-            raise PeerError(f"{url}: no answer within 5 s")
+            raise PeerError(f"{url}: no response within 5 s")
         return await ask(self, url)
 
     monkeypatch.setattr(PeerClient, "members", members)

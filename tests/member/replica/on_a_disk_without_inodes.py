@@ -38,7 +38,7 @@ async def main(disk: Path) -> None:
         with contextlib.suppress(OSError):
             for number in range(100):
                 (others / str(number)).touch()
-        member.replica._space_looked_at = math.inf  # it would be seen there, a little later
+        member.replica._space_checked_at = math.inf  # it would be seen there, a little later
         with pytest.raises(NoSpaceError):
             member.store.backend.flush()  # as the log compactor has it done, and others
         await ask(member, requests.PUT, put(b"then"))

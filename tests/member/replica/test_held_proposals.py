@@ -9,7 +9,7 @@ def proposal(data: bytes) -> Message:
 
 
 def test_they_keep_their_order_and_are_few() -> None:
-    held = HeldProposals(ticks=5, most=2)
+    held = HeldProposals(ticks=5, limit=2)
     assert [held.hold(proposal(data)) for data in (b"a", b"b", b"c")] == [True, True, False]
     assert not held.may_be_tried
     held.tick()

@@ -20,7 +20,7 @@ async def test_a_writer_that_is_stopped_before_its_turn_commits_nothing_that_the
     disk_sync = DiskSync(lambda _: None)
     writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
     await writer.write(Ready(entries=[Entry(term=1, index=1)], hard_state=HardState(1, 0, 0), must_sync=True))
-    async with writer._turn:  # somebody else is at work
+    async with writer._lock:
         with trio.move_on_after(0):
             await writer.write(Ready(entries=[Entry(term=1, index=2)], hard_state=HardState(1, 0, 2), must_sync=True))
     writer.close()

@@ -100,11 +100,11 @@ def test_who_has_lost_data_is_told_by_who_leads(leader: int, said: str) -> None:
     with pytest.raises(OtherHistoryError) as ended:
         peers.take_in()
     assert said in str(ended.value)
-    assert ("Delete no data dir" in str(ended.value)) is (leader == 1)
+    assert ("Do not delete any data directory" in str(ended.value)) is (leader == 1)
 
 
 def test_what_finds_no_room_is_lost() -> None:
-    peers, node, _ = exchange(most_arrived=2)
+    peers, node, _ = exchange(max_arrived=2)
     for _ in range(5):
         peers.receive(message())
     assert peers.dropped == 3

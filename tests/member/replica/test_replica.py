@@ -244,7 +244,7 @@ async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_w
     async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK, **bounds) as member:
         await ask(member, requests.PUT, put(b"a"))
         published: list[int] = []
-        member.replica._passes._publish = lambda commits: published.extend(one.revision for one in commits)
+        member.replica._batches._publish = lambda commits: published.extend(one.revision for one in commits)
         await trio.testing.wait_all_tasks_blocked()
         refused = trio.Event()
 

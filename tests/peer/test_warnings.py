@@ -10,15 +10,15 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from dualmode.peer.routes import PlainPages
+from dualmode.peer.routes import PeerEndpoints
 from tests.peer.fakes import End, introduce, speaking
 from tests.peer.test_transport import A, B, connected, until
 
 
 async def first_trouble(end: End, lines: list[Any]) -> str:
     """What is said of the first peer that something is wrong with."""
-    await until(lambda: any(line["event"] == "trouble with a peer" for line in lines))
-    return str(next(line["error"] for line in lines if line["event"] == "trouble with a peer"))
+    await until(lambda: any(line["event"] == "problem with a peer" for line in lines))
+    return str(next(line["error"] for line in lines if line["event"] == "problem with a peer"))
 
 
 async def test_a_peer_that_takes_connections_and_says_nothing(tmp_path: Path) -> None:
@@ -27,7 +27,7 @@ async def test_a_peer_that_takes_connections_and_says_nothing(tmp_path: Path) ->
         async with speaking(A, tmp_path, read_seconds=0.1) as a:
             a.transport.add_peer(B, (f"http://127.0.0.1:{silent.getsockname()[1]}",))
             told = await first_trouble(a, lines)
-    assert "takes connections and says nothing for 0.1 s: the member there hangs" in told
+    assert "accepted the connection but did not respond within 0.1 s" in told
 
 
 async def test_a_peer_that_is_not_there(tmp_path: Path) -> None:
@@ -42,18 +42,18 @@ async def test_a_peer_that_is_not_there(tmp_path: Path) -> None:
 
 
 async def test_a_peer_with_another_clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def an_hour_ago(self: PlainPages, head: object, body: bytes) -> tuple[int, bytes, str]:
+    async def an_hour_ago(self: PeerEndpoints, head: object, body: bytes) -> tuple[int, bytes, str]:
         now = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
         return 200, f'{{"OK":true,"Now":"{now.isoformat()}"}}'.encode(), "text/plain"
 
-    monkeypatch.setattr(PlainPages, "probing", an_hour_ago)
+    monkeypatch.setattr(PeerEndpoints, "probing", an_hour_ago)
     monkeypatch.setattr("dualmode.peer.transport.PEER_PROBE_SECONDS", 0.01)
     with capture_logs() as lines:
         async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
             introduce(a, b)
             told = await first_trouble(a, lines)
     assert told.startswith("its clock is 3")
-    assert "s behind this member's: have both set by NTP" in told
+    assert "s behind this member's: synchronise both with NTP" in told
 
 
 async def test_a_peer_that_is_connected_is_told_of_in_etcds_words(tmp_path: Path) -> None:
@@ -71,6 +71,6 @@ async def test_members_of_two_clusters_hear_of_it_in_etcds_words(tmp_path: Path)
         async with speaking(A, tmp_path) as a, speaking(B, tmp_path, cluster_id=0xC2) as b:
             a.transport.add_peer(B, (b.url,))
             told = await first_trouble(a, lines)
-    assert told.startswith("cluster ID mismatch: it is of another cluster.")
+    assert told.startswith("cluster ID mismatch: the peer belongs to another cluster.")
     [refused] = [line for line in lines if line["event"] == "request cluster ID mismatch"]
     assert (refused["remote_peer_cluster_id"], refused["remote_peer_id"]) == ("c1", f"{A:x}")

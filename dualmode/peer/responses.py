@@ -7,7 +7,7 @@ from typing import Final
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link
 from dualmode.peer.data_dir_identity import HEADER, MISMATCH
-from dualmode.peer.identity_headers import answer_fields, refusal_of, sender_of
+from dualmode.peer.identity_headers import refusal_of, response_fields, sender_of
 from dualmode.peer.transport import PeerTransport
 
 TEXT: Final = "text/plain; charset=utf-8"
@@ -16,7 +16,7 @@ JSON: Final = "application/json"
 REMOVED_BODY: Final = b'{"message":"cannot process message from removed member"}'
 
 
-def answer(link: Link, stream_id: int, status: int, body: bytes, content_type: str = TEXT, more: Pairs = ()) -> None:
+def respond(link: Link, stream_id: int, status: int, body: bytes, content_type: str = TEXT, more: Pairs = ()) -> None:
     """Send a complete response."""
     fields = ((b":status", b"%d" % status), (b"content-type", content_type.encode()), *more)
     link.respond(stream_id, Fields(*fields), body)
@@ -24,7 +24,7 @@ def answer(link: Link, stream_id: int, status: int, body: bytes, content_type: s
 
 def error(link: Link, stream_id: int, status: int, text: str, more: Pairs = ()) -> None:
     """Send a plain-text error response, as Go's http.Error does."""
-    answer(link, stream_id, status, text.encode() + b"\n", TEXT, ((b"x-content-type-options", b"nosniff"), *more))
+    respond(link, stream_id, status, text.encode() + b"\n", TEXT, ((b"x-content-type-options", b"nosniff"), *more))
 
 
 def check_sender(transport: PeerTransport, link: Link, stream_id: int, head: RequestHead) -> bool:
@@ -32,7 +32,7 @@ def check_sender(transport: PeerTransport, link: Link, stream_id: int, head: Req
 
     An unknown sender is added as a remote, so that this member can reply to it.
     """
-    more = answer_fields(transport.identity)
+    more = response_fields(transport.identity)
     if head.method != b"POST":
         error(link, stream_id, 405, "Method Not Allowed", ((b"allow", b"POST"), *more))
         return False
@@ -51,7 +51,7 @@ def refuse_by_headers(transport: PeerTransport, link: Link, stream_id: int, head
     refusal = refusal_of(head, transport.identity)
     if refusal is None:
         return False
-    transport.refused_requests.tell(refusal, head)
+    transport.refused_requests.record(refusal, head)
     error(link, stream_id, 412, refusal, more)
     return True
 
@@ -60,15 +60,15 @@ def refuse_other_data_dir(
     transport: PeerTransport, link: Link, stream_id: int, head: RequestHead, sender: int, more: Pairs = ()
 ) -> bool:
     """Reject a request whose sender has a data directory conflict, and return whether it was rejected."""
-    if not is_kept_apart(transport, head, sender):
+    if not has_data_dir_conflict(transport, head, sender):
         return False
-    error(link, stream_id, 412, MISMATCH, (*more, *transport.identity.data_dirs.answer_fields(sender)))
+    error(link, stream_id, 412, MISMATCH, (*more, *transport.identity.data_dirs.response_fields(sender)))
     return True
 
 
-def is_kept_apart(transport: PeerTransport, head: RequestHead, sender: int) -> bool:
+def has_data_dir_conflict(transport: PeerTransport, head: RequestHead, sender: int) -> bool:
     """Return whether the request's data directory header conflicts with what this member knows."""
-    peer, said = transport.peers.get(sender), head.get(HEADER)
+    peer, received = transport.peers.get(sender), head.get(HEADER)
     if peer is None:
-        return transport.identity.data_dirs.difference(sender, said) is not None
-    return peer.is_kept_apart(said)
+        return transport.identity.data_dirs.conflict(sender, received) is not None
+    return peer.has_data_dir_conflict(received)

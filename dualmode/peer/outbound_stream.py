@@ -14,7 +14,7 @@ MESSAGE: Final = "message"
 APPEND: Final = "msgapp"
 
 
-class Attached:
+class OutboundStream:
     """The unending response to a peer's stream request.
 
     Messages are dropped while more than `unsent_bytes` are waiting for the peer to read them.
@@ -37,7 +37,7 @@ class Attached:
         self.link.send_data(self.stream_id, data)
         return len(data)
 
-    def beat(self) -> None:
+    def send_heartbeat(self) -> None:
         """Send a link heartbeat, unless data is already waiting."""
         if not self.link.unsent_bytes(self.stream_id):
             self.link.send_data(self.stream_id, self.encoder.heartbeat)
