@@ -9,6 +9,7 @@ read the generated stubs in `stubs/` instead.
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
@@ -58,6 +59,8 @@ def _load_namespace(name: str) -> object:
     from dualmode.api.namespaces import Namespace
 
     found = globals()[name] = Namespace(*PACKAGES[name])
+    # Compiled modules look a message class up in the module that declares it for type checkers.
+    sys.modules[f"{__name__}.stubs.{name}"] = found  # type: ignore[assignment]
     return found
 
 
