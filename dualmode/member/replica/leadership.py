@@ -23,9 +23,7 @@ class Leadership:
     """The current leader and its changes. The replica calls `look` after each batch. Times are trio's."""
 
     def __init__(self, node: RawNode, is_connected_since: Callable[[float], bool] = lambda since: True) -> None:
-        """`is_connected_since` tells whether the leader (or, on the leader, a majority) has been connected since a
-        time.
-        """
+        """`is_connected_since` tells whether the leader, or a leader's majority, was connected since a time."""
         self._node = node
         self._is_connected_since = is_connected_since
         #: The leader's ID, or 0 if none is known.

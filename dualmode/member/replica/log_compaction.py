@@ -1,7 +1,7 @@
 """Raft log compaction: flush the store, record a log snapshot, and discard the entries and segments before it.
 
-A log snapshot is the position at the end of a pass (`ApplyScheduler.mark`), recorded once a later flush has finished. On a
-full disk it waits for space, and the log grows in the meantime.
+A log snapshot is the position after an apply batch (`ApplyScheduler.mark`), recorded once a later flush has finished.
+On a full disk it waits for space, and the log grows in the meantime.
 """
 
 from __future__ import annotations

@@ -232,15 +232,20 @@ class Replica:
         if not self._flusher.call_after_round(self._round_callback):
             self._wake.set()
 
+    @property
+    def _is_blocked(self) -> bool:
+        # A property, because compiled code would enforce mypy's narrowing of `_blocked` across calls that change it.
+        return self._blocked is not None
+
     def _process_inline(self) -> None:
         """Process pending work in the calling task, and wake the replica's own task only for what is left."""
-        if not self._is_running or self._blocked is not None:
+        if not self._is_running or self._is_blocked:
             return  # The task looks for work when it starts and when it has completed the blocked batch.
         try:
             self._process()
         except Exception as error:  # A polling callback must not raise.
             self._error, self._is_running = error, False
-        if self._error is not None or self._blocked is not None or self._has_work():
+        if self._error is not None or self._is_blocked or self._has_work():
             self._wake.set()
 
     # --- The task ----------------------------------------------------------------------------------------------
@@ -270,11 +275,10 @@ class Replica:
         """Process pending work, including the steps that involve waiting."""
         if self._error is not None:
             raise self._error
-        if self._blocked is None:
+        if not self._is_blocked:
             self._process()
-        while (batch := self._blocked) is not None:
-            await self._complete(batch)
-            self._blocked = None
+        while self._is_blocked:
+            await self._complete_blocked()
             self._handle_readies()
         if self.applying.long.is_preparing:
             await self._prepare()
@@ -378,7 +382,7 @@ class Replica:
         return batch
 
     def _complete_now(self, batch: _Batch) -> bool:
-        """Complete `batch` without waiting. If this returns False, `_complete` continues where it stopped."""
+        """Complete `batch` without waiting. If this returns False, `_complete_blocked` continues it."""
         ready = batch.ready
         if ready.snapshot is not None or not self._log_writer.write_now(ready, self._is_alone(ready)):
             return False
@@ -388,7 +392,9 @@ class Replica:
         self._finish(batch, None)
         return True
 
-    async def _complete(self, batch: _Batch) -> None:
+    async def _complete_blocked(self) -> None:
+        batch = self._blocked
+        assert batch is not None
         ready = batch.ready
         if not batch.is_written:
             if ready.snapshot is not None:
@@ -399,6 +405,7 @@ class Replica:
             self._after_write(batch)
         applied = await self.applying.apply_all(ready.committed_entries) if ready.committed_entries else None
         self._finish(batch, applied)
+        self._blocked = None
 
     def _is_alone(self, ready: Ready) -> bool:
         """Return whether blocking the event loop to write `ready` would delay no client other than its own."""
