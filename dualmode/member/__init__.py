@@ -1,1 +1,1 @@
-"""The full server: start-up, services, propose, apply, leases, compaction, readiness."""
+"""The etcd server mode (`dualmode member`): client services, the Raft replica and the replicated state machine."""

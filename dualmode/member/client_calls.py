@@ -1,4 +1,4 @@
-"""Decides: what is asked of every call before its handler runs, and what is counted of it (etcd's interceptors)."""
+"""The checks and counters that precede every client call's handler, like etcd's interceptors."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.member.replica.replica import Replica
 from dualmode.rpc.calls import Kind, Metadata, Method
 
 _UNARY: Final = Kind.UNARY
-#: What a member that does not vote answers. Of Range only what is serializable, which the handler looks at.
+#: The methods that a learner serves. The Range handler also requires the request to be serializable.
 FOR_LEARNERS: Final = frozenset(
     {
         ("etcdserverpb.Maintenance", "Status"),
@@ -29,17 +29,17 @@ class ClientCalls:
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
-        #: Calls by client API version.
+        #: The number of calls by client API version.
         self._unary: dict[str, int] = {}
         self._streams: dict[str, int] = {}
 
     def counts(self) -> dict[tuple[str, ...], int]:
-        """(unary or stream, client API version) -> calls: etcd_server_client_requests_total."""
+        """Return `etcd_server_client_requests_total` by (call type, client API version)."""
         kinds = (("unary", self._unary), ("stream", self._streams))
         return {(kind, version): count for kind, counts in kinds for version, count in counts.items()}
 
     def before(self, metadata: Metadata, method: Method) -> None:
-        """Raises NOT_SUPPORTED_FOR_LEARNER, and NO_LEADER for who asked to be told so (`hasleader: true`)."""
+        """Count a call. Raises NOT_SUPPORTED_FOR_LEARNER, or NO_LEADER if the call has `hasleader: true`."""
         if self._replica.is_learner and (method.service, method.name) not in FOR_LEARNERS:
             raise errors.NOT_SUPPORTED_FOR_LEARNER
         counts = self._unary if method.kind is _UNARY else self._streams

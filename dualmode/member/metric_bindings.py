@@ -1,4 +1,4 @@
-"""Decides: which of a member's numbers stand behind which of etcd's metric names. Read at scrape time only."""
+"""The mapping from etcd's metric names to a member's counters, which are only read when metrics are scraped."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dualmode.version import ETCD_VERSION
 
 
 def bindings(member: MemberServer) -> Bindings:
-    """Name -> what reads the number."""
+    """Return the function that reads each metric, by metric name."""
     return _server(member) | _store(member) | _watch_and_lease(member)
 
 
@@ -60,12 +60,12 @@ def _server(member: MemberServer) -> Bindings:
 
 
 def _cluster_version(version: str | None) -> Value:
-    """Without the patch, as in etcd; nothing before the cluster has one."""
+    """Return the cluster version without its patch number as a label, as in etcd, or no sample if it is undecided."""
     return {} if version is None else _labelled((".".join(version.split(".")[:2]),))
 
 
 def _labelled(*labels: Labels) -> Value:
-    """The value 1 under each of these labels: metrics that say something by being there."""
+    """Return a sample of 1 for each label set, for metrics whose information is in their labels."""
     return dict.fromkeys(labels, 1)
 
 
@@ -118,7 +118,10 @@ _BETA = "BETA"
 
 
 def features(settings: MemberSettings) -> dict[Labels, int]:
-    """(name, stage) -> 1 or 0."""
+    """Return `etcd_server_feature_enabled`: 1 or 0 by (feature, stage).
+
+    Feature gates that have no counterpart in dualmode are omitted, since neither value would be true.
+    """
     core = settings.core
     alpha = {
         "CompactHashCheck": core.compact_hash_check_seconds > 0,
@@ -133,14 +136,17 @@ def features(settings: MemberSettings) -> dict[Labels, int]:
     return enabled | {("FastLeaseKeepAlive", _BETA): 1}
 
 
-#: etcd's.
+#: etcd's histogram buckets for the apply duration.
 BOUNDS_SECONDS: Final = exponential_buckets(0.0001, 2, 20)
 _VERSION: Final = "v3"
 
 
 def time_effects(applier: Applier, now: Callable[[], float]) -> dict[tuple[str, ...], Histogram]:
-    """(version, operation, whether it was done: "true" or "false") -> seconds, for etcd_server_apply_duration_seconds.
-    `now` gives seconds on a clock that only goes forward."""
+    """Wrap the applier's effects in timers and return the histograms for `etcd_server_apply_duration_seconds`.
+
+    The labels are (version, operation, success). `now` is a monotonic clock in seconds. This is only called for
+    `--metrics extensive`, so other members do not pay for the timing.
+    """
     fields = etcdserverpb.InternalRaftRequest.DESCRIPTOR.fields_by_number
     histograms: dict[tuple[str, ...], Histogram] = {}
     for kind, effect in list(applier.effects.items()):

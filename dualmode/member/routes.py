@@ -1,4 +1,4 @@
-"""Does: puts together what a member's listeners answer: gRPC, JSON, and the plain pages of status."""
+"""The routes of a member's client and metrics listeners: gRPC, JSON and the status endpoints."""
 
 from __future__ import annotations
 
@@ -39,12 +39,12 @@ from dualmode.throttling.paced_watches import paced
 
 
 class MemberRoutes:
-    """The routes of one member. `deadlines` wants the edge's tick; who stops the member ends `long_lived_streams`."""
+    """The routes of one member. The listener must tick `deadlines`, and shutdown must end `long_lived_streams`."""
 
     def __init__(
         self, settings: MemberSettings, member: MemberServer, peering: Peering, of_listeners: Bindings
     ) -> None:
-        """`of_listeners` are further numbers for the metrics."""
+        """`of_listeners` holds the listeners' own metrics."""
         serving = settings.serving
         calls = ClientCalls(member.replica)
         shared = Shared(calls.before, serving.max_request_bytes + limits.GRPC_OVERHEAD_BYTES)
@@ -93,7 +93,7 @@ class MemberRoutes:
         self._guard = AccessGuard(AccessRules(serving.host_whitelist, serving.cors), upgraded)
 
     def client_mux(self, audit: Guard | None = None) -> Mux:
-        """Of client listeners."""
+        """Return the mux for client listeners."""
         builder = MuxBuilder()
         if self._limits is not None:
             builder.guard(self._limits)
@@ -117,13 +117,13 @@ class MemberRoutes:
         return builder.build()
 
     async def _members(self) -> dict[str, Any]:
-        """How the cluster is; and of this member, what two looks make rates of."""
+        """Return the cluster overview for the status page, with this member's counters for computing rates."""
         found, synced = await self._overview.members(), self._member.wal_sync_seconds
         calls = sum(entry.counters.started for entry in self._table.entries.values())
         return found | {"calls": calls, "syncs": synced.count, "sync_seconds": synced.total}
 
     def metrics_mux(self) -> Mux:
-        """Of listeners for metrics and health only."""
+        """Return the mux for listeners that serve only metrics and health checks."""
         builder = MuxBuilder()
         for path, route in self._status.monitoring().items():
             builder.path(path, route)

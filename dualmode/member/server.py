@@ -340,7 +340,7 @@ class MemberServer:
         self._make_lease_services()
         #: Asked by whoever reads ranges.
         self.range_limit = RangeLimit(
-            settings.max_range_keys, settings.max_range_bytes, RefusalLog("a range was refused by a limit").tell
+            settings.max_range_keys, settings.max_range_bytes, RefusalLog("refused a range that exceeds a limit").tell
         )
         self.kv = KvService(
             replica,

@@ -1,1 +1,1 @@
-"""The Election and Lock services: etcd's recipes of leases and keys, run by the member for its clients."""
+"""The Election and Lock services, which run etcd's lease-and-key recipes on behalf of clients."""

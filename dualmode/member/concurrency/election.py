@@ -1,4 +1,4 @@
-"""Does: the Election service (`v3electionpb.Election`): the leader is who has the oldest key."""
+"""The `v3electionpb.Election` service. The candidate with the oldest key is the leader."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _MISSING_LEADER_KEY: Final = RpcError(Code.UNKNOWN, '"leader" field must be prov
 
 
 class ElectionService:
-    """`v3electionpb.Election` of one member. `client_of` gives what a caller may do here."""
+    """The Election service of one member. `client_of` returns a client with a call's identity."""
 
     def __init__(
         self, client_of: Callable[[UnaryCall | ServerStream], LocalClient], leader_streams: LeaderStreams
@@ -32,7 +32,7 @@ class ElectionService:
         self._leader_streams = leader_streams
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the service's entries for the method table."""
         pb = v3electionpb
         return [
             Method(_SERVICE, "Campaign", Kind.UNARY, pb.CampaignRequest, pb.CampaignResponse, self.campaign),
@@ -45,7 +45,7 @@ class ElectionService:
     # --- Candidates --------------------------------------------------------------------------------------------
 
     def campaign(self, call: UnaryCall, message: bytes) -> None:
-        """Answered when the caller leads; a caller who goes before does not stand any more."""
+        """Respond once the caller is the leader. A caller that disconnects earlier withdraws its candidacy."""
         call.spawn(self._campaign, call, decode(v3electionpb.CampaignRequest, message))
 
     async def _campaign(self, call: UnaryCall, request: Any) -> None:
@@ -54,20 +54,20 @@ class ElectionService:
         key = concurrency.key_of(request.name, lease_id)
         place = await enqueue(client, request.name, key, concurrency.enter(key, request.value, lease_id))
         try:
-            if not place.answer.succeeded:
-                await self._take_value_over(client, place.answer, key, lease_id, request.value)
+            if not place.response.succeeded:
+                await self._take_value_over(client, place.response, key, lease_id, request.value)
             await place.wait_for_turn(call)
         except trio.Cancelled:
             place.abandon()
             raise
         leader = v3electionpb.LeaderKey(name=request.name, key=key, rev=place.create_revision, lease=lease_id)
-        response = v3electionpb.CampaignResponse(header=place.answer.header, leader=leader)
+        response = v3electionpb.CampaignResponse(header=place.response.header, leader=leader)
         call.reply(response.SerializeToString())
 
     async def _take_value_over(
         self, client: LocalClient, response: Any, key: bytes, lease_id: int, value: bytes
     ) -> None:
-        """The key was there before: it gets the value that its owner stands for now."""
+        """Update the value of a candidate's key that already existed."""
         own = response.responses[0].response_range.kvs[0]
         if own.value == value:
             return
@@ -84,7 +84,7 @@ class ElectionService:
         return response.header
 
     def proclaim(self, call: UnaryCall, message: bytes) -> None:
-        """A new value of the leader, without a new election."""
+        """Change the leader's value without a new election."""
         request = decode(v3electionpb.ProclaimRequest, message)
         _check_leader(request)
         call.spawn(self._proclaim, call, request)
@@ -96,21 +96,21 @@ class ElectionService:
         call.reply(v3electionpb.ProclaimResponse(header=header).SerializeToString())
 
     def resign(self, call: UnaryCall, message: bytes) -> None:
-        """Gives the leadership up; who had it no more is told nothing of that."""
+        """Give up the leadership. This also succeeds if the caller is no longer the leader."""
         request = decode(v3electionpb.ResignRequest, message)
         _check_leader(request)
         call.spawn(self._resign, call, request)
 
     async def _resign(self, call: UnaryCall, request: Any) -> None:
         client, leader = self._client_of(call), request.leader
-        await client.session(leader.lease)  # as etcd, which grants a lease for everyone who comes without
+        await client.session(leader.lease)  # like etcd, grant a lease if the request has none
         response = await client.txn(concurrency.leave(leader.key, leader.rev))
         call.reply(v3electionpb.ResignResponse(header=response.header).SerializeToString())
 
-    # --- Electors ----------------------------------------------------------------------------------------------
+    # --- Observers -----------------------------------------------------------------------------------------------
 
     def leader(self, call: UnaryCall, message: bytes) -> None:
-        """Who leads now."""
+        """Respond with the current leader, or fail if there is none."""
         call.spawn(self._leader, call, decode(v3electionpb.LeaderRequest, message))
 
     async def _leader(self, call: UnaryCall, request: Any) -> None:
@@ -120,7 +120,7 @@ class ElectionService:
         call.reply(_leader_response(response.header, response.kvs[0]))
 
     async def observe(self, stream: ServerStream) -> None:
-        """Who leads now, and every new leader or value from then on. While nobody leads nothing is sent."""
+        """Stream the current leader and every later leader or value. Nothing is sent while there is no leader."""
         request = decode(v3electionpb.LeaderRequest, await stream.receive() or b"")
         client, prefix = self._client_of(stream), concurrency.prefix_of(request.name)
         with self._leader_streams.holding(stream):
@@ -130,7 +130,7 @@ class ElectionService:
                 await self._follow(stream, client, kv.key, header.revision + 1)
 
     async def _find_leader(self, client: LocalClient, prefix: bytes) -> tuple[Any, Any]:
-        """The leader, or the first that stands."""
+        """Return the header and key of the current leader, waiting for the first candidate if there is none."""
         answer = await client.range(concurrency.oldest(prefix))
         if answer.kvs:
             return answer.header, answer.kvs[0]
@@ -143,7 +143,7 @@ class ElectionService:
                         return response.header, event.kv
 
     async def _follow(self, stream: ServerStream, client: LocalClient, key: bytes, start_revision: int) -> None:
-        """Sends the values of one leader, until its key is gone."""
+        """Send a leader's new values until its key is deleted."""
         with client.watch(concurrency.watch(key, start_revision)) as watch:
             while True:
                 response = await watch.next()

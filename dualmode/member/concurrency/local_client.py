@@ -1,5 +1,4 @@
-"""Does: calls this member's own KV, leases and watches for somebody who called it: with their name and rights, and
-without a way over the network."""
+"""An in-process client of the member's KV, lease and watch services that acts with a caller's identity."""
 
 from __future__ import annotations
 
@@ -17,7 +16,7 @@ from dualmode.rpc.local_calls import LocalCall
 
 @dataclass(frozen=True, slots=True)
 class Services:
-    """The handlers and the hub of one member."""
+    """The handlers and the watch hub that a `LocalClient` calls."""
 
     range: UnaryHandler
     txn: UnaryHandler
@@ -27,7 +26,7 @@ class Services:
 
 
 class LocalClient:
-    """What one caller may do. Errors are as etcd has them here: the text of the call that failed, under UNKNOWN."""
+    """A client for one caller. As in etcd, a failed call keeps its message but gets the code UNKNOWN."""
 
     def __init__(self, services: Services, caller: UnaryCall | ServerStream) -> None:
         self._services = services
@@ -47,30 +46,30 @@ class LocalClient:
             raise RpcError(Code.UNKNOWN, error.forget_raising().message) from None
 
     async def range(self, request: Any) -> Any:
-        """A RangeResponse."""
+        """Call Range and return the RangeResponse."""
         return await self._call(self._services.range, request, etcdserverpb.RangeResponse)
 
     async def txn(self, request: Any) -> Any:
-        """A TxnResponse."""
+        """Call Txn and return the TxnResponse."""
         return await self._call(self._services.txn, request, etcdserverpb.TxnResponse)
 
     async def delete(self, key: bytes) -> Any:
-        """A DeleteRangeResponse."""
+        """Delete one key and return the DeleteRangeResponse."""
         request = etcdserverpb.DeleteRangeRequest(key=key)
         return await self._call(self._services.delete_range, request, etcdserverpb.DeleteRangeResponse)
 
     async def session(self, lease_id: int) -> int:
-        """The caller's lease, or a new one if they have named none; whoever is told of it must keep it alive."""
+        """Return `lease_id`, or grant a new lease if it is 0. The member does not keep that lease alive."""
         if lease_id:
             return lease_id
         request = etcdserverpb.LeaseGrantRequest(TTL=concurrency.SESSION_TTL_SECONDS)
         return int((await self._call(self._services.grant, request, etcdserverpb.LeaseGrantResponse)).ID)
 
     def start_txn(self, request: Any) -> None:
-        """Begins a transaction of whose outcome nobody needs to hear."""
+        """Start a transaction and ignore its outcome."""
         with contextlib.suppress(RpcError):
             self._start(self._services.txn, request)
 
     def watch(self, request: Any) -> LocalWatch:
-        """A watch of what was read before by `range`, which has asked whether that is allowed."""
+        """Create a watch. Permissions are not checked, so the keys must have been read with `range` first."""
         return LocalWatch(self._services.hub, request, self._caller)

@@ -1,4 +1,4 @@
-"""Does: a watch of this process itself, on the hub that serves all watch calls."""
+"""An in-process watch on the member's watch hub."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dualmode.runtime.waking import Signal
 
 
 class _Queue:
-    """What the hub needs of a stream: it takes messages, and says how much of them nobody has taken yet."""
+    """A message queue with the part of the stream interface that the hub uses."""
 
     def __init__(self) -> None:
         self.messages: deque[bytes] = deque()
@@ -35,7 +35,7 @@ class _Queue:
         self.has_more.set()
 
     async def take(self) -> bytes:
-        """The next message."""
+        """Wait for the next message and return it."""
         while not self.messages:
             await self.has_more.wait()
         message = self.messages.popleft()
@@ -44,7 +44,7 @@ class _Queue:
 
 
 class LocalWatch:
-    """One watch, which lives as long as its `with` block. The caller has been found to be allowed to read the keys."""
+    """A watch that exists for the duration of a `with` block. The caller must already be authorized for its keys."""
 
     def __init__(self, hub: WatchHub, request: Any, call: ClientCall | None = None) -> None:
         self._call = call
@@ -63,7 +63,10 @@ class LocalWatch:
         self._hub.close_stream(self._stream)
 
     async def next(self) -> Any:
-        """The next WatchResponse with events. Raises COMPACTED, or what else the watch was canceled for."""
+        """Return the next WatchResponse that has events.
+
+        Raises `RpcError`, such as COMPACTED, if the watch is cancelled.
+        """
         while True:
             response = etcdserverpb.WatchResponse.FromString(await self._queue.take())
             self._hub.drained(self._stream)

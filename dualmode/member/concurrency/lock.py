@@ -1,4 +1,4 @@
-"""Does: the Lock service (`v3lockpb.Lock`): a lock is held as long as its key is there."""
+"""The `v3lockpb.Lock` service. A lock belongs to the oldest key under its name until that key is deleted."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ _SESSION_EXPIRED: Final = RpcError(Code.UNKNOWN, "mutex: session is expired")
 
 
 class LockService:
-    """`v3lockpb.Lock` of one member. `client_of` gives what a caller may do here."""
+    """The Lock service of one member. `client_of` returns a client with a call's identity."""
 
     def __init__(self, client_of: Callable[[UnaryCall], LocalClient]) -> None:
         self._client_of = client_of
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the service's entries for the method table."""
         pb = v3lockpb
         return [
             Method(_SERVICE, "Lock", Kind.UNARY, pb.LockRequest, pb.LockResponse, self.lock),
@@ -33,7 +33,7 @@ class LockService:
         ]
 
     def lock(self, call: UnaryCall, message: bytes) -> None:
-        """Answered when the caller holds the lock; by a caller who goes before it is not held."""
+        """Respond once the caller holds the lock. A caller that disconnects earlier leaves the queue."""
         call.spawn(self._lock, call, decode(v3lockpb.LockRequest, message))
 
     async def _lock(self, call: UnaryCall, request: Any) -> None:
@@ -50,18 +50,18 @@ class LockService:
 
     async def _wait(self, call: UnaryCall, client: LocalClient, place: QueueEntry) -> Any:
         await trio.lowlevel.checkpoint_if_cancelled()
-        first = place.answer.responses[1].response_range.kvs
+        first = place.response.responses[1].response_range.kvs
         if first and first[0].create_revision == place.create_revision:
-            return place.answer.header
+            return place.response.header
         await place.wait_for_turn(call)
-        # The key may have gone with its lease while everyone before went.
+        # The key's lease may have expired during the wait.
         own = await client.range(etcdserverpb.RangeRequest(key=place.key))
         if not own.kvs:
             raise _SESSION_EXPIRED
         return own.header
 
     def unlock(self, call: UnaryCall, message: bytes) -> None:
-        """Deletes the key; whose it is does not matter."""
+        """Release a lock by deleting its key, regardless of which client created it."""
         call.spawn(self._unlock, call, decode(v3lockpb.UnlockRequest, message))
 
     async def _unlock(self, call: UnaryCall, request: Any) -> None:

@@ -1,4 +1,4 @@
-"""Does: stands in line for an election or a lock: gets in, waits for everyone before, and leaves if the caller goes."""
+"""The wait queue behind locks and elections, in which each waiter has a key and waits for all older keys."""
 
 from __future__ import annotations
 
@@ -16,20 +16,20 @@ _DELETE: Final = 1
 
 
 class QueueEntry:
-    """One place in a line. `answer` is what getting in was answered with."""
+    """One waiter's key. `response` is the response to the transaction that created or found it."""
 
     def __init__(self, client: LocalClient, name: bytes, key: bytes, response: Any) -> None:
         self._client = client
         self._name = name
         self.key = key
-        self.answer = response
+        self.response = response
         self.create_revision = concurrency.create_revision_of(response)
 
     async def wait_for_turn(self, call: UnaryCall) -> None:
-        """Returns when nobody stands before this place any more.
+        """Wait until no older key remains.
 
-        Raises `RpcError` when its turn has come and the caller does not wait for it any more. Over HTTP/1.1 that is
-        known some seconds before the call is cancelled, and what is given to nobody keeps out everybody behind.
+        Raises `RpcError` if the caller is no longer waiting by then. Over HTTP/1.1 that is known some seconds before
+        the call is cancelled, and a lock granted to a departed client would block all later waiters.
         """
         has_waited = False
         while True:
@@ -50,19 +50,19 @@ class QueueEntry:
                 while not any(event.type == _DELETE for event in (await watch.next()).events):
                     pass
             except RpcError as error:
-                if error != errors.COMPACTED:  # then the store says who stands there now
+                if error != errors.COMPACTED:  # after a compaction, the caller reads the queue again
                     raise
                 error.forget_raising()
 
     def abandon(self) -> None:
-        """Leaves without waiting until that is done: the caller has gone."""
+        """Delete the key of a departed caller, without waiting for the result."""
         self._client.start_txn(concurrency.leave(self.key, self.create_revision))
 
 
 async def enqueue(client: LocalClient, name: bytes, key: bytes, request: Any) -> QueueEntry:
-    """Gets in line by `request` (`concurrency.enter`).
+    """Join a queue with the transaction `request` (see `api.concurrency.enter`).
 
-    A caller who goes meanwhile is not heard of until that is done: only then is it known what to take away again.
+    Cancellation is deferred until the transaction completes, because only its result shows which key to delete.
     """
     with trio.CancelScope(shield=True):
         response = await client.txn(request)

@@ -1,1 +1,1 @@
-"""The KV service: request checks, reads, and what is handed to the replica."""
+"""The KV service: request validation, reads and their caches, and write proposals."""

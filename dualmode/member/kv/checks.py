@@ -1,6 +1,6 @@
-"""Decides: whether a KV request is well formed, before anything is proposed (etcd `v3rpc/key.go`).
+"""Validation of KV requests before they are proposed, following etcd's `v3rpc/key.go`.
 
-Each check returns None or raises one of etcd's canonical errors. Messages are protobuf objects, but for a transaction.
+Each `check_*` function raises the error that etcd returns for an invalid request.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ from dualmode.member.state.kv.transaction import (
 _SORT_ORDERS: Final = frozenset((0, 1, 2))
 _SORT_TARGETS: Final = frozenset((0, 1, 2, 3, 4))
 
-#: Half-open intervals of keys that a branch deletes, as (low, high).
+#: The half-open key intervals that a branch deletes, as (low, high).
 Intervals = list[tuple[bytes, bytes]]
 
 
 def check_range(request: Any) -> None:
-    """A RangeRequest."""
+    """Reject a RangeRequest with an empty key or an unknown sort option."""
     if not request.key:
         raise errors.EMPTY_KEY
     if request.sort_order not in _SORT_ORDERS or request.sort_target not in _SORT_TARGETS:
@@ -35,7 +35,7 @@ def check_range(request: Any) -> None:
 
 
 def check_put(request: Any) -> None:
-    """A PutRequest."""
+    """Reject a PutRequest with an empty key, or with a value or lease that it also asks to ignore."""
     if not request.key:
         raise errors.EMPTY_KEY
     if request.ignore_value and request.value:
@@ -45,15 +45,15 @@ def check_put(request: Any) -> None:
 
 
 def check_delete_range(request: Any) -> None:
-    """A DeleteRangeRequest."""
+    """Reject a DeleteRangeRequest with an empty key."""
     if not request.key:
         raise errors.EMPTY_KEY
 
 
 def check_txn(transaction: Transaction) -> None:
-    """A TxnRequest: sizes, each operation by itself, then that no branch writes a key twice."""
+    """Validate a transaction's size, then each operation, then that no branch writes a key twice."""
     puts = transaction.puts
-    if puts is not None and have_distinct_keys(puts):  # where not, the long way says what is wrong
+    if puts is not None and have_distinct_keys(puts):  # otherwise the general path reports the error
         _check_compares(transaction)
         for operation in transaction.failure:
             _check_operation(operation)
@@ -62,7 +62,7 @@ def check_txn(transaction: Transaction) -> None:
         _check_operations(transaction)
         branches = [transaction.success, transaction.failure]
     for branch in branches:
-        # One operation cannot write a key twice, unless it is a transaction itself: the usual compare-and-put.
+        # A single operation cannot write a key twice, unless it is a nested transaction.
         if len(branch) > 1 or (branch and branch[0].kind == TXN):
             _written_by(branch)
 
@@ -98,10 +98,11 @@ def _check_operation(operation: Operation) -> None:
 
 
 def _written_by(branch: list[Operation]) -> tuple[set[bytes], Intervals]:
-    """The keys a branch puts and the intervals it deletes; raises DUPLICATE_KEY where a key is written twice.
+    """Return the keys that a branch puts and the intervals that it deletes. Raises DUPLICATE_KEY on a conflict.
 
-    The order is etcd's and shows: deletes of this level are known to everything, those of a nested transaction only to
-    what comes after it. `then` and `else` of one nested transaction exclude each other, so both may put a key.
+    The order of the checks is etcd's and is observable: deletions at this level conflict with every put, but those of a
+    nested transaction only with later ones. The two branches of a nested transaction exclude each other, so both may
+    put the same key.
     """
     deletes: Intervals = [
         _literal_interval(operation.request) for operation in branch if operation.kind == DELETE_RANGE
@@ -124,7 +125,7 @@ def _written_by(branch: list[Operation]) -> tuple[set[bytes], Intervals]:
 
 
 def _literal_interval(request: Any) -> tuple[bytes, bytes]:
-    # etcd takes range_end "\0" (from key on) literally here: such a delete conflicts with nothing.
+    # etcd takes the open-ended range_end "\0" literally here, so such a deletion conflicts with nothing.
     return request.key, request.range_end or request.key + b"\0"
 
 
@@ -135,7 +136,7 @@ def _refuse_overlap(keys: Iterable[bytes], puts: set[bytes], deletes: Intervals)
 
 
 def is_read_only(transaction: Transaction) -> bool:
-    """Whether a transaction writes in neither branch: then it is not proposed, but read locally."""
+    """Return whether neither branch writes, in which case the transaction is read locally instead of being proposed."""
     return _reads_only(transaction.success) and _reads_only(transaction.failure)
 
 
@@ -148,7 +149,7 @@ def _reads_only(branch: list[Operation]) -> bool:
 
 
 def is_serializable(transaction: Transaction) -> bool:
-    """Whether a read-only transaction may be answered without asking the leader: all its reads are serializable."""
+    """Return whether all operations are serializable ranges, so that the leader need not be consulted."""
     for branch in (transaction.success, transaction.failure):
         for operation in branch:
             if operation.kind != RANGE or not operation.request.serializable:

@@ -1,7 +1,8 @@
-"""Decides: the answer to a Range that is too long for one turn of the loop, in pieces of a bounded size.
+"""Range and Txn responses that are produced in bounded steps from a view of the store.
 
-A gRPC message says in front how long it is, so the view is read twice: to see how long the answer is, then to send it
-as the client takes it. What is not too long is kept from the first time. So memory holds some pieces, never the whole.
+A gRPC message starts with its length, so the view is read twice: once to measure the response, and again to send it as
+fast as the client accepts it. A response of up to `KEPT_BYTES` is kept from the first pass, and a larger one is never
+in memory as a whole.
 """
 
 from __future__ import annotations
@@ -29,18 +30,18 @@ from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import interval
 from dualmode.storage.view import View
 
-#: A step takes half a millisecond: small records cost 1.5 us each, large ones are copied. A Put in a cluster waits for
-#: as many steps as it has ways to go, so half as much would be better still, but for the price of a turn of the loop.
+#: A step takes about 0.5 ms: small records cost 1.5 µs each, and large ones are copied. A concurrent Put waits for one
+#: step at each of its stages. Smaller steps would shorten that wait, but each costs an event-loop iteration.
 STEP_KEYS: Final = 256
 STEP_BYTES: Final = 128 * 1024
-#: To write the same as JSON takes several times as long.
+#: Encoding records as JSON takes several times as long.
 JSON_STEP_KEYS: Final = 96
 JSON_STEP_BYTES: Final = 48 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class StepBounds:
-    """How much is read in one step; the defaults are the program's own."""
+    """The maximum number of keys and bytes to read in one step."""
 
     keys: int = STEP_KEYS
     size_bytes: int = STEP_BYTES
@@ -84,12 +85,12 @@ def _in_steps(changes: Overlay, bounds: StepBounds) -> Iterator[list[bytes]]:
 
 
 def scan(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
-    """The KeyValues in the order of keys, at `revision` (0: as the view has them newest)."""
+    """Yield an interval's KeyValues in key order, one possibly empty list per step. Revision 0 is the view's newest."""
     return _at_revision(view, key, range_end, revision, bounds) if revision else _newest(view, key, range_end, bounds)
 
 
 def lookup(view: View, key: bytes, revision: int, overlay: Overlay) -> bytes:
-    """The KeyValue of one key that `records` has given."""
+    """Return the KeyValue of a key that `scan` or `overlaid` has yielded."""
     position = bisect_left(overlay, key, key=_key_of_change)
     if position < len(overlay) and overlay[position][0] == key:
         return overlay[position][1] or b""
@@ -114,7 +115,7 @@ def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Ite
             kv = large_records.record_of(view, head)
             found.append(kv)
             size_bytes += len(kv)
-            if size_bytes >= bounds.size_bytes:  # heads may be short, and stand for long records
+            if size_bytes >= bounds.size_bytes:  # a short head row can refer to a large record
                 yield found
                 found, size_bytes = [], 0
         if found:
@@ -123,7 +124,7 @@ def _newest(view: View, key: bytes, range_end: bytes, bounds: StepBounds) -> Ite
 
 
 class _Heads:
-    """The newest records of an interval, for who asks for some of its keys in order: they are read on the way."""
+    """A reader of an interval's newest records for lookups in ascending key order, which scans instead of seeking."""
 
     def __init__(self, view: View, end: bytes, bounds: StepBounds) -> None:
         self._view = view
@@ -143,7 +144,7 @@ class _Heads:
 
 
 def _at_revision(view: View, key: bytes, range_end: bytes, revision: int, bounds: StepBounds) -> Iterator[list[bytes]]:
-    """What has not changed since is read as it is now, which is in the order of keys."""
+    """Scan an older revision. Unchanged keys are read from the head rows, which avoids a seek for each."""
     low, high = interval(key, range_end)
     heads = None if view.twin is None else _Heads(view.twin, head_rows(key, range_end)[1], bounds)
     found: list[bytes] = []
@@ -170,32 +171,32 @@ def _at(view: View, main: int, sub: int) -> bytes:
     return kv
 
 
-#: An answer up to this length is read once.
+#: A response of up to this size is read only once.
 KEPT_BYTES: Final = 8 * 1024 * 1024
-#: Records that are sorted at once, in a millisecond or two; then the runs are merged.
+#: Records are sorted in runs of this length, which take 1 to 2 ms each, and the runs are then merged.
 RUN_KEYS: Final = 2048
 
-#: To look up a sorted record costs as much as reading so many cache.
+#: Looking up one sorted record costs as much as scanning this many adjacent ones.
 LOOK_UP_KEYS: Final = 8
 
 _MORE: Final = b"\x18\x01"
 _UNSORTED: Final = 0
 
-#: For `total`: nobody knows it, so all keys are walked over.
+#: A value for `total` that makes the range count its keys itself, by scanning the whole interval.
 UNKNOWN_TOTAL: Final = -1
 
-#: What a record is sorted by, and its key.
+#: A record's sort value and its key.
 _Place = tuple[Any, bytes]
 _sorted_by: Final = itemgetter(0)
 
 
 def is_limited(request: Any) -> bool:
-    """Whether no more than the limit is read, so that how many keys there are has to be found out otherwise."""
+    """Return whether reading can stop at the request's limit, in which case the key count must come from elsewhere."""
     return bool(request.limit > 0 and request.sort_order == _UNSORTED and not ranges.is_filtered(request))
 
 
 class IncrementalRange:
-    """A RangeResponse from a view of the store. `measure` until it is done; then `pieces` are the message."""
+    """A RangeResponse read from a view. Call `measure` until it returns True, then send `pieces`."""
 
     def __init__(
         self,
@@ -209,8 +210,11 @@ class IncrementalRange:
         kept_bytes: int = KEPT_BYTES,
         overlay: Overlay | None = None,
     ) -> None:
-        """`revision` is 0 for what the view has newest. `total`: how many keys the interval has, if the request
-        `is_limited`. `check` hears how many keys the answer has so far and how long they are, and may raise."""
+        """Prepare to read `request` at `revision`, where 0 is the view's newest.
+
+        `total` is the number of keys in the interval, needed only if the request `is_limited`. `check` is called with
+        the number and size of the records so far, and may raise to abort the read.
+        """
         self._view = view
         self._overlay = overlay or []
         self._request = request
@@ -224,10 +228,10 @@ class IncrementalRange:
         self._is_filtered = ranges.is_filtered(request)
         self._order = ranges.sort_order(request)
         self._runs: list[list[_Place]] | None = None
-        #: Records read, and those of them that are not filtered out.
+        #: The records read, and how many of them passed the filters.
         self._count = 0
         self._found = 0
-        #: Of the message, as far as it is measured.
+        #: The size of the response as far as it has been measured.
         self.size_bytes = 0
         #: The number and size of the records in the response.
         self.sent_keys = self.sent_bytes = 0
@@ -236,7 +240,7 @@ class IncrementalRange:
         self._measuring = self._read()
 
     def measure(self) -> bool:
-        """Does a step; True when `size_bytes` is the answer's."""
+        """Do one step and return whether `size_bytes` is final."""
         piece = next(self._measuring, None)
         if piece is None:
             return True
@@ -248,15 +252,15 @@ class IncrementalRange:
         return False
 
     def pieces(self) -> Iterator[bytes]:
-        """The message, a step in each piece, which may be empty."""
+        """Return the serialized response in chunks, one step each. Chunks may be empty."""
         return self._read() if self._kept is None else iter(self._kept)
 
     def close(self) -> None:
-        """Lets go of the view."""
+        """Release the view."""
         self._view.close()
 
     def records(self) -> Iterator[bytes]:
-        """The message without `ending`, in the same way."""
+        """Yield the `kvs` field in chunks, one step each. Chunks may be empty."""
         if self._request.count_only:
             yield from self._counted()
             return
@@ -273,7 +277,7 @@ class IncrementalRange:
             yield piece
 
     def ending(self) -> bytes:
-        """Whether there is more, and how many keys there are: known once all records have been given."""
+        """Return the `more` and `count` fields. They are only valid once `records` is exhausted."""
         more = _MORE if 0 < self._limit < self._found else b""
         return more + ranges.count_field(max(self._total, self._count))
 
@@ -288,14 +292,14 @@ class IncrementalRange:
         return overlaid(steps, self._overlay, self._bounds) if self._overlay else steps
 
     def _counted(self) -> Iterator[bytes]:
-        """For a count that has to be of the view."""
+        """Count the interval's keys in the view, yielding an empty chunk for each step."""
         self._count = 0
         for kvs in self._scan():
             self._count += len(kvs)
             yield b""
 
     def _fetched(self) -> Iterator[list[bytes]]:
-        """What the interval has, without what is filtered out."""
+        """Yield the records that pass the request's filters, in key order."""
         request = self._request
         self._count = self._found = taken = 0
         for kvs in self._scan():
@@ -305,13 +309,13 @@ class IncrementalRange:
             if self._is_filtered:
                 kvs = ranges.filtered(kvs, request)
             self._found += len(kvs)
-            self._check(min(self._found, self._limit or self._found), 0)  # before all is read only to be sorted
+            self._check(min(self._found, self._limit or self._found), 0)  # fail before reading everything to sort it
             yield kvs
             if taken == self._most and self._total != UNKNOWN_TOTAL:
                 return
 
     def _sorted(self, order: SortOrder) -> Iterator[list[bytes]]:
-        """The same in another order. What it is sorted by is kept of each record, and its key."""
+        """Yield the filtered records in `order`. Only their keys and sort values are held in memory."""
         if self._runs is None:
             runs: list[list[_Place]] = [[]]
             for kvs in self._fetched():

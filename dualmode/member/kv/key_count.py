@@ -1,4 +1,4 @@
-"""Does: knows how many keys the store has, for the metrics: counted once, then told of each that comes and goes."""
+"""Incremental key counting, and the total number of keys for the metrics."""
 
 from __future__ import annotations
 
@@ -11,26 +11,26 @@ from dualmode.member.state.kv.counts import CountedView, CountIncompleteError, C
 from dualmode.rpc.calls import Turn
 from dualmode.status.prometheus_text import Value
 
-#: A page of metrics waits so long for the number of keys; what is left to count goes on with the next page.
+#: How long a metrics scrape waits for the key count. An unfinished count resumes at the next scrape.
 KEY_COUNT_SECONDS: Final = 1.0
 
-#: From the first key to the last.
+#: As both key and range_end, this selects all keys.
 _ALL = b"\0"
 
 
 class KeyCount:
-    """Of one store. Nobody waits long for it: what is not counted yet goes on at the next look."""
+    """The number of keys in a store, counted once and then kept current from creations and deletions."""
 
     def __init__(self, store: CountedView, counts: Counts) -> None:
         self._store = store
         self._counts = counts
         self._counting: CountIncompleteError | None = None
-        #: The number less the growth that `counts` had seen then, and of which store.
+        #: The total minus `counts.growth`, and the value of `counts.stores` for which it is valid.
         self._base: int | None = None
         self._of_store = -1
 
     async def look(self) -> None:
-        """Counts, unless the number is known."""
+        """Continue counting for a limited time, unless the total is already known."""
         counts = self._counts
         if self._of_store != counts.stores:
             self._base = self._counting = None
@@ -48,15 +48,17 @@ class KeyCount:
             self._base, self._counting = total - counts.growth, None
 
     def value(self) -> Value:
-        """Nothing while it is not known."""
+        """Return the metric's value, or no samples while the count is incomplete."""
         if self._base is None or self._of_store != self._counts.stores:
             return {}
         return self._base + self._counts.growth
 
 
 async def finish_count(counts: Counts, pending: CountIncompleteError, turn: Turn) -> None:
-    """Returns when `counts` know the number. What a store has changed meanwhile may have to be counted again. `turn` is
-    awaited between steps."""
+    """Finish an incomplete count, awaiting `turn` between steps.
+
+    The caller then repeats its query. Keys written in the meantime may require another count.
+    """
     began = time.perf_counter()
     while not counts.advance(pending):
         if time.perf_counter() - began > counts.bounds.step_seconds:

@@ -1,6 +1,6 @@
-"""Does: answers reads that are too long for one turn of the loop: a step at a time, others served in between.
+"""Sending of responses that are too large for one event-loop iteration, while other requests are served in between.
 
-Header, keys and count are of the revision at which the answer is begun: from then on it reads a view of the store.
+A response is read from one view of the store, so its header, keys and count all belong to one revision.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from dualmode.storage.mvcc.store import Store
 
 
 class LargeResponses:
-    """Those of one member."""
+    """A member's scheduler for incremental Range, RangeStream and Txn responses."""
 
     def __init__(
         self,
@@ -53,12 +53,14 @@ class LargeResponses:
         self._range_limit = range_limit
 
     async def range(self, call: UnaryCall, request: Any) -> None:
-        """Answers a RangeRequest that has been checked."""
+        """Respond to a validated RangeRequest."""
         await self._send(call, lambda party: self._begin_range(call, request, party))
 
     async def stream(self, stream: ServerStream, request: Any) -> None:
-        """Gives the records as they are read; with the last of them comes what a RangeResponse has besides, as in etcd:
-        a short answer is one message."""
+        """Send a range's records as they are read.
+
+        As in etcd, the last message also carries the header, `more` and `count`, so a short range is one message.
+        """
         party = self._access.party_of(stream)
         async with self._long_work.place(party):
             response = await self._begin_range(stream, request, party)
@@ -76,7 +78,7 @@ class LargeResponses:
                 response.close()
 
     async def count(self, call: ClientCall, request: Any) -> bytes:
-        """The RangeResponse of who wants nothing but the number."""
+        """Return the serialized RangeResponse for a count-only request."""
         party = self._access.party_of(call)
         while True:
             self._access.check_read(call, request.key, request.range_end)
@@ -87,7 +89,7 @@ class LargeResponses:
                 await finish_count(self._counts, long, lambda: self._long_work.step(party))
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
-        """The same for a transaction that writes nothing."""
+        """Respond to a read-only transaction."""
         await self._send(call, lambda party: self._begin_txn(call, transaction))
 
     async def write_txn(self, call: UnaryCall, message: bytes, deferred: DeferredRanges) -> None:
@@ -129,7 +131,7 @@ class LargeResponses:
         )
 
     async def _begin_range(self, call: ClientCall, request: Any, party: Party) -> IncrementalRange:
-        """In the turn of the loop in which it returns everything is of one revision, rights included."""
+        """Count the keys if necessary, then check permissions and open the view within one event-loop iteration."""
         store = self._store
         while True:
             self._access.check_read(call, request.key, request.range_end)
@@ -157,5 +159,5 @@ def _bounds_for(call: ClientCall) -> StepBounds:
 
 
 def stream_response(message: bytes) -> bytes:
-    """A RangeStreamResponse around a part of a RangeResponse."""
+    """Wrap part of a serialized RangeResponse in a RangeStreamResponse."""
     return b"\x0a" + varint(len(message)) + message

@@ -1,8 +1,8 @@
-"""Does: keeps the store as it was when somebody began to read it page by page, for the pages that follow.
+"""Views of the store that are pinned by the first page of a paginated list and serve its later pages.
 
-All of them are asked for at the revision of the first one. So they are read as that was, whatever others have written
-since. A view costs next to nothing until RocksDB writes its memory into a file, or merges files: then it holds what was
-there before, in memory and on the disk. So there are few of them, and none that nobody has asked for lately.
+Later pages request the first page's revision, which a view can read at the same cost however much has been written
+since. A view is nearly free until RocksDB flushes or compacts; after that it holds old data in memory and on disk. So
+there are only a few, and unused ones are closed.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY
 from dualmode.storage.view import View
 
-#: Each may hold a memtable (24 MiB).
+#: Each view can keep a memtable of 24 MiB alive.
 MAX_PINNED_VIEWS: Final = 4
-#: Whoever reads pages asks for the next one within this time.
+#: A view is closed if no page has been read from it for this long.
 PINNED_VIEW_SECONDS: Final = 10.0
-#: Who wants fewer keys looks something up, and does not go on.
+#: A request with a smaller limit is taken to be a lookup, not the start of a list.
 PAGE_KEYS: Final = 100
 
 
 class ViewSource(Protocol):
-    """What is needed of the store."""
+    """The part of the store that `PinnedViews` uses."""
 
     revision: int
 
@@ -36,7 +36,7 @@ class ViewSource(Protocol):
 
 
 class PinnedViews:
-    """Those of one store. Used between passes only."""
+    """The pinned views of one store. They may only be used between apply batches."""
 
     def __init__(
         self,
@@ -49,12 +49,12 @@ class PinnedViews:
         self._clock = clock
         self._least_keys = least_keys
         self._most_bytes = most_bytes
-        #: By revision, the one that was used last behind all others; and when each was.
+        #: Views by revision, least recently used first, and when each was last used.
         self._views: dict[int, View] = {}
         self._used_at: dict[int, float] = {}
 
     def begin(self, limit: int) -> None:
-        """Somebody has read the first keys of what is there now, and there are more."""
+        """Pin the current revision, after a first page with this `limit` has been read and more keys remain."""
         revision = self._store.revision
         if limit < self._least_keys or revision in self._views:
             return
@@ -63,8 +63,10 @@ class PinnedViews:
         self._views[revision], self._used_at[revision] = self._store.view_at(0), self._clock()
 
     def read(self, low: bytes, high: bytes | None, limit: int, revision: int) -> list[bytes] | None:
-        """The KeyValues of the first `limit` keys in [low, high) at `revision`; None where that is not known here, or
-        too much at once."""
+        """Return the first `limit` KeyValues in [low, high) at `revision`.
+
+        Returns None if that revision is not pinned or the records are too large to read in one step.
+        """
         view = self._views.pop(revision, None)
         if view is None:
             return None
@@ -74,7 +76,7 @@ class PinnedViews:
         return None if sum(map(len, found)) >= self._most_bytes else found
 
     async def run(self) -> None:
-        """Closes those that nobody has asked for lately, and all when it is cancelled."""
+        """Close unused views periodically, and all views when cancelled."""
         try:
             while True:
                 await trio.sleep(PINNED_VIEW_SECONDS / 2)
@@ -85,7 +87,7 @@ class PinnedViews:
             self.close()
 
     def close(self) -> None:
-        """Lets go of all."""
+        """Close all views."""
         for revision in list(self._views):
             self._release(revision)
 

@@ -1,17 +1,16 @@
-"""Decides: which parts of the key space are kept in the form in which a Range answers them.
+"""A cache of key ranges, held in the serialized form of a RangeResponse.
 
-Programs list neighbouring keys: the same ones again and again, or others each time out of a part that all of them read.
-So what a Range has read is kept as segments: some hundred cache each, framed as an answer has them. A range is a
-few segments then, the first and the last of them cut. What no segment has is read from the store, and kept.
+Clients list the same or overlapping ranges repeatedly. What a range reads is therefore kept as segments of about 100
+adjacent records. A response is the concatenation of a few segments, with the first and last one trimmed. Gaps are
+filled from the store.
 
-It is exact: a segment has all keys between its bounds as they are now. The store tells of every change; one that falls
-into a segment is noted there and worked in when somebody reads it. A segment that is only written to is given up. For
-an older revision a segment in which something has changed since is copied, with that undone: what it was is remembered
-of the last changes (`recent_revisions.py`), and read from history for those before. Whoever reads page by page goes on
-in what there was at the first page (`page_views.py`).
+The cache is exact: a segment has every current key within its bounds. A change is recorded in its segment and merged at
+the next read, and a segment that is only written to is dropped. For an older revision, a changed segment is copied with
+the changes undone. Recent previous values come from `undo_log`, and older ones from the history rows. Later pages of a
+list may be served by `pinned_views` instead.
 
-Memory is bounded. What was wanted again stays longer than what was read once, so a walk over everything pushes out
-little but itself.
+Memory is bounded. Segments that were read more than once are evicted last, so a full scan evicts little besides its own
+segments.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ from dualmode.storage.mvcc.interval import FROM_KEY
 
 
 class CachedStore(Protocol):
-    """What is needed of the store."""
+    """The part of the store that `RangeCache` uses."""
 
     revision: int
 
@@ -51,9 +50,9 @@ class CachedStore(Protocol):
 
 
 class RangeCache:
-    """The segments of one store, which tells of its changes (`Store.on_change`). Read between passes only.
+    """The cached segments of one store. It must receive every change, and may only be read between apply batches.
 
-    `keys_only`: their records have no values. `budget_bytes` bounds all of them together.
+    With `keys_only`, the records have no values. `budget_bytes` limits the total size of the segments.
     """
 
     def __init__(
@@ -74,23 +73,24 @@ class RangeCache:
         self._keys_only = keys_only
         self._element_of: Callable[[bytes], bytes] = _without_value if keys_only else field
         self._budget_bytes = budget_bytes
-        #: In order; no key is in two of them. `_lows` are where they begin.
+        #: Sorted and disjoint. `_lows` holds their lower bounds.
         self._segments: list[Segment] = []
         self._lows: list[bytes] = []
         self.size_bytes = 0
         self._reads = 0
-        #: What may still be read from the store, or looked into for the first time, for the answer under way.
+        #: How much the current request may still read from the store or parse.
         self._left_bytes = self._left_keys = 0
 
     def has(self, revision: int) -> bool:
-        """Whether `read` knows this revision (0: now)."""
+        """Return whether `read` can serve `revision`, where 0 is the current one."""
         store = self._store
         return revision <= 0 or store.compacted <= revision <= store.revision
 
     def read(self, low: bytes, high: bytes | None, limit: int = 0, revision: int = 0) -> CachedPage:
-        """The first `limit` keys (0: all) in [low, high) at `revision`; None is past all keys. Raises
-        `ReadTooLargeError`
-        when that is too much for one turn of the loop."""
+        """Return the first `limit` records (0: all) in [low, high) at `revision`. A `high` of None is unbounded.
+
+        Raises `ReadTooLargeError` if that is too much work for one event-loop iteration.
+        """
         is_past = 0 < revision < self._store.revision
         self._begin()
         maximum = limit or sys.maxsize
@@ -119,7 +119,7 @@ class RangeCache:
             response_bytes += len(piece)
             total += count
             position = segment.high
-            # Where a page begins or ends, the next walk over the pages will cut as well.
+            # Keep page boundaries as segment boundaries, because the next list will use the same ones.
             index = self._settle(index, may_join=index > first and rest is None)
         if self.size_bytes > self._budget_bytes:
             self._evict()
@@ -130,7 +130,7 @@ class RangeCache:
         return CachedPage(pieces, total, rest)
 
     def _framed(self, page: list[bytes], limit: int) -> CachedPage:
-        """A page with these records, of which one may be more than the limit."""
+        """Frame the records of a pinned view as a page. `page` may hold one record more than `limit`."""
         rest = None
         if len(page) > limit:
             page = page[:limit]
@@ -144,9 +144,10 @@ class RangeCache:
     def ranked(
         self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
     ) -> tuple[list[bytes], int]:
-        """(the elements of the first `limit` keys in [low, high) in the order of one of their numbers, how many keys
-        there are). Where it is the same the order is that of keys. `tag` names the number; the key's is its place.
-        Raises as `read` does."""
+        """Return the first `limit` framed records of [low, high) in sort order, and the number of keys in the interval.
+
+        `tag` names the KeyValue field to sort by, and ties are in key order. Raises `ReadTooLargeError` like `read`.
+        """
         self._begin()
         best: list[tuple[int, Segment, int]] = []
         total = 0
@@ -194,23 +195,23 @@ class RangeCache:
         self._left_keys -= segment.count
 
     def _abandon(self) -> NoReturn:
-        """What was read so far stays: whoever asks again gets further."""
+        """Raise `ReadTooLargeError`. Segments that were filled stay cached, so a repeated request gets further."""
         if self.size_bytes > self._budget_bytes:
             self._evict()
         raise ReadTooLargeError
 
     def _first(self, low: bytes) -> int:
-        """The place of the segment that has `low`, or would have it."""
+        """Return the index of the segment that contains `low`, or at which it would be inserted."""
         index = bisect_right(self._lows, low)
         return index - 1 if index and _is_before(low, self._segments[index - 1].high) else index
 
     def _at(self, segment: Segment, revision: int) -> Segment:
-        """The segment as it was: itself, where nothing has changed since."""
+        """Return the segment as it was at `revision`, which is the segment itself if it has not changed since."""
         changes = self._undoing(segment, segment.low, segment.high, revision)
         return segment.changed(changes, self._element_of) if changes else segment
 
     def _is_same(self, segment: Segment, revision: int) -> bool:
-        """Whether nothing has changed in it behind a revision. History is asked once."""
+        """Return whether the segment is unchanged since `revision`. The result of a history lookup is cached."""
         if segment.differs_until < revision < segment.same_since:
             if self._store.has_changed_since(segment.low, segment.high, revision, self._left_keys):
                 segment.differs_until = revision
@@ -219,7 +220,10 @@ class RangeCache:
         return revision >= segment.same_since
 
     def _undoing(self, segment: Segment, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
-        """What makes [low, high) of a segment what it was. If that is anything, nothing waits to be worked in."""
+        """Return the changes that restore [low, high) of a segment to `revision`.
+
+        If there are any, the segment's pending changes are merged first.
+        """
         if revision >= self._past.start:
             changes = self._past.between(low, high, revision)
         else:
@@ -238,8 +242,10 @@ class RangeCache:
     def _part_of(
         self, segment: Segment, low: bytes, high: bytes | None, maximum: int
     ) -> tuple[bytes, int, bytes | None]:
-        """What one segment has of the first `most` keys in [low, high): their elements, their number, and where the
-        rest begins if that is in this segment."""
+        """Return up to `maximum` framed records of a segment within [low, high), their number, and the next start key.
+
+        The start key is None unless the segment has more records in the interval.
+        """
         if segment.changes:
             segment.renew(self._element_of)
         is_hot, segment.last_use = segment.last_use > 0, self._reads
@@ -251,7 +257,7 @@ class RangeCache:
     def _old_part_of(
         self, segment: Segment, low: bytes, high: bytes | None, maximum: int, revision: int
     ) -> tuple[bytes, int, bytes | None]:
-        """The same at an older revision."""
+        """Return what `_part_of` would have returned at `revision`."""
         if revision >= segment.same_since:
             return self._part_of(segment, low, high, maximum)
         end = high if segment.high is None or (high is not None and high < segment.high) else segment.high
@@ -263,7 +269,7 @@ class RangeCache:
         return *segment.cut_changed(low, high, changes, self._element_of), None
 
     def on_change(self, commits: Iterable[Commit] | None) -> None:
-        """A pass has ended with these commits. None: the store may be any other one."""
+        """Record the commits of an apply batch. None means that the changes are unknown, and clears the cache."""
         if commits is None:
             self._keep([])
             return
@@ -290,17 +296,19 @@ class RangeCache:
         if len(segment.changes) > self._bounds.changes:
             self._drop(index)
 
-    # --- What is kept ------------------------------------------------------------------------------------------
+    # --- Filling and eviction -------------------------------------------------------------------------------------
 
     def _fill(self, index: int, low: bytes, high: bytes | None, maximum: int) -> None:
-        """Reads from the store what begins at `low` and no segment has: `most` keys and the one that follows them, or a
-        segment of the usual length; at least one is at `index` then. Raises `ReadTooLargeError` when enough
-        was read."""
+        """Fill the gap that starts at `low` from the store, inserting at least one segment at `index`.
+
+        Reads `maximum` keys plus one, or a segment of normal size if that is more. Raises `ReadTooLargeError` if the
+        request has used up its budget.
+        """
         if self._left_bytes <= 0 or self._left_keys <= 0:
             self._abandon()
         if index < len(self._lows) and _is_before(self._lows[index], high):
             high = self._lows[index]
-        # Who wants few keys gets them out of a segment of the usual length: tiny ones cost more than they hold.
+        # Read a whole segment even for a few keys, since tiny segments are mostly overhead.
         limit = min(max(maximum + 1, self._bounds.keys), self._bounds.read_keys)
         kvs, has_more = self._store.select_some(low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes)
         self._left_bytes -= sum(map(len, kvs))
@@ -309,7 +317,7 @@ class RangeCache:
         if has_more:
             high = keyvalue.key_of(kvs[-1]) + b"\0"
             if 1 < len(kvs) == maximum + 1:
-                # The next page begins between these two.
+                # The next page starts between the last two keys.
                 end = keyvalue.key_of(kvs[-2]) + b"\0"
                 made = self._made_of(kvs[:-1], low, end)
                 kvs, low = kvs[-1:], end
@@ -319,7 +327,7 @@ class RangeCache:
         self.size_bytes += sum(segment.size_bytes for segment in made)
 
     def _made_of(self, kvs: list[bytes], low: bytes, high: bytes | None) -> list[Segment]:
-        """The records as segments that have all of [low, high)."""
+        """Return segments that hold `kvs` and together cover [low, high)."""
         step = 2 * max(1, min(self._bounds.keys, self._bounds.size_bytes // len(kvs[0]))) if kvs else 1
         parts = elements(kvs)
         made = []
@@ -332,10 +340,10 @@ class RangeCache:
         return made
 
     def _settle(self, index: int, may_join: bool) -> int:
-        """Keeps segments neither too long nor too short, once one has been read; gives the place of the next."""
+        """Drop an oversized segment or merge a small one into its predecessor, and return the next segment's index."""
         segment = self._segments[index]
         if segment.count > 2 * self._bounds.keys:
-            self._drop(index)  # who reads it again makes several of it
+            self._drop(index)  # the next read refills it as several segments
             return index
         previous = self._segments[index - 1]
         if (
@@ -357,7 +365,7 @@ class RangeCache:
         del self._segments[index], self._lows[index]
 
     def _evict(self) -> None:
-        """Down to three quarters: first goes what was read once, then what was not read for longest."""
+        """Shrink to 75% of the budget. Segments that were read only once go first, then the least recently used."""
         excess = self.size_bytes - self._budget_bytes * 3 // 4
         gone: set[bytes] = set()
         for segment in sorted(self._segments, key=attrgetter("is_hot", "last_use")):
@@ -382,7 +390,7 @@ def _without_value(kv: bytes) -> bytes:
 
 
 def _first_of(numbers: list[int], limit: int, is_descending: bool) -> list[int]:
-    """The places of the first `limit` numbers when they are sorted."""
+    """Return the indexes of the first `limit` numbers in sort order."""
     if limit == 1 and numbers:
         return [numbers.index(max(numbers) if is_descending else min(numbers))]
     return sorted(range(len(numbers)), key=numbers.__getitem__, reverse=is_descending)[:limit]

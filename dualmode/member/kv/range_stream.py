@@ -1,8 +1,8 @@
-"""Does: RangeStream (etcd 3.7): the answer to a Range in chunks of bounded size, all of one revision.
+"""RangeStream (etcd 3.7): a range response in chunks of bounded size, all from one revision.
 
-The chunks put together are the RangeResponse that Range would have given when the first one was read: the last one has
-header, `more` and `count`. So whoever watches from the revision behind the header's misses nothing.
-Between two chunks everyone else gets the loop, and a client that reads slowly makes nobody hold more than a chunk.
+Merged, the chunks equal the RangeResponse that Range would have returned at the start. The last chunk has the header,
+`more` and `count`, so a watch from the next revision misses nothing. Other requests are served between chunks, and a
+slow client ties up only one chunk of memory.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ class RangeStream:
 
     def __init__(self, replica: Replica, large_responses: LargeResponses) -> None:
         self._replica = replica
-        self._long_answers = large_responses
+        self._large_responses = large_responses
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the handler's entry for the method table."""
         pb = etcdserverpb
         kind = Kind.SERVER_STREAM
         return [
@@ -52,12 +52,12 @@ class RangeStream:
         ]
 
     async def range_stream(self, stream: ServerStream) -> None:
-        """Linearizable unless the request says serializable."""
+        """Stream a range. The read is linearizable unless the request asks for a serializable one."""
         request = decode(etcdserverpb.RangeRequest, await stream.receive() or b"")
         check(request)
         if not request.serializable:
             await self._replica.pending.wait_until_readable()
         if request.count_only:
-            await stream.send(stream_response(await self._long_answers.count(stream, request)))
+            await stream.send(stream_response(await self._large_responses.count(stream, request)))
         else:
-            await self._long_answers.stream(stream, request)
+            await self._large_responses.stream(stream, request)

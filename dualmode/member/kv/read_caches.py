@@ -1,4 +1,4 @@
-"""Decides: what a member remembers of its store to answer ranges: numbers of keys, framed records, the recent past."""
+"""The caches that serve ranges: key counts, framed records, the undo log and pinned views."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from dualmode.member.state.kv.counts import Counts
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
 
-#: What keys were before their last changes, for ranges at the revision of a first page: 20,000 changes of 400 bytes.
+#: The size of the undo log: about 20,000 changes of 400 bytes.
 UNDO_LOG_BYTES: Final = 12 * 1024 * 1024
-#: Records that are kept framed, as ranges answer them: a hundred thousand keys of 256 bytes; and those without values.
+#: The sizes of the range caches with and without values. The first holds about 100,000 keys of 256 bytes.
 SEGMENTS_BYTES: Final = 32 * 1024 * 1024
 KEYS_ONLY_SEGMENTS_BYTES: Final = 8 * 1024 * 1024
 
 
 class ReadCaches:
-    """Of one store, which is to tell `on_change` of every pass (`Store.on_change`)."""
+    """All read caches of one store. `Store.on_change` must be set to this object's `on_change`."""
 
     def __init__(self, store: Store, range_limit: RangeLimit = NO_LIMIT) -> None:
         self._store = store
@@ -31,7 +31,7 @@ class ReadCaches:
         self.keys = RangeCache(store, self.past, self.views, True, KEYS_ONLY_SEGMENTS_BYTES, range_limit=range_limit)
 
     def on_change(self, commits: list[Commit] | None) -> None:
-        """A pass has ended with these commits. None: more has changed than can be told."""
+        """Update the caches after an apply batch. None means that the changes are unknown, and clears them."""
         self.counts.on_change(commits)
         if commits is None:
             self.past.forget(self._store.revision)

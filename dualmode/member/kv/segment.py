@@ -1,4 +1,4 @@
-"""Decides: the records of neighbouring keys as one piece of an answer, which can be cut and changed."""
+"""A segment of the range cache: adjacent records, serialized as in a RangeResponse, that can be sliced and updated."""
 
 from __future__ import annotations
 
@@ -16,36 +16,36 @@ SEGMENT_KEY_OVERHEAD_BYTES: Final = 100
 #: What a segment counts toward the budget besides its records. It takes 500 bytes, but a higher figure limits the
 #: number of segments, which eviction has to sort: 16,000 take about 10 ms.
 SEGMENT_OVERHEAD_BYTES: Final = 2048
-#: A segment of them is cut anew for every range that ends in it, and copied for every change: 35 KB take 3 us.
+#: A segment is sliced for every range that ends in it and copied for every change. Copying 35 kB takes 3 µs.
 SEGMENT_KEYS: Final = 128
 SEGMENT_BYTES: Final = 64 * 1024
-#: Changes that wait in a segment for somebody who reads it. Working more of them in costs more than reading it anew.
+#: Pending changes per segment. Merging more would cost more than reading the segment again.
 SEGMENT_CHANGES: Final = 16
-#: Read from the store at a time.
+#: The maximum size of one read from the store.
 SEGMENTS_READ_KEYS: Final = 1024
 SEGMENTS_READ_BYTES: Final = 1024 * 1024
-#: What a range may gather in one turn of the loop, and read from the store for it, or sort: some milliseconds.
+#: How much a range may return, and read from the store or sort, in one event-loop iteration: a few ms of work.
 RESPONSE_BYTES: Final = 1024 * 1024
 RESPONSE_READ_BYTES: Final = 2 * 1024 * 1024
 RESPONSE_READ_KEYS: Final = 8192
 
 _ONE_BYTE_LENGTHS: Final = 0x80
-#: A number of Python, and its place in a list.
+#: The memory of a Python integer and its list entry.
 _NUMBER_BYTES: Final = 40
 
 
 @dataclass(frozen=True, slots=True)
 class SegmentBounds:
-    """How long segments are; the defaults are the program's own."""
+    """Size limits for segments and for the reads that use them."""
 
     keys: int = SEGMENT_KEYS
     size_bytes: int = SEGMENT_BYTES
-    #: Changes that wait in one for somebody who reads it.
+    #: Pending changes per segment.
     changes: int = SEGMENT_CHANGES
-    #: Keys read from the store at a time.
+    #: The maximum size of one read from the store.
     read_keys: int = SEGMENTS_READ_KEYS
     read_bytes: int = SEGMENTS_READ_BYTES
-    #: How long an answer may be, and how much may be read from the store for it.
+    #: The maximum size of a response, and how much may be read from the store for it.
     response_bytes: int = RESPONSE_BYTES
     response_read_bytes: int = RESPONSE_READ_BYTES
     response_read_keys: int = RESPONSE_READ_KEYS
@@ -55,7 +55,7 @@ DEFAULT_BOUNDS: Final = SegmentBounds()
 
 
 class Segment:
-    """All keys in [low, high), which may be none. Owned by `RangeCache`."""
+    """All records in [low, high), which may be none. Owned by `RangeCache`."""
 
     __slots__ = (
         "_keys",
@@ -76,31 +76,34 @@ class Segment:
     def __init__(
         self, low: bytes, high: bytes | None, elements: bytes, count: int, same_since: int = sys.maxsize
     ) -> None:
-        #: Nothing has changed behind this revision, and something has behind that one. Between them nobody has looked.
+        #: The segment has not changed after `same_since`, and has changed after `differs_until`. Revisions in between
+        #: have not been examined.
         self.same_since = same_since
         self.differs_until = 0
         self.low = low
-        #: None is past all keys.
+        #: None means unbounded.
         self.high = high
-        #: The field `kvs` of a RangeResponse, once for each key.
+        #: The serialized `kvs` field of a RangeResponse, with one element per key.
         self.elements = elements
         self.count = count
-        #: What `renew` has to work in: key -> its KeyValue now, empty when it was deleted.
+        #: Changes for `renew` to merge: each key's new KeyValue, or b"" if it was deleted.
         self.changes: dict[bytes, bytes] = {}
-        #: The keys, and how long their elements are: made when something is cut or changed.
+        #: The keys and the lengths of their elements, parsed at the first slice or change.
         self._keys: list[bytes] = []
         self._lengths: list[int] = []
-        #: By its tag, a number of each record: made when somebody sorts by it.
+        #: The values of a numeric KeyValue field, by its tag, extracted at the first sort by that field.
         self._numbers: dict[int, list[int]] = {}
-        #: What it takes in memory, changes included.
+        #: Memory use, including pending changes.
         self.size_bytes = SEGMENT_OVERHEAD_BYTES + len(elements)
         self.last_use = 0
-        #: It was wanted again as a whole.
+        #: Whether the whole segment has been read more than once.
         self.is_hot = False
 
     def cut(self, low: bytes, high: bytes | None, maximum: int = sys.maxsize) -> tuple[bytes, int, bytes | None]:
-        """(the elements of the first `most` keys that it has in [low, high), how many they are, where the next one
-        begins if there are more)."""
+        """Return the elements of the first `maximum` keys in [low, high), their number, and the next start key.
+
+        The start key is None unless the segment has more records in the interval.
+        """
         first, end = self.places(low, high)
         rest = None
         if end - first > maximum:
@@ -113,8 +116,10 @@ class Segment:
     def cut_changed(
         self, low: bytes, high: bytes | None, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
     ) -> tuple[bytes, int]:
-        """The same of all keys in [low, high), as they are with these changes: in the order of their keys, which are in
-        there too. Nothing waits to be worked in."""
+        """Return the elements of all keys in [low, high) with `changes` applied, and their number.
+
+        `changes` must be in key order and within the interval, and the segment must have no pending changes.
+        """
         at, end = self.places(low, high)
         keys, lengths, elements = self._keys, self._lengths, self.elements
         count, start = end - at, sum(lengths[:at])
@@ -134,17 +139,17 @@ class Segment:
         return b"".join(pieces), count
 
     def places(self, low: bytes, high: bytes | None) -> tuple[int, int]:
-        """The keys that it has in [low, high), as the first place and the one behind the last."""
+        """Return the start and end index of the keys in [low, high)."""
         self._parse()
         keys = self._keys
         return bisect_left(keys, low), len(keys) if high is None else bisect_left(keys, high)
 
     def has_numbers(self, tag: int) -> bool:
-        """Whether `numbers` costs nothing."""
+        """Return whether the result of `numbers(tag)` is cached."""
         return tag in self._numbers
 
     def numbers(self, tag: int) -> list[int]:
-        """One of the numbers of each record, by its tag in a KeyValue."""
+        """Return the value of the numeric KeyValue field `tag` for each record."""
         found = self._numbers.get(tag)
         if found is None:
             self._parse()
@@ -157,17 +162,17 @@ class Segment:
         return found
 
     def element(self, place: int) -> bytes:
-        """The element of one key."""
+        """Return the element of the key at index `place`."""
         start = sum(self._lengths[:place])
         return self.elements[start : start + self._lengths[place]]
 
     def renew(self, element_of: Callable[[bytes], bytes]) -> None:
-        """Works the changes in. `element_of` gives the element of a KeyValue."""
+        """Merge the pending changes. `element_of` frames a KeyValue."""
         self._rebuild_from(self, self.changes, element_of)
         self.changes = {}
 
     def changed(self, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]) -> Segment:
-        """Another one, which differs from this by `changes`. Nothing waits to be worked into this one."""
+        """Return a copy with `changes` applied. This segment must have no pending changes."""
         other = Segment(self.low, self.high, b"", 0)
         other._rebuild_from(self, changes, element_of)
         return other
@@ -175,14 +180,14 @@ class Segment:
     def _rebuild_from(
         self, previous: Segment, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
     ) -> None:
-        """Becomes what the former one is with these changes."""
+        """Replace this segment's contents with those of `previous`, with `changes` applied."""
         previous._parse()
         old_keys, old_lengths, old_elements = previous._keys, previous._lengths, previous.elements
         keys: list[bytes] = []
         lengths: list[int] = []
         numbers: dict[int, list[int]] = {tag: [] for tag in previous._numbers}
         pieces: list[bytes] = []
-        at = start = 0  # what is before is done
+        at = start = 0  # the index and offset up to which the old records have been copied
         for key in sorted(changes):
             place = bisect_left(old_keys, key, at)
             end = start + sum(old_lengths[at:place])
@@ -211,7 +216,7 @@ class Segment:
         self._update_size()
 
     def absorb(self, following: Segment) -> None:
-        """Takes over the keys of the segment that begins where this one ends. Neither has changes."""
+        """Append the segment that starts where this one ends. Neither may have pending changes."""
         self.same_since = max(self.same_since, following.same_since)
         self.differs_until = max(self.differs_until, following.differs_until)
         self.high = following.high
@@ -244,5 +249,5 @@ class Segment:
 
 
 def _record(element: bytes) -> bytes:
-    """The KeyValue in an element."""
+    """Return the KeyValue in an element, without its tag and length."""
     return element[read_varint(element, 1)[1] :]

@@ -1,7 +1,7 @@
-"""Does: the KV service: checks a request, then reads at once (timing what may be long) or hands it to the replica.
+"""The `etcdserverpb.KV` service, which validates requests and then reads locally or proposes them to Raft.
 
-Nothing here awaits and nothing makes a task: an answer is given inline or parked with its proposal. The exception is a
-range that has to count very many keys.
+Handlers do not await. A response is sent inline, or when the read index or the proposal has been applied. Only large
+reads and counts get a task.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from dualmode.storage.mvcc.large_records import ManyLargeError
 _SERVICE: Final = "etcdserverpb.KV"
 _KEY_TAG: Final = 0x0A
 _ONE_BYTE_LENGTHS: Final = 0x80
-#: Of the keys that a transaction reads one by one: a megabyte each at most. More are read in steps.
+#: How many large values (about 1 MB each at most) a transaction of single-key reads may fetch inline.
 _LARGE_READS: Final = 4
 
 
@@ -47,7 +47,7 @@ def _range_request(message: bytes) -> Any:
 
 
 class KvService:
-    """`etcdserverpb.KV` of one member."""
+    """The `etcdserverpb.KV` service of one member."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class KvService:
         long_work: LongWork,
         range_limit: RangeLimit,
     ) -> None:
-        """`propose_prechecked` is asked for what not every member of etcd judges as ours do."""
+        """`propose_prechecked` is used for requests that etcd members of this cluster might apply differently."""
         self._replica = replica
         self._missing_checks = replica.applier.missing_checks
         self._propose_prechecked = propose_prechecked
@@ -80,11 +80,11 @@ class KvService:
         self._slow_reads = SlowReads(slow_read_seconds, replica.counters)
         self._max_txn_operations = max_txn_operations
         self._wait_for_compaction = wait_for_compaction
-        #: Ranges read, for the metrics.
+        #: The number of Range requests, for the metrics.
         self.ranges = 0
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the service's entries for the method table."""
         pb = etcdserverpb
         return [
             Method(_SERVICE, "Range", Kind.UNARY, pb.RangeRequest, pb.RangeResponse, self.range),
@@ -97,13 +97,13 @@ class KvService:
         ]
 
     async def run(self) -> None:
-        """Lets go of what is held for pages that nobody asks for; nothing is held once it is cancelled."""
+        """Close unused pinned views until cancelled, and then close all of them."""
         await self._caches.views.run()
 
     def range(self, call: UnaryCall, message: bytes) -> None:
-        """Linearizable unless the request says serializable."""
+        """Read a key or a range. The read is linearizable unless the request asks for a serializable one."""
         self.ranges += 1
-        # Most reads are of one key and say nothing else: then the message is field 1 and ends with it.
+        # Most requests have only a key, so the message consists of field 1 and need not be decoded.
         if len(message) > 2 and message[0] == _KEY_TAG and message[1] == len(message) - 2 < _ONE_BYTE_LENGTHS:
             if self._replica.pending.can_read_now:
                 self._send_get(call, message[2:])
@@ -136,7 +136,7 @@ class KvService:
             call.spawn(self._count_first, call, request, pending)
 
     def _try_range(self, call: UnaryCall, request: Any) -> CountIncompleteError | None:
-        """Answers, or tells which keys have to be counted before."""
+        """Respond to a range, or return the count that must be finished first."""
         if self._accounts.is_enabled:
             self._access.check_read(call, request.key, request.range_end)
         store, began = self._store, time.perf_counter()
@@ -150,7 +150,7 @@ class KvService:
         return None
 
     async def _count_first(self, call: UnaryCall, request: Any, first: CountIncompleteError) -> None:
-        """What others have written meanwhile may have to be counted, too."""
+        """Finish the count and respond to the range. Concurrent writes may make further counts necessary."""
         pending: CountIncompleteError | None = first
         party = self._access.party_of(call)
         turn = lambda: self._long_work.step(party)  # noqa: E731
@@ -169,14 +169,17 @@ class KvService:
         self._propose(requests.PUT, message, request, call, call)
 
     def delete_range(self, call: UnaryCall, message: bytes) -> None:
-        """Written anew for the log: clients may send a `range_end` that is there and empty, and to a member of etcd
-        that reads that in an entry it means everything from the key on."""
+        """Propose a deletion.
+
+        The request is serialized again, because a client may send an explicitly empty `range_end`, which etcd members
+        would read from the log as "all keys from here on".
+        """
         request = decode(etcdserverpb.DeleteRangeRequest, message)
         checks.check_delete_range(request)
         self._propose(requests.DELETE_RANGE, request.SerializeToString(), request, call, call)
 
     def txn(self, call: UnaryCall, message: bytes) -> None:
-        """Through the log if it may write; else read like a Range."""
+        """Propose a transaction that may write, or read it locally like a range if it cannot."""
         keys = fast_path.parse_gets(message, self._max_txn_operations)
         if keys is not None:
             self._replica.pending.when_readable(lambda: self._send_gets(call, message, keys), call)
@@ -245,9 +248,9 @@ class KvService:
         call.reply(response)
 
     def compact(self, call: UnaryCall, message: bytes) -> None:
-        """Answered when the compaction is scheduled; `physical` waits until this member has done it.
+        """Propose a compaction, and respond when it is scheduled or, with `physical`, when this member has finished it.
 
-        For root alone, which is asked before (`auth.method_rules`): the entry itself is no user's.
+        The method table has already required root, so the entry carries no user.
         """
         request = decode(etcdserverpb.CompactionRequest, message)
         reply = self._wait_for_compaction(call, request.revision) if request.physical else call

@@ -1,6 +1,6 @@
-"""Does: times reads that may be long, and tells of those that were, in the words of etcd's log.
+"""Logging of slow reads, with the message and fields that etcd uses.
 
-A read of one key is a lookup and is not timed; any other costs two readings of a clock.
+A plain read of one key is not timed. Any other read costs two clock reads.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.member.replica.trace import tell_slow
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 
-#: So much of a slow request is logged; the rest says little.
+#: A slow request is truncated to this length in the log.
 LOGGED_REQUEST_CHARACTERS: Final = 1000
 
 _log = log.get("kv")
@@ -24,21 +24,23 @@ _TXN: Final = "read-only txn "
 
 
 class SlowReads:
-    """`threshold_seconds` is --warning-apply-duration. A read holds up the loop as an entry does when it is applied, so
-    both are counted as slow applies."""
+    """A reporter for reads that take longer than `--warning-apply-duration`.
+
+    A read blocks the event loop just as applying an entry does, so both are counted as slow applies.
+    """
 
     def __init__(self, threshold_seconds: float, counters: ReplicaCounters) -> None:
         self._threshold_seconds = threshold_seconds
         self._counters = counters
 
     def after_range(self, began: float, request: Any, response: bytes) -> None:
-        """A range has been answered. `began` is `time.perf_counter()` before it."""
+        """Report a range if it was slow. `began` is the value of `time.perf_counter()` before the read."""
         took = time.perf_counter() - began
         if took > self._threshold_seconds:
             self._log_slow(_RANGE, took, request, response)
 
     def after_txn(self, began: float, message: bytes, response: bytes) -> None:
-        """The same for a transaction that only reads; `message` is the serialised request."""
+        """Report a read-only transaction if it was slow. `message` is the serialized request."""
         took = time.perf_counter() - began
         if took > self._threshold_seconds:
             self._log_slow(_TXN, took, etcdserverpb.TxnRequest.FromString(message), response)

@@ -1,8 +1,7 @@
-"""Decides: what keys were before their last changes: an older revision is the present with these undone.
+"""The previous values of recently changed keys, from which an older revision can be reconstructed.
 
-Who lists many keys page by page reads them all at the revision of the first page, while others write. The store tells
-of every change together with what was there before; the last of them are kept, in order. Nothing more is done for a
-change until somebody reads the past: then they are sorted by keys.
+A paginated list reads every page at the revision of the first one, while other clients write. Recording a change only
+appends it to a list. The changes are indexed by key when an older revision is first read.
 """
 
 from __future__ import annotations
@@ -16,34 +15,32 @@ from typing import Final
 
 from dualmode.storage.mvcc.changes import Commit
 
-#: What CPython takes for a remembered change besides its bytes.
+#: CPython's memory overhead for each recorded change.
 _CHANGE_OVERHEAD_BYTES: Final = 250
-#: More new keys than this are sorted together, fewer are put into their places.
+#: Above this number of new keys, sorting the whole index is cheaper than inserting each.
 _SORTED_TOGETHER: Final = 64
 
 _revision_of: Final = itemgetter(0)
 
 
 class UndoLog:
-    """The last changes of one store, `budget_bytes` of them. All behind the revision `start` are here."""
+    """All changes of one store after revision `start`, limited to `budget_bytes`."""
 
     def __init__(self, revision: int, budget_bytes: int) -> None:
         self.start = revision
         self._budget_bytes = budget_bytes
         self._size_bytes = 0
-        #: (revision, key, its KeyValue before, empty when there was none), in order: those that are in `_by_key`, then
-        #: those that are not yet.
+        #: (revision, key, previous KeyValue or b""), oldest first. `_sorted` has been indexed and `_fresh` has not.
         self._sorted: deque[tuple[int, bytes, bytes]] = deque()
         self._fresh: list[tuple[int, bytes, bytes]] = []
-        #: (revision, the KeyValue before) of each key, and all its keys in order.
+        #: The index: (revision, previous KeyValue) for each key, and the keys in order.
         self._by_key: dict[bytes, list[tuple[int, bytes]]] = {}
         self._keys: list[bytes] = []
-        #: The revision of the last change of each. Who asks for the past looks at those of all cache, so they
-        #: stand in one piece of memory.
+        #: The revision of each key's last change. It is an array because reads scan it for whole intervals.
         self._newest = array("q")
 
     def forget(self, revision: int) -> None:
-        """Nothing is known of what was before this revision."""
+        """Discard all changes and restart at `revision`."""
         self.start = revision
         self._size_bytes = 0
         self._sorted.clear()
@@ -53,7 +50,7 @@ class UndoLog:
         self._newest = array("q")
 
     def on_change(self, commits: Iterable[Commit]) -> None:
-        """A pass has ended with these commits."""
+        """Record the commits of an apply batch."""
         fresh = self._fresh
         size_bytes = self._size_bytes
         for commit in commits:
@@ -67,8 +64,10 @@ class UndoLog:
             self._evict()
 
     def between(self, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
-        """The keys in [low, high) that were changed behind `revision`, with their KeyValues at it: empty where there
-        was none. The revision is not before `start`."""
+        """Return the keys in [low, high) that changed after `revision`, with their KeyValues at that revision.
+
+        A key that did not exist maps to b"". `revision` must not be below `start`.
+        """
         if self._fresh:
             self._sort()
         keys, by_key = self._keys, self._by_key
@@ -82,7 +81,7 @@ class UndoLog:
         return found
 
     def _sort(self) -> None:
-        """Puts what is fresh in its place."""
+        """Add the fresh changes to the index."""
         by_key, keys, newest = self._by_key, self._keys, self._newest
         new: list[bytes] = []
         for revision, key, before in self._fresh:
@@ -90,7 +89,7 @@ class UndoLog:
             if versions is None:
                 by_key[key] = [(revision, before)]
                 new.append(key)
-            elif versions[-1][0] != revision:  # else it was changed twice at one: the first tells what was before
+            elif versions[-1][0] != revision:  # of two changes in one revision, the first has the old value
                 versions.append((revision, before))
                 place = bisect_left(keys, key)
                 if place < len(keys) and keys[place] == key:
@@ -108,7 +107,7 @@ class UndoLog:
                 newest.insert(place, by_key[key][-1][0])
 
     def _evict(self) -> None:
-        """Forgets the oldest changes: some of those that nobody has asked for, or as much as is too much."""
+        """Discard the oldest changes: a quarter of them if none are indexed, and otherwise just the excess."""
         if not self._sorted:
             gone = self._fresh[: len(self._fresh) // 4 + 1]
             del self._fresh[: len(gone)]

@@ -1,1 +1,1 @@
-"""Leases: who holds which, when they expire, and the calls on them."""
+"""The lease service, lease expiry and the forwarding of keep-alives to the leader."""

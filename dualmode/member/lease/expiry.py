@@ -1,7 +1,7 @@
-"""Does: on the leader, proposes to revoke the leases that have expired, and the checkpoints that are due.
+"""The leader's task that proposes revocations of expired leases and lease checkpoints.
 
-A lease ends nowhere by itself: each member forgets it when it applies the revocation. Only so many are proposed at
-once, so that a hundred thousand leases that expire together take their turns with everybody else's writes.
+No member removes a lease until it applies the revocation. The number of revocations in flight is limited, so that
+100,000 leases expiring together do not block client writes.
 """
 
 from __future__ import annotations
@@ -23,20 +23,20 @@ from dualmode.runtime.waking import WakeUp
 
 #: Maximum number of checkpoints in one log entry, as in etcd.
 LEASE_CHECKPOINTS_PER_BATCH: Final = 1000
-#: Revocations proposed and not yet applied: one pass of the store takes that many within some 5 ms, and the next
-#: round begins when half of them are done.
+#: Revocations that are proposed but not yet applied. Applying this many takes about 5 ms, and more are proposed when
+#: half of them are done.
 LEASE_REVOKES_IN_FLIGHT: Final = 256
-#: Leases put into the heap at a time after an election: about 5 ms.
+#: Leases added to the expiry heap per step after an election: about 5 ms of work.
 LEASE_ENQUEUE_STEP: Final = 2000
 
 _log = log.get("lease")
 
 
 class LeaseExpiry:
-    """The task that looks at the lessor's clock. It is the `Reply` of all that it proposes.
+    """The periodic expiry check. It is also the `Reply` for its own proposals.
 
-    `extend_seconds` is what every lease lives longer after an election: an election timeout. `propose_for` gives who
-    may revoke any lease (root, while authentication is on).
+    `extend_seconds`, an election timeout, is added to every lease after an election. `propose_for` returns a caller
+    that may revoke any lease, which is root while authentication is enabled.
     """
 
     def __init__(
@@ -63,14 +63,14 @@ class LeaseExpiry:
         self._wake = WakeUp()
 
     def on_leadership(self, is_leader: bool) -> None:
-        """This member has become, or ceased to be, leader."""
+        """Start or stop tracking expiry times when this member gains or loses leadership."""
         if is_leader:
             self._lessor.promote(self._now(), self._extend_seconds)
         else:
             self._lessor.demote()
 
     async def run(self) -> None:
-        """Works until cancelled."""
+        """Check for expired leases and due checkpoints until cancelled."""
         while True:
             with trio.move_on_after(self._interval_seconds):
                 await self._wake.wait()
@@ -82,13 +82,13 @@ class LeaseExpiry:
             await trio.lowlevel.checkpoint()
         try:
             if self._lessor.has_expired(self._now()) and not self._leader.is_confirmed:
-                # A leader that was stuck for long (a slow disk) may have been replaced without knowing it, and the
-                # keep-alives went to its successor: what it takes for expired is not.
+                # A leader that stalled, for example on a slow disk, may have been replaced without noticing. Its
+                # successor then received the keep-alives, and the leases have not really expired.
                 await self._leader.confirm()
             await self._revoke_expired()
             self._propose_checkpoints()
         except RpcError as error:
-            _log.warning("ended leases are not revoked yet, trying again", reason=error.forget_raising().message)
+            _log.warning("failed to revoke expired leases; retrying", reason=error.forget_raising().message)
 
     async def _revoke_expired(self) -> None:
         while self._lessor.has_expired(self._now()):
@@ -119,11 +119,11 @@ class LeaseExpiry:
         return True
 
     def reply(self, message: bytes) -> None:
-        """One of the proposals was applied."""
+        """Record that a proposal was applied."""
         self._in_flight -= 1
         if self._in_flight == LEASE_REVOKES_IN_FLIGHT // 2:
             self._wake.set()
 
     def fail(self, error: RpcError) -> None:
-        """One of the proposals was refused or lost, or somebody else was quicker. The lessor will ask again."""
+        """Record that a proposal failed. If the lease still exists, the lessor reports it again later."""
         self.reply(b"")

@@ -1,16 +1,14 @@
-"""Decides: which leases there are and when each expires; time is an argument.
+"""The set of leases and their expiry times. The current time is always passed in.
 
-Every member knows every lease, but only the leader (the "primary" lessor, in etcd's word) counts time: a lease that
-its own clock says is over it proposes to revoke, and revoking is what ends it everywhere. A new leader does not know
-when the leases were last kept alive, so each starts again with its full time to live (or with what a checkpoint says
-remained), and an election timeout on top.
+Every member knows every lease, but only the leader (etcd's "primary" lessor) tracks time. It proposes to revoke an
+expired lease, and applying that entry removes the lease everywhere. A new leader does not know when leases were last
+renewed, so each restarts with its full TTL, or its last checkpoint, plus an election timeout.
 
-Nothing here costs more than O(log n) at a time, an election included. `promote` and `demote` only turn a page: a lease
-carries the number of the epoch its times were counted in, and one of an older epoch expires at `promotion + time to
-live`. The heap of expiries is filled in bounded steps (`enqueue`) by the task that asks for what has expired.
+`promote` does not visit the leases. It starts a new epoch, and a lease from an older epoch expires one TTL after the
+promotion. The expiry task then fills the heap in bounded steps with `enqueue`.
 
-A heap entry is not moved when its lease is kept alive: when its time comes it is found to be early and put back with
-the right time. So a keep-alive is one assignment, and every lease has one live entry.
+Renewing a lease does not move its heap entry. When the entry comes due too early, it is pushed again with the correct
+time. So a renewal is one assignment, and every lease has exactly one live entry.
 """
 
 from __future__ import annotations
@@ -23,22 +21,21 @@ from typing import Final, Protocol
 from dualmode import errors
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 
-#: An expired lease whose revocation was proposed is proposed again after this time, if it is still there (etcd: 3 s).
+#: An expired lease that still exists this long after its revocation was proposed is proposed again, as in etcd.
 LEASE_REVOKE_RETRY_SECONDS: Final = 3.0
-#: Heap entries of leases that are gone, above the number of leases, before the heap is built anew.
+#: The heap is rebuilt when its entries for revoked leases outnumber the leases by this much.
 LEASE_DEAD_ENTRIES: Final = 1000
 
 _NEVER: Final = math.inf
 
 
 def minimum_ttl_seconds(election_timeout_seconds: float) -> int:
-    """The shortest time to live a lease may have: one and a half election timeouts, so that it outlives a change of
-    leader (etcd `NewServer`: 3 * election ticks / 2 * heartbeat, rounded up)."""
+    """Return the shortest allowed TTL: 1.5 election timeouts, rounded up as in etcd, to survive an election."""
     return math.ceil(1.5 * election_timeout_seconds)
 
 
 class StoredLease(Protocol):
-    """What a restart finds of a lease (`storage.leases.LeaseRow`)."""
+    """A lease as it is persisted (`storage.leases.LeaseRow`)."""
 
     @property
     def lease_id(self) -> int: ...
@@ -48,11 +45,11 @@ class StoredLease(Protocol):
 
     @property
     def remaining_seconds(self) -> int:
-        """0 when there was no checkpoint."""
+        """The remaining TTL at the last checkpoint, or 0 if there is none."""
 
 
 class Lease:
-    """One lease. Durations are in seconds, points in time on the clock of whoever calls the lessor."""
+    """One lease. Times are on the clock that is passed to the lessor."""
 
     __slots__ = (
         "epoch",
@@ -68,16 +65,16 @@ class Lease:
 
     def __init__(self, lease_id: int, ttl_seconds: int, remaining_seconds: int = 0) -> None:
         self.lease_id = lease_id
-        #: What was granted.
+        #: The granted TTL.
         self.ttl_seconds = ttl_seconds
-        #: What the last checkpoint said was left; 0 when there is none.
+        #: The remaining TTL at the last checkpoint, or 0 if there is none.
         self.remaining_seconds = remaining_seconds
-        #: A checkpoint is on its way: it will say what was left before, whatever happens to the lease meanwhile.
+        #: A checkpoint has been proposed. It will record the old remaining TTL even if the lease is renewed meanwhile.
         self.is_checkpoint_pending = False
-        #: When it expires; holds in `epoch` only.
+        #: The expiry time, which is only valid during `epoch`.
         self.expiry = _NEVER
         self.epoch = 0
-        #: Time of its live entry in the heap of expiries, which is the heap of `queued_in_epoch`.
+        #: The time of the lease's live heap entry, which is only valid during `queued_in_epoch`.
         self.queued_for = _NEVER
         self.queued_in_epoch = 0
         #: The last client identity that was authorized to renew the lease. Reset when a key is attached.
@@ -85,53 +82,52 @@ class Lease:
 
     @property
     def span_seconds(self) -> int:
-        """How long it lives when it begins to count now."""
+        """How long the lease lasts under a new leader: its checkpointed remaining TTL, or else its full TTL."""
         return self.remaining_seconds or self.ttl_seconds
 
     @property
     def has_checkpoint(self) -> bool:
-        """Whether the next leader would go by less than its whole time, or may do so soon."""
+        """Whether a checkpoint, applied or proposed, would make the next leader use less than the full TTL."""
         return self.remaining_seconds != 0 or self.is_checkpoint_pending
 
 
 class Lessor:
-    """All leases. Changed by apply (grant, revoke, checkpoint) and, on the leader, by keep-alives."""
+    """All leases of a member. They are changed by applied entries and, on the leader, by keep-alives."""
 
     def __init__(self, minimum_ttl_seconds: int, checkpoint_interval_seconds: float | None = None) -> None:
-        """`checkpoint_interval_seconds` is None when the leader proposes no checkpoints."""
+        """Create an empty lessor. `checkpoint_interval_seconds` is None if checkpoints are disabled."""
         self._minimum_ttl_seconds = minimum_ttl_seconds
         self._checkpoint_interval_seconds = checkpoint_interval_seconds
         self._leases: dict[int, Lease] = {}
         self._epoch = 0
         self._promoted_until = _NEVER
-        #: (time, lease id), all of this epoch; live if the lease says that it is queued for this time.
+        #: A heap of (time, lease ID) for this epoch. An entry is live if it matches the lease's `queued_for`.
         self._expiries: list[tuple[float, int]] = []
         self._dead_expiries = 0
         self._checkpoints: list[tuple[float, int]] = []
-        #: Leases that the last promotion found and that are not yet in the heaps.
+        #: Leases that existed at the last promotion and are not in the heaps yet.
         self._unqueued: Iterator[int] = iter(())
         self.is_primary = False
         # Counters for the metrics.
         self.granted = self.revoked = self.renewed = self.expired_total = 0
-        #: Of leases that were granted, with etcd's bounds.
+        #: The distribution of granted TTLs, with etcd's buckets.
         self.ttl_seconds = Histogram(exponential_buckets(1, 2, 24))
 
-    # --- Everybody ---------------------------------------------------------------------------------------------
+    # --- On every member -----------------------------------------------------------------------------------------
 
     def __len__(self) -> int:
         return len(self._leases)
 
     def has(self, lease_id: int) -> bool:
-        """Whether a lease exists."""
+        """Return whether the lease exists."""
         return lease_id in self._leases
 
     def get(self, lease_id: int) -> Lease | None:
-        """The lease of an id."""
+        """Return the lease with this ID, or None."""
         return self._leases.get(lease_id)
 
     def load(self, stored: Iterable[StoredLease]) -> None:
-        """Replaces everything by what the store has; TTLs are raised to this member's minimum. The lessor is not
-        primary afterwards."""
+        """Replace all leases with the stored ones and stop being primary. TTLs are raised to this member's minimum."""
         self.demote()
         minimum = self._minimum_ttl_seconds
         self._leases = {
@@ -139,7 +135,7 @@ class Lessor:
         }
 
     def grant(self, lease_id: int, ttl_seconds: int, now: float) -> Lease:
-        """Makes a lease that is not there yet; a TTL below the minimum is raised to it."""
+        """Create a lease whose ID is not in use. A TTL below the minimum is raised to it."""
         assert lease_id not in self._leases
         lease = Lease(lease_id, max(ttl_seconds, self._minimum_ttl_seconds))
         self._leases[lease_id] = lease
@@ -153,7 +149,7 @@ class Lessor:
         return lease
 
     def revoke(self, lease_id: int) -> None:
-        """Forgets a lease; whoever waits for its end hears of it. Raises LEASE_NOT_FOUND."""
+        """Remove a lease. Raises LEASE_NOT_FOUND."""
         lease = self._leases.pop(lease_id, None)
         if lease is None:
             raise errors.LEASE_NOT_FOUND
@@ -169,7 +165,7 @@ class Lessor:
             lease.renewable_by = None
 
     def checkpoint(self, lease_id: int, remaining_seconds: int, now: float) -> Lease | None:
-        """Notes what remains of a lease, where 0 takes the note away; gives None when there is no such lease."""
+        """Record a lease's remaining TTL, where 0 clears the checkpoint. Return the lease, or None if it is unknown."""
         lease = self._leases.get(lease_id)
         if lease is None:
             return None
@@ -177,27 +173,27 @@ class Lessor:
         lease.remaining_seconds = remaining_seconds
         lease.is_checkpoint_pending = False
         if self.is_primary:
-            # A lease still counted from the promotion would otherwise move with its own checkpoint.
+            # Fix the expiry time. For a lease of an older epoch, it would otherwise move with the checkpoint.
             lease.expiry, lease.epoch = expiry, self._epoch
             self._schedule_checkpoint(lease, now)
         return lease
 
     def by_expiry(self) -> list[Lease]:
-        """All leases, those that expire first in front."""
+        """Return all leases, soonest expiry first."""
         return sorted(self._leases.values(), key=self.expiry)
 
     def expiry(self, lease: Lease) -> float:
-        """When a lease expires unless it is kept alive: never, while this member is not primary."""
+        """Return when the lease expires unless it is renewed, or infinity if this member is not primary."""
         if not self.is_primary:
             return _NEVER
         if lease.epoch != self._epoch:
             return self._promoted_until + lease.span_seconds
         return lease.expiry
 
-    # --- The primary -------------------------------------------------------------------------------------------
+    # --- On the leader -------------------------------------------------------------------------------------------
 
     def promote(self, now: float, extend_seconds: float) -> None:
-        """This member leads now: every lease begins to count again, `extend_seconds` (an election timeout) longer."""
+        """Become primary. Every lease restarts, with `extend_seconds` (an election timeout) added."""
         self.demote()
         self.is_primary = True
         self._epoch += 1
@@ -205,7 +201,7 @@ class Lessor:
         self._unqueued = iter(list(self._leases))
 
     def demote(self) -> None:
-        """This member leads no more: nothing expires here."""
+        """Stop being primary, so that no lease expires on this member."""
         self.is_primary = False
         self._promoted_until = _NEVER
         self._expiries, self._checkpoints, self._dead_expiries = [], [], 0
@@ -235,13 +231,13 @@ class Lessor:
         return True
 
     def remaining_seconds(self, lease: Lease, now: float) -> int:
-        """Whole seconds until a lease expires, for a primary; below 0 when it is long overdue."""
+        """Return the whole seconds until a lease expires, negative if it is overdue. Only valid on the primary."""
         return math.trunc(self.expiry(lease) - now)
 
     def enqueue(self, count: int, now: float) -> bool:
-        """After a promotion, puts up to `count` leases into the heaps; True when all are in them.
+        """Add up to `count` leases to the heaps after a promotion, and return whether all have been added.
 
-        None comes late: they live for the shortest time to live at least.
+        No expiry is missed in the meantime, because every lease lasts at least the minimum TTL.
         """
         for _ in range(count):
             lease_id = next(self._unqueued, None)
@@ -254,9 +250,9 @@ class Lessor:
         return False
 
     def expired(self, now: float, count: int) -> list[int]:
-        """Leases to revoke now. Looks at `count` heap entries at most, so there may be more (`has_expired`).
+        """Return leases to revoke now, examining at most `count` heap entries. `has_expired` reports if more are due.
 
-        Each is given again after a while, until it has been revoked: the proposal may get lost.
+        A lease is returned again periodically until it is revoked, because a proposal can be lost.
         """
         found: list[int] = []
         heap = self._expiries
@@ -277,11 +273,11 @@ class Lessor:
         return found
 
     def has_expired(self, now: float) -> bool:
-        """Whether `expired` has something to look at."""
+        """Return whether a heap entry is due, so that `expired` may return a lease."""
         return bool(self._expiries) and self._expiries[0][0] <= now
 
     def due_checkpoints(self, now: float, count: int) -> list[tuple[int, int]]:
-        """(lease id, whole seconds that remain) of leases whose checkpoint is due, `count` at most."""
+        """Return (lease ID, remaining TTL in seconds) for up to `count` leases whose checkpoint is due."""
         found: list[tuple[int, int]] = []
         heap = self._checkpoints
         while len(found) < count and heap and heap[0][0] <= now:
@@ -303,7 +299,7 @@ class Lessor:
         heapq.heappush(self._expiries, (time, lease.lease_id))
 
     def _drop_dead_expiries(self) -> None:
-        """Leases with a long time to live that are granted and revoked at once would pile up otherwise."""
+        """Rebuild the heap if it has many dead entries, which pile up when long-lived leases are revoked early."""
         if self._dead_expiries <= len(self._leases) + LEASE_DEAD_ENTRIES:
             return
         epoch = self._epoch
@@ -319,7 +315,7 @@ class Lessor:
 
 
 class AppliedLeases:
-    """The `state.lease.leases.LeaseRegistry` of a member. `now` is the lessor's clock."""
+    """An adapter from the lessor to `state.leases.LeaseRegistry` that supplies the time from `now`."""
 
     def __init__(self, lessor: Lessor, now: Callable[[], float], keeps_checkpoints: bool = False) -> None:
         self._lessor = lessor

@@ -1,1 +1,1 @@
-"""How many keys and bytes may lie under a prefix: a team's, a namespace's."""
+"""Quotas on the number of keys and bytes under a key prefix."""

@@ -1,8 +1,8 @@
-"""Does: keeps writes within the limits of their prefixes, on the member that a client has asked.
+"""Enforcement of prefix quotas on the member that receives a write.
 
-The check stands in front of the proposal. What a log entry does never depends on it, so members of etcd, and ours with
-other options, do the same. Writes that are on their way through this member count already; of those at other members it
-hears when they are applied, so that several at once may pass a limit by what is under way.
+A write is checked before it is proposed. Applying an entry never depends on quotas, so etcd members and members with
+other options stay consistent. Writes in flight through this member are reserved. Writes through other members are only
+counted once applied, so concurrent writes can exceed a quota by that amount.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit, Store
 from dualmode.throttling.refusal_log import RefusalLog
 
-#: Between two steps of a count, which take a millisecond each: the rest of the loop's time is everybody else's.
+#: The pause between the 1 ms steps of a recount, which leaves most of the time to other requests.
 COUNT_PAUSE_SECONDS: Final = 0.002
 
 
 class PrefixQuotas:
-    """Of one member."""
+    """The prefix quotas of one member."""
 
     def __init__(self, limits: tuple[PrefixLimit, ...], store: Store) -> None:
         self._usages = Usages(limits)
@@ -34,17 +34,17 @@ class PrefixQuotas:
         self._claimed: set[bytes] = set()
         self._uncounted = WakeUp()
         self._uncounted.set()
-        #: Writes that were refused, by the option that has the limit.
+        #: The number of refused writes, by option.
         self.refusals = {"max-prefix-keys": 0, "max-prefix-bytes": 0}
-        self._met = RefusalLog("a prefix has met its limit")
+        self._met = RefusalLog("refused a write that exceeds a prefix quota")
 
     @property
     def usages(self) -> list[Usage]:
-        """How much there is under each prefix."""
+        """The current usage of each prefix."""
         return self._usages.all
 
     def admit(self, kind: int, request: Any, reply: Reply) -> Reply:
-        """Before a request is proposed. Gives who is to hear its outcome. Raises `LimitReached`."""
+        """Check a request before it is proposed, and return the reply to propose it with. Raises `LimitReached`."""
         estimate = GrowthEstimate(self._usages.of, self._store.get, self._claimed)
         growth = estimate.of_request(kind, request)
         for usage, (keys, size_bytes) in growth.items():
@@ -59,18 +59,18 @@ class PrefixQuotas:
         return _Reservation(reply, growth, estimate.deleted, self._claimed)
 
     def take(self, commits: list[Commit]) -> None:
-        """A pass of the store has ended with these."""
+        """Update the usage from the commits of an apply batch."""
         if not self._usages.take(commits):
             self._uncounted.set()
 
     def start_over(self) -> None:
-        """The store is another one."""
+        """Recount all prefixes, after the store has been replaced."""
         for usage in self._usages.all:
             usage.start_over()
         self._uncounted.set()
 
     async def run(self) -> None:
-        """Counts what is not counted; works until cancelled."""
+        """Count prefixes in the background whenever necessary, until cancelled."""
         while True:
             await self._uncounted.wait()
             for usage in self._usages.all:
@@ -80,7 +80,7 @@ class PrefixQuotas:
 
 
 class _Reservation:
-    """The `Reply` of a write that was let in: until it is done, or has failed, others cannot have its room."""
+    """A `Reply` that reserves an admitted write's growth until the write completes or fails."""
 
     __slots__ = ("_claimed", "_deleted", "_growth", "_reply")
 
@@ -98,7 +98,7 @@ class _Reservation:
             usage.reserved_bytes += sign * max(0, size_bytes)
 
     def _release(self) -> None:
-        """Once."""
+        """Release the reservation. A second call has no effect."""
         self._reserve(-1)
         self._claimed -= self._deleted
         self._growth, self._deleted = {}, set()

@@ -1,4 +1,4 @@
-"""Decides: what clients are told of the prefixes that have a limit."""
+"""Reporting of prefix quota usage through the `dualmodepb.Limits` service and the metrics."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from dualmode.storage.mvcc import Store
 
 
 class LimitsService:
-    """`dualmodepb.Limits` of one member. `quotas` is None where no prefix has a limit."""
+    """The `dualmodepb.Limits` service of one member. `quotas` is None if no prefix has a quota."""
 
     def __init__(self, quotas: PrefixQuotas | None, store: Store, headers: ResponseHeaders) -> None:
         self._quotas = quotas
@@ -20,7 +20,7 @@ class LimitsService:
         self._headers = headers
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the service's entry for the method table."""
         request, response = dualmodepb.PrefixUsageRequest, dualmodepb.PrefixUsageResponse
         return [Method("dualmodepb.Limits", "PrefixUsage", Kind.UNARY, request, response, self.prefix_usage)]
 
@@ -43,7 +43,7 @@ class LimitsService:
 
 
 def quota_bindings(quotas: PrefixQuotas) -> Bindings:
-    """The same for the metrics, by prefix: there are as many as the operator has named."""
+    """Return the quota metrics, labelled by prefix. Only configured prefixes appear, which bounds the label values."""
 
     def by_prefix(number: str) -> dict[Labels, int]:
         found: dict[Labels, int] = {}

@@ -1,8 +1,8 @@
-"""Decides: how many keys and bytes lie under the prefixes that have a limit, as a store changes.
+"""The number of keys and bytes under each prefix that has a quota.
 
-Keys are those that exist, bytes those of key and value; history does not count. A start, a snapshot from the leader and
-a deletion of very many keys have it counted anew, in steps: what lies behind `counted_to` is not counted yet, so
-changes there are not told apart from what the count will find.
+Only live keys count, with the size of their key and value. Start-up, a snapshot from the leader and a very large
+deletion trigger an incremental recount. Changes at or after `counted_to` are ignored, because the recount will see
+their result.
 """
 
 from __future__ import annotations
@@ -17,38 +17,38 @@ from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.changes import Change, Commit, LongCommit
 from dualmode.storage.mvcc.store import Store
 
-#: What one step of a count reads: about a millisecond's worth.
+#: How much one step of a recount reads: about 1 ms of work.
 STEP_BYTES: Final = 256 * 1024
 STEP_KEYS: Final = 512
 
 
 class Usage:
-    """Of one prefix."""
+    """The usage of one prefix."""
 
     def __init__(self, limit: PrefixLimit) -> None:
         self.limit = limit
         self.keys = self.size_bytes = 0
-        #: What writes that were let in may add, until they are done.
+        #: The growth reserved by admitted writes that are still in flight.
         self.reserved_keys = self.reserved_bytes = 0
-        #: Keys below it are counted; None: all are.
+        #: Keys below this one have been counted. None means that the count is complete.
         self.counted_to: bytes | None = b""
         self._step_keys = 1
 
     def start_over(self) -> None:
-        """What is known counts no longer."""
+        """Discard the totals and start a recount."""
         self.keys = self.size_bytes = 0
         self.counted_to = b""
 
     def change(self, key: bytes, before: bytes | None, after: bytes | None) -> None:
-        """One key; KeyValues, None where there is none."""
+        """Record that a key's KeyValue changed from `before` to `after`, where None means absent."""
         if self.counted_to is None or key < self.counted_to:
             self.keys += (after is not None) - (before is not None)
             self.size_bytes += size_of(after) - size_of(before)
 
     def count_some(self, store: Store) -> None:
-        """Goes on with the count. Between two passes of the store."""
+        """Do one step of the recount. Must be called between apply batches."""
         prefix, low = self.limit.prefix, self.counted_to
-        assert low is not None, "all is counted"
+        assert low is not None, "the count is already complete"
         found = store.select(low or prefix or b"\0", prefix_end(prefix), limit=self._step_keys)
         self.keys += len(found)
         step_bytes = sum(map(size_of, found))
@@ -60,7 +60,10 @@ class Usage:
         self._step_keys = max(1, min(STEP_KEYS, len(found) * STEP_BYTES // max(1, step_bytes)))
 
     def refusal(self, keys: int, size_bytes: int) -> LimitReached | None:
-        """Why a write may not add so much. What adds nothing always may."""
+        """Return the error for a write that adds this much, or None if it fits.
+
+        A write that adds nothing always fits.
+        """
         limit = self.limit
         if keys > 0 and 0 < limit.max_keys < self.keys + self.reserved_keys + keys:
             return _refusal("max-prefix-keys", f"{limit.max_keys} keys", limit)
@@ -70,21 +73,21 @@ class Usage:
 
 
 class Usages:
-    """Of all prefixes that have a limit, one or more."""
+    """The usages of all prefixes that have a quota."""
 
     def __init__(self, limits: Iterable[PrefixLimit]) -> None:
         self.all = [Usage(limit) for limit in limits]
         self._by_prefix = {one.limit.prefix: one for one in self.all}
-        #: A key is looked up once for each length, however many prefixes there are.
+        #: A key is looked up once per distinct prefix length, regardless of the number of prefixes.
         self._lengths = sorted({len(prefix) for prefix in self._by_prefix})
 
     def of(self, key: bytes) -> list[Usage]:
-        """Those that a key counts for."""
+        """Return the usages of the prefixes that contain `key`."""
         found = (self._by_prefix.get(key[:length]) for length in self._lengths if length <= len(key))
         return [usage for usage in found if usage is not None]
 
     def take(self, commits: Iterable[Commit]) -> bool:
-        """These have been made, and the store has them. False when something has to be counted anew."""
+        """Record applied commits. Return False if a prefix needs a recount."""
         is_whole = True
         for commit in commits:
             if isinstance(commit, LongCommit):
@@ -99,12 +102,15 @@ class Usages:
         return is_whole
 
     def _take(self, first: Change, last: Change) -> None:
-        """What one commit did to a key: the first change knows what was there before it."""
+        """Record one commit's net effect on a key, given its first and last change to that key."""
         for usage in self.of(first.key):
             usage.change(first.key, first.previous, None if last.is_delete else last.kv)
 
     def _forget(self, low: bytes, high: bytes | None) -> bool:
-        """Keys of [low, high) were deleted, nobody says which. Whether any prefix has some there."""
+        """Start a recount of the prefixes that overlap a large deletion in [low, high).
+
+        Return whether there are any.
+        """
         hit = [one for one in self.all if _overlap(one.limit.prefix, low, high)]
         for usage in hit:
             usage.start_over()
@@ -112,7 +118,7 @@ class Usages:
 
 
 def size_of(kv: bytes | None) -> int:
-    """What a key counts: its own bytes and those of its value."""
+    """Return the size of a KeyValue's key and value, or 0 for None."""
     return 0 if kv is None else len(keyvalue.key_of(kv)) + len(keyvalue.value_of(kv))
 
 
@@ -122,5 +128,5 @@ def _overlap(prefix: bytes, low: bytes, high: bytes | None) -> bool:
 
 
 def _refusal(option: str, allowed: str, limit: PrefixLimit) -> LimitReached:
-    where = f"under {limit.prefix.decode('utf-8', 'backslashreplace')}" if limit.prefix else "in all"
-    return LimitReached(option, f"{allowed} {where}, delete some first")
+    where = f"under {limit.prefix.decode('utf-8', 'backslashreplace')}" if limit.prefix else "in total"
+    return LimitReached(option, f"the quota is {allowed} {where}; delete some keys first")

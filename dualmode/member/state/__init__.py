@@ -1,1 +1,1 @@
-"""What a log entry does. Every member computes it alike: no clock, no random number, no option, no waiting."""
+"""The replicated state machine. It is deterministic: it uses no clock, no randomness and no waiting."""

@@ -1,10 +1,10 @@
-"""Decides: which alarms are raised and what they forbid; kept in etcd's bucket `alarm`, so that they survive a restart.
+"""The raised alarms and the requests that they block, persisted in etcd's `alarm` bucket.
 
-NOSPACE of any member refuses what would make the store grow, so that deleting, compacting and revoking can make room.
-CORRUPT refuses every change of keys and leases: what members have is not the same, and nobody knows who is right.
+NOSPACE on any member blocks requests that grow the store, while deleting, compacting and revoking still work. CORRUPT
+blocks every change to keys and leases, because the members' data differs.
 
-With both of them raised, members of etcd before 3.6 go by one only: the type that was raised last, or by none as soon
-as the last alarm of either type has ended. Where there are such members all have to judge entries so (`in_force`).
+If both are raised, etcd before 3.6 enforces only the type that was raised last, and neither once all alarms of one type
+are cleared. In a cluster with such members, every member must apply entries that way (see `in_force`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ NOSPACE: Final = 1
 CORRUPT: Final = 2
 
 _BUCKET: Final = b"alarm"
-#: The one type that is in force, or 0; there only while that is not what is raised.
+#: The row that holds the enforced type, or 0 for none. It only exists while that differs from the raised types.
 _IN_FORCE: Final = (b"cluster", b"alarmInForce")
 _GET, _ACTIVATE, _DEACTIVATE = 0, 1, 2
 _ANY: Final = 0
@@ -39,20 +39,20 @@ _CHANGES_DATA: Final = frozenset(
 
 
 class Alarms:
-    """The set of (member, type) that is raised, with etcd's rules for asking and changing it."""
+    """The set of raised (member ID, alarm type) pairs."""
 
     def __init__(self, rows: BucketRows) -> None:
         self._rows = rows
         self._raised: set[tuple[int, int]] = set()
-        #: Types that are raised, and those of them that members of etcd before 3.6 go by.
+        #: The raised types, and the subset that etcd before 3.6 enforces.
         self.types: frozenset[int] = frozenset()
         self.in_force: frozenset[int] = frozenset()
-        #: Told of each change: the AlarmMember, and whether it is raised.
+        #: Called with the AlarmMember and whether it is now raised, after each change.
         self.on_change: Callable[[Any, bool], None] = lambda alarm, is_raised: None
         self.load()
 
     def load(self) -> None:
-        """Reads everything anew: at the start, and after the store's content was replaced."""
+        """Read the alarms from the store, at start-up or after a snapshot."""
         stored = (etcdserverpb.AlarmMember.FromString(key) for key, _ in self._rows.bucket_rows(_BUCKET))
         self._raised = {(one.memberID, one.alarm) for one in stored}
         self.types = frozenset(alarm for _, alarm in self._raised)
@@ -61,24 +61,26 @@ class Alarms:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether none is raised: nothing is forbidden."""
+        """Whether no alarm is raised."""
         return not self._raised
 
     def raised(self, alarm: int = _ANY) -> list[Any]:
-        """AlarmMembers of one type, or all of them."""
+        """Return the AlarmMembers of one type, or of all types by default."""
         return [_alarm_member(*one) for one in sorted(self._raised) if alarm in (_ANY, one[1])]
 
     def is_raised(self, alarm: int) -> bool:
-        """Whether any member has raised this type."""
+        """Return whether any member has raised this type of alarm."""
         return alarm in self.types
 
     def has(self, member_id: int, alarm: int) -> bool:
-        """Whether this member has raised this type."""
+        """Return whether the given member has raised this type of alarm."""
         return (member_id, alarm) in self._raised
 
     def refusal(self, kind: int, grows: bool, types: frozenset[int] | None = None) -> RpcError | None:
-        """What a request of this kind is refused with now. `grows`: it may add something to the store. `types` are
-        those that count, which is all that are raised if nothing is said."""
+        """Return the error with which the alarms block a request, or None.
+
+        `grows` is whether the request may add data. `types` are the alarm types to enforce, by default all raised ones.
+        """
         types = self.types if types is None else types
         if kind in _CHANGES_DATA and CORRUPT in types:
             return errors.CORRUPT
@@ -87,7 +89,7 @@ class Alarms:
         return None
 
     def apply(self, request: Any) -> list[Any]:
-        """Does an AlarmRequest; gives the AlarmMembers it is answered with."""
+        """Apply an AlarmRequest and return the AlarmMembers for its response."""
         if request.action == _GET:
             return self.raised(request.alarm)
         entry = (request.memberID, request.alarm)
@@ -109,8 +111,7 @@ class Alarms:
         return []
 
     def _note_types(self, in_force: frozenset[int]) -> None:
-        """An alarm was raised or has ended. Where it was the first or the last of its type, that type or none is in
-        force from now on."""
+        """Update `types` after a change. If the set of types has changed, `in_force` becomes the enforced set."""
         types = frozenset(alarm for _, alarm in self._raised)
         if types == self.types:
             return

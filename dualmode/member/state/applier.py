@@ -1,8 +1,8 @@
-"""Decides: what a log entry does to the store and what its proposer is told; the same on every member.
+"""The effect of each log entry on the store, and its response. Both are identical on every member.
 
-One method per kind of request, found through a table. Each gives the serialised answer or raises `RpcError` having
-changed nothing. The replica drives it inside a pass of the store. While authentication is on, each entry is first held
-against what its proposer may do now: users and roles may have changed since it was proposed.
+A table maps each kind of request to a method, which returns the serialized response or raises `RpcError` without
+changing anything. The replica calls the applier inside an apply batch. With authentication enabled, each entry is
+authorized first, because users and roles may have changed since it was proposed.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ LONG_REQUEST_KEYS: Final = 1000
 
 
 class Operations(NamedTuple):
-    """How many there were of each kind; `put_bytes` are keys and values."""
+    """Numbers of operations by kind. `put_bytes` is the size of the keys and values that were put."""
 
     puts: int = 0
     deletes: int = 0
@@ -48,7 +48,10 @@ class Operations(NamedTuple):
 
 
 def operations_of(done: Iterable[Operation]) -> Operations:
-    """Of a transaction, without nested ones. Who wants to know what was there before, or keeps a part of it, reads."""
+    """Count a flat list of operations as etcd's metrics do.
+
+    Returning or keeping the previous record counts as a range.
+    """
     puts = deletes = ranges = put_bytes = 0
     for operation in done:
         request = operation.request
@@ -68,18 +71,20 @@ Effect = Callable[[Any], bytes]
 
 
 class ApplyCounts:
-    """Operations done, also those within transactions, as etcd counts them. Reads that go around the log have a count
-    of their own."""
+    """Totals of applied operations for the metrics, including those in transactions.
+
+    Range requests are counted apart.
+    """
 
     __slots__ = ("deletes", "put_bytes", "puts", "ranges", "txns")
 
     def __init__(self) -> None:
         self.puts = self.deletes = self.ranges = self.txns = 0
-        #: Keys and values.
+        #: The size of all keys and values that were put.
         self.put_bytes = 0
 
     def add(self, operations: Operations) -> None:
-        """What was done together. A single operation is no transaction, however it was asked for."""
+        """Add the operations of one request. It counts as a transaction only if it has more than one operation."""
         self.puts += operations.puts
         self.deletes += operations.deletes
         self.ranges += operations.ranges
@@ -88,7 +93,7 @@ class ApplyCounts:
 
 
 class Applier:
-    """Everything an entry may change, and the table from kinds to effects."""
+    """The replicated state machine: all state that log entries change, and the effect of each kind of entry."""
 
     def __init__(
         self,
@@ -101,7 +106,7 @@ class Applier:
         quota: Quota = UNLIMITED,
         on_no_room: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_no_room` is called (in a pass) when a request was applied that the quota had no room for."""
+        """`on_no_room` is called during the apply batch after a request that exceeds the quota has been applied."""
         self.store = store
         self._leases = leases
         self.alarms = alarms
@@ -115,9 +120,9 @@ class Applier:
         self.missing_checks = MissingChecks(store)
         self._authorizer = Authorizer(management.accounts, store.leases, self.missing_checks)
         self._management = management
-        #: Of the entry that is being applied.
+        #: The index of the entry being applied.
         self._index = 0
-        #: What the next entry deletes, when that has been prepared in steps.
+        #: The next entry's deletion, if it has been prepared incrementally.
         self.prepared: LongDeletion | None = None
         self.effects: dict[int, Effect] = {
             requests.PUT: self._put,
@@ -144,7 +149,7 @@ class Applier:
     def _put(self, request: Any) -> bytes:
         store = self.store
         previous, counts = None, self.counts
-        if type(request) is SimplePut:  # nothing to check, nothing to keep
+        if type(request) is SimplePut:  # needs no checks
             store.put(request.key, request.value)
             counts.puts += 1
             counts.put_bytes += len(request.key) + len(request.value)
@@ -157,7 +162,7 @@ class Applier:
         return header if previous is None else header + ranges.field(previous)
 
     def is_long(self, kind: int, request: Any) -> bool:
-        """Whether a request deletes so many keys that it is to be prepared, as far as the backend knows."""
+        """Return whether a request may delete so many keys that it should be prepared. Ignores the open batch."""
         maximum = LONG_REQUEST_KEYS
         if kind == requests.DELETE_RANGE:
             interval = head_rows(request.key, request.range_end)
@@ -168,8 +173,10 @@ class Applier:
         return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, maximum)
 
     def prepare(self, kind: int, request: Any, caller: Caller) -> bool:
-        """Begins what a long request deletes: `prepared` is to be stepped until it is done, then the request applied.
-        Between passes. False when it will be refused, or is not long after all."""
+        """Start a large deletion between apply batches. Step `prepared` until it is done, then apply the request.
+
+        Returns False if the request will be refused or turns out not to be large.
+        """
         if self._refusal(kind, request, caller) is not None:
             return False
         if kind == requests.TXN:
@@ -202,7 +209,7 @@ class Applier:
             body = transaction_run.deletion_response(store, taken, deletion.count, deletion.previous)
             done = Operations(deletes=1)
         elif taken and puts is not None:
-            # Most transactions that write: nothing to check, and no operation sees what another one wrote.
+            # The common case: plain puts need no checks and do not depend on each other.
             store.put_all(puts)
             body = transaction_run.puts_response(store.revision, len(puts))
             done = Operations(puts=len(puts), put_bytes=sum([len(key) + len(value) for key, value in puts]))
@@ -216,16 +223,16 @@ class Applier:
         self.counts.add(done)
         compares = len(transaction.compares)
         self.counts.ranges += compares
-        self.counts.txns += compares > 1  # etcd reads them in a transaction of their own
+        self.counts.txns += compares > 1  # etcd reads the comparisons in a separate transaction
         return self.headers.field(store.revision) + body
 
     def read_only_txn(self, transaction: Transaction, reads: ReadView | None = None) -> bytes:
-        """A Txn that writes nothing, answered without the log. `reads` is the store for who wants to bound them."""
+        """Execute a read-only transaction outside the log and return its response. `reads` can bound what it reads."""
         view = reads or self.store
         path = transaction_run.evaluate(view, transaction, transaction_run.holds(view, transaction))
         store = self.store
         transaction_run.check(store, self._leases, transaction, path, store.compacted, self._is_since_3_6)
-        # Before it is read: where that takes long, somebody else does it.
+        # Count before reading, because a large read raises and is then finished incrementally.
         ranges_read = operations_of(transaction_run.on_path(transaction, path)).ranges
         self.counts.add(Operations(ranges=len(transaction.compares) + ranges_read))
         return self._header_field() + transaction_run.execute(cast(WriteView, view), transaction, path)
@@ -259,11 +266,11 @@ class Applier:
         return lease_apply.apply_checkpoint(self._leases, rows, request, self._header_field)
 
     def _keeps_checkpoints(self) -> bool:
-        """As soon as no member is older than 3.6; before, where an option says so on all of them."""
+        """Return whether checkpoints are persisted: always from cluster version 3.6, and otherwise if configured."""
         return self._leases.keeps_checkpoints or self._is_since_3_6()
 
     def _is_since_3_6(self) -> bool:
-        """Whether no member is older."""
+        """Return whether the cluster version is at least 3.6."""
         version = self.membership.cluster_version
         return version is not None and parse_version(version) >= (3, 6)
 
@@ -298,7 +305,7 @@ class Applier:
         return self._header_field()
 
     def _managing(self, change: Callable[[Any], None]) -> Effect:
-        """A change of users or roles, which is answered with a header and nothing else."""
+        """Wrap a change to users or roles in an effect whose response is only a header."""
 
         def effect(request: Any) -> bytes:
             change(request)
@@ -307,7 +314,7 @@ class Applier:
         return effect
 
     def _refusal(self, kind: int, request: Any, caller: Caller) -> RpcError | None:
-        """Why a request will not be done."""
+        """Return the error with which `_check` would refuse a request, or None."""
         try:
             self._check(kind, request, caller)
         except RpcError as error:
@@ -315,7 +322,7 @@ class Applier:
         return None
 
     def _check(self, kind: int, request: Any, caller: Caller) -> None:
-        """Raises why a request will not be done."""
+        """Raise `RpcError` if an alarm or the caller's permissions forbid the request."""
         disabled_checks, alarms = self.missing_checks.checks, self.alarms
         is_before_3_6 = disabled_checks & RIGHTS_UNDER_ALARM
         types = alarms.in_force if is_before_3_6 else alarms.types
@@ -328,8 +335,10 @@ class Applier:
             self._authorizer.check(kind, request, caller)
 
     def apply(self, kind: int, request: Any, caller: Caller = NOBODY, index: int = 0) -> bytes | RpcError:
-        """Does one request, of the entry at `index`, for who proposed it; gives its answer or the error its proposer
-        is told."""
+        """Apply the request of the entry at `index` on behalf of `caller`.
+
+        Return the serialized response or the error.
+        """
         effect = self.effects.get(kind)
         if effect is None:
             return self._header_field()

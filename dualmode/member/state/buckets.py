@@ -1,4 +1,4 @@
-"""Decides: what the member keeps in the store beside keys and leases: rows named as in etcd's small buckets."""
+"""The interface to the store's metadata rows, which are named after etcd's bbolt buckets."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class BucketRows(Protocol):
-    """Rows of the store (`storage.mvcc.Store`) by bucket and key; written inside a pass, so with the applied index."""
+    """Rows by bucket and key (`storage.mvcc.Store`). Writes belong to an apply batch and are atomic with it."""
 
     def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None: ...
 

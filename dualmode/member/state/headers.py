@@ -1,7 +1,7 @@
-"""Decides: the response header every answer starts with, as bytes.
+"""Serialized response headers.
 
-A header changes only with the revision and the term, so its bytes are kept until one of them moves; and of a new one
-only the revision is written anew.
+A header only changes with the revision and the term, so the last one is cached. For a new revision, only that number is
+encoded again.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from dualmode.runtime.varints import varint
 
 
 class ResponseHeaders:
-    """Makes serialised `etcdserverpb.ResponseHeader`s of one member."""
+    """A factory for one member's serialized `etcdserverpb.ResponseHeader`."""
 
     __slots__ = ("_field", "_ids", "_leads", "_revision", "_tail", "_term", "cluster_id", "member_id")
 
@@ -20,14 +20,14 @@ class ResponseHeaders:
         self._ids = b"\x08" + varint(cluster_id) + b"\x10" + varint(member_id)
         self._term = 0
         self._tail = b""
-        #: Everything in front of the revision, by the revision's length: tag, length, ids, the revision's tag.
+        #: The bytes that precede the revision, by the length of its varint.
         self._leads: dict[int, bytes] = {}
         self._revision = -1
         self._field = b""
 
     @property
     def term(self) -> int:
-        """The raft term; the replica sets it when it changes."""
+        """The Raft term, which the replica sets when it changes."""
         return self._term
 
     @term.setter
@@ -38,9 +38,9 @@ class ResponseHeaders:
         self._revision = -1
 
     def field(self, revision: int) -> bytes:
-        """The header as field 1 of an answer: tag, length, header. Nearly every answer begins with these bytes.
+        """Return the header as field 1 of a response, including tag and length.
 
-        `revision` 0 leaves it out, as the member calls of etcd do.
+        A `revision` of 0 is omitted, as in the responses of etcd's Cluster service.
         """
         if revision != self._revision:
             self._revision = revision
@@ -53,7 +53,7 @@ class ResponseHeaders:
         number = varint(revision)
         lead = self._leads.get(len(number))
         if lead is None:
-            # 44 bytes at the most, so the length is one byte.
+            # A header has at most 44 bytes, so its length fits into one byte.
             length = len(self._ids) + 1 + len(number) + len(self._tail)
             lead = self._leads[len(number)] = b"\x0a" + bytes((length,)) + self._ids + b"\x18"
         return lead + number + self._tail

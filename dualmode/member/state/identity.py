@@ -1,4 +1,4 @@
-"""Decides: member and cluster ids as etcd computes them, and request ids that no other member makes."""
+"""Member, cluster and request IDs, computed as etcd computes them."""
 
 from __future__ import annotations
 
@@ -15,8 +15,10 @@ def _first_eight_bytes(data: bytes) -> int:
 
 
 def member_id(peer_urls: Iterable[str], cluster_token: str, unix_seconds: int | None = None) -> int:
-    """The id of a member: from its peer URLs and the cluster token at bootstrap; with the time of the call for a
-    member that is added later (etcd `membership.NewMember`)."""
+    """Return a member's ID, like etcd's `membership.NewMember`.
+
+    It is a hash of the peer URLs and the cluster token. For a member that is added later, it includes the time.
+    """
     text = "".join(sorted(peer_urls)) + cluster_token
     if unix_seconds is not None:
         text += str(unix_seconds)
@@ -24,15 +26,15 @@ def member_id(peer_urls: Iterable[str], cluster_token: str, unix_seconds: int | 
 
 
 def cluster_id(member_ids: Sequence[int]) -> int:
-    """The id of a cluster: from the ids of the members it was bootstrapped with."""
+    """Return a cluster's ID, which is a hash of its initial members' IDs."""
     return _first_eight_bytes(b"".join(one.to_bytes(8, "big") for one in sorted(member_ids)))
 
 
 class RequestIds:
-    """Request ids, unique across members and restarts (etcd `idutil`).
+    """A generator of request IDs that are unique across members and restarts, like etcd's `idutil`.
 
-    Bits 63..48 are the low bits of the member id, bits 47..8 the start time in milliseconds, bits 7..0 a counter that
-    carries over.
+    Bits 63..48 are the low bits of the member ID, bits 47..8 the start time in milliseconds, and bits 7..0 a counter
+    that carries into the time.
     """
 
     __slots__ = ("_next",)
@@ -41,10 +43,10 @@ class RequestIds:
         self._next = ((member & 0xFFFF) << 48) | ((unix_milliseconds & ((1 << 40) - 1)) << 8)
 
     def next(self) -> int:
-        """A new request id."""
+        """Return a new request ID."""
         self._next = (self._next + 1) & _MASK_64
         return self._next
 
     def next_lease(self) -> int:
-        """A new lease id: positive, so that clients may hold it in an int64."""
+        """Return a new lease ID, which is not negative as an int64."""
         return self.next() & _MASK_63

@@ -1,7 +1,7 @@
-"""Decides: what the log entries that grant, revoke and checkpoint leases do; the same on every member.
+"""The effects of the log entries that grant, revoke and checkpoint leases.
 
-The applier calls these inside a pass of the store, so that a lease, its keys and the applied index change together.
-`header_field` gives the header of the answer (field 1, tag and length included) for the revision after the change.
+The applier calls these functions inside an apply batch, so a lease, its keys and the applied index change atomically.
+`header_field` returns the response header (field 1, including tag and length) for the revision after the change.
 """
 
 from __future__ import annotations
@@ -12,45 +12,44 @@ from typing import Any, Final, Protocol
 from dualmode import errors
 from dualmode.runtime.varints import varint
 
-#: etcd refuses longer leases: 9e9 seconds still fits a Go duration.
+#: etcd's limit, which keeps a TTL within the range of a Go duration.
 MAX_LEASE_TTL_SECONDS: Final = 9_000_000_000
 
 HeaderField = Callable[[], bytes]
 
 
 class LeaseRegistry(Protocol):
-    """Which leases there are. Entries change it; who counts the time of leases keeps it (`member/lease/lessor.py`)."""
+    """The in-memory set of leases (`member.lease.lessor.AppliedLeases`)."""
 
-    #: Whether what remained of a lease at its last checkpoint outlives a restart, in clusters older than 3.6.
+    #: Whether checkpoints are persisted while the cluster version is below 3.6.
     keeps_checkpoints: bool
 
     def has(self, lease_id: int) -> bool:
-        """Whether a lease exists."""
+        """Return whether the lease exists."""
 
     def grant(self, lease_id: int, ttl_seconds: int) -> int:
-        """Makes a lease that is not there yet. Gives its time to live: a very short one is raised to the shortest that
-        outlives a change of leader."""
+        """Create a lease and return its TTL, raised if necessary to the minimum that survives an election."""
 
     def revoke(self, lease_id: int) -> None:
-        """Forgets a lease. Raises LEASE_NOT_FOUND."""
+        """Remove a lease. Raises LEASE_NOT_FOUND."""
 
     def checkpoint(self, lease_id: int, remaining_seconds: int) -> int | None:
-        """Notes what remains of a lease. Gives its time to live, None when there is no such lease."""
+        """Record a lease's remaining TTL. Return its granted TTL, or None if the lease does not exist."""
 
 
 class LeaseRows(Protocol):
-    """Rows of leases and of the keys attached to them (`storage.leases.Leases`)."""
+    """The stored leases and their attached keys (`storage.leases.Leases`)."""
 
     def save(self, lease_id: int, ttl_seconds: int, remaining_seconds: int = 0) -> None: ...
 
     def remove(self, lease_id: int) -> None: ...
 
     def keys_of(self, lease_id: int) -> Iterable[bytes]:
-        """In ascending order."""
+        """Return the lease's keys in ascending order."""
 
 
 class KeyDeletion(Protocol):
-    """What revoking needs of the store (`storage.mvcc.Store`)."""
+    """The part of the store (`storage.mvcc.Store`) that a revocation uses."""
 
     def begin_transaction(self) -> None: ...
 
@@ -60,9 +59,9 @@ class KeyDeletion(Protocol):
 
 
 def apply_grant(book: LeaseRegistry, rows: LeaseRows, request: Any, header_field: HeaderField) -> bytes:
-    """Grants what a LeaseGrantRequest asks for; gives the serialised LeaseGrantResponse.
+    """Apply a LeaseGrantRequest and return the serialized LeaseGrantResponse.
 
-    Raises LEASE_NOT_FOUND (id 0), LEASE_TTL_TOO_LARGE, LEASE_EXISTS.
+    Raises LEASE_NOT_FOUND for ID 0, LEASE_TTL_TOO_LARGE or LEASE_EXISTS.
     """
     lease_id = request.ID
     if lease_id == 0:
@@ -84,15 +83,15 @@ def apply_revoke(
     header_field: HeaderField,
     on_deleted: Callable[[int], None] = lambda keys: None,
 ) -> bytes:
-    """Deletes the keys of a lease, in order and at one revision, then the lease; gives the LeaseRevokeResponse.
-    `on_deleted` hears how many keys there were.
+    """Delete a lease's keys in one revision, then the lease, and return the serialized LeaseRevokeResponse.
 
-    A lease without keys advances no revision. Raises LEASE_NOT_FOUND.
+    `on_deleted` is called with the number of keys. A lease without keys does not advance the revision. Raises
+    LEASE_NOT_FOUND.
     """
     lease_id = request.ID
     if not book.has(lease_id):
         raise errors.LEASE_NOT_FOUND
-    # Deleting a key detaches it, so the rows are read to the end before the first deletion.
+    # Deleting a key detaches it, so read all attachments before the first deletion.
     keys = list(rows.keys_of(lease_id))
     store.begin_transaction()
     for key in keys:
@@ -105,8 +104,7 @@ def apply_revoke(
 
 
 def apply_checkpoint(book: LeaseRegistry, rows: LeaseRows | None, request: Any, header_field: HeaderField) -> bytes:
-    """Notes the remaining times of a LeaseCheckpointRequest; leases that are gone are passed over. Without `rows` the
-    notes do not outlive a restart."""
+    """Apply a LeaseCheckpointRequest, skipping unknown leases. Without `rows`, the checkpoints are not persisted."""
     for one in request.checkpoints:
         ttl_seconds = book.checkpoint(one.ID, one.remaining_TTL)
         if ttl_seconds is not None and rows is not None:

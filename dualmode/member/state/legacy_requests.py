@@ -1,11 +1,10 @@
-"""Decides: what entries of etcd's v2 store mean, which 3.4 and 3.5 still write into the log for two things.
+"""Translation of the v2 store requests that etcd 3.4 and 3.5 still write to the log.
 
-A member that publishes its name and client URLs puts `/0/members/<id>/attributes`, and the leader puts `/0/version`;
-both say what `ClusterMemberAttrSetRequest` and `ClusterVersionSetRequest` say now. Everything else (SYNC, keys of the
-v2 API) has no effect here.
+A member publishes its name and client URLs by putting `/0/members/<id>/attributes`, and the leader puts `/0/version`.
+These correspond to `ClusterMemberAttrSetRequest` and `ClusterVersionSetRequest`. All other v2 requests have no effect.
 
-`etcdserverpb.Request` is proto2 with all of its fields written: id, then the method as field 2. A v3 request never has
-a field 2 of that content, so the two are told apart by their first bytes, as etcd does by trying to parse.
+A v2 `etcdserverpb.Request` always starts with its ID, followed by the method as field 2. No v3 request has such a field
+2, so the first bytes distinguish them.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ _VERSION: Final = "/0/version"
 
 
 def is_legacy(data: bytes) -> bool:
-    """Whether these bytes are a v2 request: an id, then a method of the v2 API."""
+    """Return whether an entry's data is a v2 request."""
     if data[:1] != b"\x08":
         return False
     try:
@@ -40,8 +39,10 @@ def is_legacy(data: bytes) -> bool:
 
 
 def translate(data: bytes) -> tuple[Any | None, int]:
-    """(the v3 message that says the same, None for a request without effect; the request's id). Raises `DecodeError`
-    for damaged bytes."""
+    """Return the equivalent v3 message, or None if the request has no effect, and the request ID.
+
+    Raises `DecodeError` if the data is malformed.
+    """
     request = etcdserverpb.Request.FromString(data)
     return _meaning(request), request.ID
 
@@ -59,4 +60,4 @@ def _meaning(request: Any) -> Any | None:
         attributes = membershippb.Attributes(name=fields.get("name", ""), client_urls=fields.get("clientURLs") or ())
         return membershippb.ClusterMemberAttrSetRequest(member_ID=member_id, member_attributes=attributes)
     except (ValueError, TypeError, AttributeError, RecursionError):
-        raise DecodeError(f"attributes of a member that etcd would not write: {request.Path}") from None
+        raise DecodeError(f"malformed member attributes in a v2 request: {request.Path}") from None

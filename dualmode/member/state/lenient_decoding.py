@@ -1,11 +1,11 @@
-"""Decides: what is in log entries that members of etcd can read and protobuf's Python cannot.
+"""Decoding of log entries that etcd accepts but Python's protobuf rejects.
 
-A client can bring them into the log through a member of etcd, and who could not go on behind them would be lost:
+A client can write such an entry through an etcd member, and a member that could not apply it would be stuck. There are
+three cases:
 
-- names that are no UTF-8 (`names.py`);
-- unknown fields whose content makes no sense: etcd keeps them as they came;
-- transactions nested deeper than 50. Protobuf follows messages to a depth of 100; etcd allows one in another as long
-  as `--max-txn-ops` has room. They are taken apart by hand.
+- Names that are not UTF-8 (see `names`).
+- Unknown fields with malformed content, which etcd passes on unchanged.
+- Transactions nested more than 50 deep, which exceeds protobuf's recursion limit. They are parsed by hand.
 """
 
 from __future__ import annotations
@@ -24,17 +24,17 @@ from dualmode.member.state.kv.transaction import (
     operation_of,
 )
 
-#: Of an InternalRaftRequest, and of a RequestOp.
+#: The field numbers of the transaction in an InternalRaftRequest and in a RequestOp.
 _TRANSACTION: Final = 6
 _NESTED: Final = 4
-#: Of a TxnRequest.
+#: The field numbers of a TxnRequest.
 _COMPARE: Final = 1
 _SUCCESS: Final = 2
 _FAILURE: Final = 3
 
 
 def read(data: bytes) -> tuple[Any, Transaction | None]:
-    """The InternalRaftRequest, and its transaction, which is not in it. Raises `DecodeError` for what is none."""
+    """Return the InternalRaftRequest without its transaction, and that transaction or None. Raises `DecodeError`."""
     transaction = None
     others = []
     for field in wire_fields.read(data):

@@ -1,11 +1,11 @@
-"""Decides: which checks do not count for what comes out of the log, because members of etcd do not make them.
+"""The checks that are disabled when applying entries, because an etcd member of the cluster lacks them.
 
-Members that judge an entry differently hold different data for good. Some releases of etcd do what later ones, and
-ours, refuse. So ours refuse it before it is proposed (`member.cluster.prechecks`), and where such a release is
-in the cluster the check does not count for entries. Which checks these are is itself an entry of the log (`encode`), so
-every member judges by the same, and a replay decides what was decided.
+Members that validate an entry differently diverge permanently. Some etcd releases apply requests that later releases
+and dualmode refuse. While such a release is in the cluster, dualmode refuses those requests before proposing them
+(`member.cluster.prechecks`) and skips the check for log entries. The set of disabled checks is itself a log entry, so
+all members agree on it and a replay gives the same result.
 
-To etcd's members that entry is a LeaseCheckpoint of no lease, with a field that they do not know.
+etcd reads that entry as an empty LeaseCheckpoint with an unknown field.
 """
 
 from __future__ import annotations
@@ -15,20 +15,20 @@ from typing import Final
 from dualmode.member.state.buckets import BucketRows
 from dualmode.runtime.varints import read_varint, varint
 
-#: Whether a user may do what a transaction inside a transaction does.
+#: Authorization of the operations in a nested transaction.
 NESTED_RIGHTS: Final = 1
-#: In a transaction: whether a user may have the record before a put, or tie a key to a lease.
+#: Authorization of `prev_kv` and of the lease for a put in a transaction.
 PUT_RIGHTS: Final = 2
-#: Whether a transaction inside a transaction puts anything, while NOSPACE is raised.
+#: Refusal of a put in a nested transaction while NOSPACE is raised.
 NESTED_SPACE: Final = 4
-#: Any right, while an alarm is raised; and an alarm itself, while another type is in force (`alarms.py`).
+#: Authorization while an alarm is raised, and enforcement of more than one alarm type at a time (see `alarms`).
 RIGHTS_UNDER_ALARM: Final = 8
-#: In a transaction that writes: whether its ranges can be read. Who takes it from a client does check that, and the
-#: others do not: no verdict is like all of theirs, and this one changes none of ours.
+#: Validation of a writing transaction's ranges, which etcd does only on the responding member. No behaviour matches all
+#: etcd members, so this flag does not change how entries are applied; it enables `kv.nested_ranges`.
 RANGES: Final = 16
-#: Whether there can be any key in what a role is permitted.
+#: Refusal to grant a permission whose key range is empty.
 PERMITTED_KEYS: Final = 32
-#: Whether a member that gets other peer URLs is a learner (`cluster/conf_changes.py`).
+#: Preservation of the learner flag when a member's peer URLs are updated (see `cluster.conf_changes`).
 UPDATED_LEARNERS: Final = 64
 
 _ALL: Final = (
@@ -38,47 +38,49 @@ _ALL: Final = (
 _BUCKET: Final = b"cluster"
 _ROW: Final = b"uncheckedByMembers"
 
-#: InternalRaftRequest.lease_checkpoint, empty: no member ever proposes that for a lease.
+#: An empty InternalRaftRequest.lease_checkpoint, which no member proposes for leases, and the header's tag.
 _LEAD: Final = b"\x5a\x00\xa2\x06"
-#: Of the numbers that protobuf leaves to whoever wants one of their own.
+#: A field number from the range that protobuf reserves for private use.
 FIELD: Final = 50_000
 _TAG: Final = varint(FIELD << 3)
 
 
 class MissingChecks:
-    """The checks that do not count now, kept in the store."""
+    """The currently disabled checks, persisted in the store."""
 
     def __init__(self, rows: BucketRows) -> None:
         self._rows = rows
-        #: Any of the above, or 0: all of them count.
+        #: A bit mask of this module's flags. 0 means that all checks are enabled.
         self.checks = 0
-        #: Whether the store has it. A snapshot of an etcd has not.
+        #: Whether the store has the value. A snapshot from etcd does not.
         self.is_kept = False
         self.load()
 
     def load(self) -> None:
-        """Reads it anew: at the start, and after the store's content was replaced. What a snapshot does not say stays
-        as it was."""
+        """Read the value from the store, at start-up or after a snapshot.
+
+        Keep the current one if the store has none.
+        """
         stored = self._rows.bucket_get(_BUCKET, _ROW)
         self.is_kept = stored is not None
         if stored is not None:
             self.checks = int(stored)
 
     def set(self, checks: int) -> None:
-        """A log entry has said so."""
+        """Apply an entry that sets the disabled checks."""
         self.checks = checks & _ALL
         self.is_kept = True
         self._rows.bucket_put(_BUCKET, _ROW, b"%d" % self.checks)
 
 
 def encode(checks: int, request_id: int) -> bytes:
-    """The data of the entry."""
+    """Return the data of an entry that sets the disabled checks."""
     header = b"\x08" + varint(request_id)
     return _LEAD + varint(len(header)) + header + _TAG + varint(checks)
 
 
 def read(data: bytes) -> tuple[int, int] | None:
-    """(the checks, the request's id) where an entry is such a one."""
+    """Return (checks, request ID) if `data` was produced by `encode`, and otherwise None."""
     if data[:4] != _LEAD:
         return None
     try:

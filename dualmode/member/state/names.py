@@ -1,9 +1,8 @@
-"""Decides: how names of users and roles that are no UTF-8 are read and written.
+"""Support for user and role names that are not valid UTF-8.
 
-etcd up to 3.6 takes any bytes for a name, as terminals with Latin-1 send them, while protobuf's Python reads no message
-with such text in it. Each byte that is no text is read as a character of its own, from the very end of Unicode, where
-no text has any, and written as the byte it was. So the log and the store hold what members of etcd have there, the same
-name is always the same user, and clients can be told of it.
+etcd up to 3.6 accepts any bytes as a name, for example from a Latin-1 terminal, but Python's protobuf rejects such
+messages. Each invalid byte is therefore read as a private-use character at the end of Unicode, and written back as the
+original byte. The log and the store then match etcd's, and the name can still be sent to clients.
 """
 
 from __future__ import annotations
@@ -13,25 +12,25 @@ from typing import Any, Final
 
 from dualmode.member.state import wire_fields
 
-#: A byte that is no text is decoded as U+DC00 and itself; here is what stands for it.
+#: Maps the surrogate that `surrogateescape` produces for an invalid byte to its private-use character.
 _STAND_INS: Final = {0xDC00 + byte: 0x10FF00 + byte for byte in range(0x80, 0x100)}
 _STOOD_FOR: Final = {there: here for here, there in _STAND_INS.items()}
-#: Any of them begins so in UTF-8, and hardly anything else does.
+#: The UTF-8 prefix of all these characters, which is rare in any other text.
 _FIRST_BYTES: Final = b"\xf4\x8f"
 
 
 def encode(name: str) -> bytes:
-    """The bytes of a name."""
+    """Return the original bytes of a name."""
     return name.encode() if name.isascii() else name.translate(_STOOD_FOR).encode("utf-8", "surrogateescape")
 
 
 def readable(data: bytes, descriptor: Any) -> bytes:
-    """A serialised message whose text is UTF-8, without unknown fields. Raises `DecodeError` for what is no message."""
+    """Return a serialized message with valid UTF-8 strings and without unknown fields. Raises `DecodeError`."""
     return _rewritten(data, descriptor, _with_stand_ins)
 
 
 def serialised(message: Any) -> bytes:
-    """A message as members of etcd would write it."""
+    """Serialize a message with its names in their original bytes, as etcd would."""
     data: bytes = message.SerializeToString()
     return _rewritten(data, message.DESCRIPTOR, _as_it_was) if _FIRST_BYTES in data else data
 
@@ -52,7 +51,7 @@ def _rewritten(data: bytes, descriptor: Any, change: Callable[[bytes], bytes]) -
             continue
         if field.message_type is not None:
             content = _rewritten(content, field.message_type, change)
-        elif field.type == field.TYPE_STRING or field.name == "name":  # which is of the type bytes in the store
+        elif field.type == field.TYPE_STRING or field.name == "name":  # stored users and roles have a bytes name
             content = change(content)
         parts.append(wire_fields.write((number, kind, content)))
     return b"".join(parts)

@@ -1,9 +1,8 @@
-"""Decides: what a request costs and whether the store still has room for it (`--quota-backend-bytes`).
+"""The storage quota (`--quota-backend-bytes`) and the estimated cost of a request.
 
-The quota is asked twice, as in etcd. Before a request is proposed: it is refused, nothing happens. When it is applied:
-it is done all the same, since other members do it too and must not differ, but its proposer is told that there is no
-space. Both raise the alarm NOSPACE, and it is the alarm that then refuses everything that would make the store grow,
-until an operator has made room and taken it back.
+As in etcd, the quota is checked twice. Before proposing, an oversized request is refused and has no effect. When it is
+applied, it takes effect anyway, because members must not diverge, but the client gets a no-space error. Both cases
+raise the NOSPACE alarm, which blocks further growth until an operator frees space and disarms it.
 """
 
 from __future__ import annotations
@@ -15,19 +14,21 @@ from dualmode import limits
 from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import PUT, TXN, Operation, Transaction
 
-#: Share of its quota at which a store is spoken of in the log, while there is time to act.
+#: The fraction of the quota at which a warning is logged.
 QUOTA_WARNING_SHARE: Final = 0.8
 
-#: etcd's estimates of what a record takes beside key and value, and of a lease.
+#: etcd's estimates for the overhead of a record and for the size of a lease.
 _PUT_OVERHEAD_BYTES: Final = 256
 _LEASE_BYTES: Final = 64
-#: What one byte of a request can cost at most: itself and, as a put takes more than four, its share of an overhead.
+#: The highest possible cost per request byte. A put takes more than 4 bytes, which bounds its share of the overhead.
 _MOST_PER_BYTE: Final = 1 + _PUT_OVERHEAD_BYTES // 4
 
 
 def cost_bytes(kind: int, request: Any, counts_nested: bool = True) -> int:
-    """What a request may add to the store at most; 0 for one that adds nothing, which always passes. Transactions
-    inside transactions count since etcd 3.5.33, 3.6.14 and 3.7.1."""
+    """Return the most that a request can add to the store, or 0 if it adds nothing.
+
+    etcd counts nested transactions since 3.5.33, 3.6.14 and 3.7.1.
+    """
     if kind == requests.PUT:
         return _PUT_OVERHEAD_BYTES + len(request.key) + len(request.value)
     if kind == requests.TXN:
@@ -36,7 +37,7 @@ def cost_bytes(kind: int, request: Any, counts_nested: bool = True) -> int:
 
 
 def _txn_cost(transaction: Transaction, counts_nested: bool) -> int:
-    """Of the dearer branch."""
+    """Return the cost of the more expensive branch."""
     return max(_branch_cost(transaction.success, counts_nested), _branch_cost(transaction.failure, counts_nested))
 
 
@@ -51,27 +52,27 @@ def _branch_cost(branch: list[Operation], counts_nested: bool) -> int:
 
 
 class Quota:
-    """The size that the store may have. `limit_bytes` None is no quota at all."""
+    """The maximum size of the store. A `limit_bytes` of None means no quota."""
 
     __slots__ = ("_warning_bytes", "has_warned", "limit_bytes", "sure_bytes")
 
     def __init__(self, limit_bytes: int | None, max_request_bytes: int = limits.MAX_REQUEST_BYTES) -> None:
         self.limit_bytes = limit_bytes
-        #: While the store is smaller there is room for any request, and `has_room` need not be asked.
+        #: Below this size any request fits, so `has_room` can be skipped.
         self.sure_bytes = sys.maxsize if limit_bytes is None else limit_bytes - _MOST_PER_BYTE * max_request_bytes
         self._warning_bytes = None if limit_bytes is None else int(limit_bytes * QUOTA_WARNING_SHARE)
-        #: Whether the store is known to be close to its quota.
+        #: Whether the store was close to its quota at the last check.
         self.has_warned = False
 
     def has_room(self, size_bytes: int, kind: int, request: Any) -> bool:
-        """Whether a store of this size may take a request."""
+        """Return whether a store of `size_bytes` has room for the request."""
         if self.limit_bytes is None or size_bytes < self.sure_bytes:
             return True
         cost = cost_bytes(kind, request)
         return cost == 0 or size_bytes + cost < self.limit_bytes
 
     def is_to_warn(self, size_bytes: int) -> bool:
-        """True once when the store has come close to its quota, and again after it was smaller in between."""
+        """Return True once each time the store grows past the warning threshold."""
         if self._warning_bytes is None:
             return False
         is_close = size_bytes >= self._warning_bytes

@@ -1,8 +1,8 @@
-"""Decides: `InternalRaftRequest`, the content of a log entry: which request it carries, and its bytes.
+"""Encoding and decoding of `InternalRaftRequest`, the content of a log entry.
 
-The bytes of a client's request go into the entry as they came: only a tag and a length are put in front and a header
-behind (field 100, RequestHeader {ID=1, username=2, auth_revision=3}), in ascending field order as etcd writes them.
-While authentication is on the header says for whom it is proposed: every member judges that when it applies.
+A client's request is copied into the entry unchanged, with a tag, a length and a header (field 100, RequestHeader { ID
+= 1, username = 2, auth_revision = 3 }). Fields are in ascending order, as etcd writes them. With authentication
+enabled, the header names the user, whom every member authorizes when it applies the entry.
 """
 
 from __future__ import annotations
@@ -42,20 +42,20 @@ AUTH_ROLE_REVOKE_PERMISSION: Final = 1204
 CLUSTER_VERSION_SET: Final = 1300
 CLUSTER_MEMBER_ATTR_SET: Final = 1301
 DOWNGRADE_INFO_SET: Final = 1302
-#: Which checks do not count (`missing_checks`); the request is their number.
+#: The entry that sets the disabled checks (see `missing_checks`). Its request is the bit mask.
 MISSING_CHECKS_SET: Final = missing_checks.FIELD
 
-#: Refused while there is no space: what grows the store. Deleting, compacting and revoking go on, as in etcd.
+#: Requests that can grow the store and are refused when the disk is full. As in etcd, the others still work.
 NEEDS_SPACE: Final = frozenset((PUT, TXN, LEASE_GRANT))
 
 _HEADER: Final = 100
 _HEADER_TAG: Final = b"\xa2\x06"
 _PUT_TAG: Final = b"\x22"
 _TXN_TAG: Final = b"\x32"
-#: Inside a TxnRequest, and inside one of its operations.
+#: Tags in a TxnRequest and in a RequestOp.
 _COMPARE_TAG: Final = b"\x0a"
 _DELETE_OPERATION_TAG: Final = b"\x1a"
-#: Inside a DeleteRangeRequest.
+#: A tag in a DeleteRangeRequest.
 _KEY: Final = 0x0A
 _UINT64: Final = (1 << 64) - 1
 _TAGS: Final = {
@@ -93,8 +93,10 @@ _REVOKE_TAG: Final = _TAGS[LEASE_REVOKE]
 
 
 def may_delete_many(data: bytes) -> bool:
-    """Whether the request in an entry may delete very many keys at once: the deletion of an interval, the end of a
-    lease, or a transaction with a branch that only deletes. Looked at for every entry, so nothing is decoded."""
+    """Return whether an entry might delete many keys: a range deletion, a lease revocation or a deleting transaction.
+
+    This runs for every entry, so it decodes nothing.
+    """
     tag = data[:1]
     if tag == _PUT_TAG:
         return False
@@ -119,15 +121,17 @@ def may_delete_many(data: bytes) -> bool:
 
 
 def _is_of_one_key(data: bytes) -> bool:
-    """Whether a DeleteRangeRequest { key = 1, range_end = 2, prev_kv = 3 } has nothing but its key."""
+    """Return whether an entry's DeleteRangeRequest has no field other than the key."""
     size, start = read_varint(data, 1)
     key_size, key_start = read_varint(data, start + 1)
     return data[start] == _KEY and key_start + key_size == start + size
 
 
 class _Ids:
-    """A request id differs from the one before in its low 14 bits. The varint of the others is kept, with what stands
-    in front of an id in a header that holds nothing else: tag, length, and the id's own tag."""
+    """The cached encoding of a request ID's high bits. Consecutive IDs usually differ only in the low 14 bits.
+
+    `lead` is what precedes the ID in a header that has no other fields.
+    """
 
     __slots__ = ("high", "high_varint", "lead")
 
@@ -135,7 +139,7 @@ class _Ids:
         self.turn_to(0)
 
     def turn_to(self, high: int) -> None:
-        """Other high bits from here on."""
+        """Cache the encoding of new high bits."""
         self.high = high
         self.high_varint = varint(high)
         self.lead = _HEADER_TAG + bytes((3 + len(self.high_varint),)) + b"\x08"
@@ -145,12 +149,12 @@ _ids: Final = _Ids()
 
 
 def encode(kind: int, message: bytes, request_id: int, caller: Caller = NOBODY) -> bytes:
-    """The data of a log entry that carries `message` (a serialised request) under field `kind` for `caller`."""
+    """Return the data of a log entry that carries the serialized request `message` as field `kind` for `caller`."""
     ids, high = _ids, request_id >> 14
     if high != ids.high:
         ids.turn_to(high)
     low = LOW_BITS[request_id & 0x3FFF]
-    if caller is NOBODY and kind < _HEADER:  # nearly always: in one piece
+    if caller is NOBODY and kind < _HEADER:  # the common case without authentication
         return b"".join((_TAGS[kind], varint(len(message)), message, ids.lead, low, ids.high_varint))
     header = b"\x08" + low + ids.high_varint
     if caller is not NOBODY:
@@ -163,8 +167,10 @@ def encode(kind: int, message: bytes, request_id: int, caller: Caller = NOBODY) 
 
 @dataclass(slots=True, init=False)
 class Decoded:
-    """A request read from the log. `kind` 0 is an entry this version has no effect for; `request` is a message of it, a
-    `Transaction` for TXN. Plain: a follower makes one for every entry."""
+    """A request read from the log.
+
+    `request` is the protobuf message for `kind`, or a `Transaction` for TXN. Kind 0 is an entry without effect.
+    """
 
     kind: int
     request: Any
@@ -179,10 +185,9 @@ class Decoded:
 
 
 def decode(data: bytes) -> Decoded:
-    """Reads an entry that this process did not propose itself (replay, or another member's).
+    """Decode an entry's data, for a replay or a request that another member proposed.
 
-    Raises `google.protobuf.message.DecodeError` when it is neither an InternalRaftRequest nor a request of etcd's v2
-    store.
+    Raises `google.protobuf.message.DecodeError` if it is neither an InternalRaftRequest nor a v2 request.
     """
     simple = _usual(data)
     if simple is not None:
@@ -210,8 +215,7 @@ def decode(data: bytes) -> Decoded:
 
 
 def _usual(data: bytes) -> Decoded | None:
-    """What a follower reads most: a Put or a transaction of the usual shape, and a header with nothing but the id,
-    as `encode` writes them. Everything else goes the general way."""
+    """Decode a Put or a simple transaction as `encode` writes it, or return None for any other entry."""
     tag = data[:1]
     if tag != _PUT_TAG and tag != _TXN_TAG:
         return None
@@ -232,21 +236,21 @@ def _usual(data: bytes) -> Decoded | None:
         except DecodeError:
             return None
     transaction = fast_path.parse_txn(data[start:end])
-    if transaction is None or not have_distinct_keys(
-        transaction.puts or []
-    ):  # checked by its proposer, but who was that?
+    if transaction is None or not have_distinct_keys(transaction.puts or []):  # the proposer may not have validated it
         return None
     return Decoded(TXN, transaction, request_id)
 
 
-#: What the high bytes of request ids stand for, by those bytes: see `_read_id`.
+#: The decoded high bits of request IDs, by their encoded bytes (see `_read_id`).
 _high_parts: dict[bytes, int] = {}
 _HIGH_PARTS: Final = 64
 
 
 def _read_id(data: bytes, position: int) -> tuple[int, int]:
-    """The request id that ends the data, and where it ends. Ids of one member differ in their two low bytes; the other
-    eight are known from the one before. Raises as `read_varint` does."""
+    """Return the request ID at `position` and the position after it. Raises `IndexError` if it is truncated.
+
+    A member's IDs mostly differ only in their first two bytes, so the value of the remaining bytes is cached.
+    """
     low, next_low = data[position], data[position + 1]
     if low > 0x7F and next_low > 0x7F:
         high = _high_parts.get(data[position + 2 :])

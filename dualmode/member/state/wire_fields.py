@@ -1,5 +1,4 @@
-"""Decides: the fields of a protobuf message from its bytes, where protobuf's Python reads the message as a whole or not
-at all."""
+"""Field-by-field access to serialized protobuf messages that the protobuf library would reject as a whole."""
 
 from __future__ import annotations
 
@@ -10,20 +9,22 @@ from google.protobuf.message import DecodeError
 
 from dualmode.runtime.varints import read_varint, varint
 
-#: The wire type of what begins with its length: text, bytes, messages.
+#: The wire type of length-delimited fields: strings, bytes and messages.
 WITH_LENGTH: Final = 2
 _VARINT: Final = 0
 _GROUP_START: Final = 3
 _GROUP_END: Final = 4
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 
-#: Number, wire type, and the bytes behind the tag, without a length.
+#: The field number, the wire type, and the content without tag or length.
 Field = tuple[int, int, bytes]
 
 
 def read(data: bytes) -> Iterator[Field]:
-    """In the order in which they stand there, without groups: no message of etcd has any, and in unknown ones etcd
-    allows anything. Raises `DecodeError` for what is no message."""
+    """Yield a message's fields in order. Raises `DecodeError` if it is malformed.
+
+    Groups are skipped: no etcd message has any, and etcd does not validate the content of unknown ones.
+    """
     at = depth = 0
     try:
         while at < len(data):
@@ -51,11 +52,11 @@ def read(data: bytes) -> Iterator[Field]:
         if depth:
             raise IndexError
     except (IndexError, KeyError):
-        raise DecodeError("a message is cut short") from None
+        raise DecodeError("the protobuf message is truncated or malformed") from None
 
 
 def write(field: Field) -> bytes:
-    """The bytes of one field."""
+    """Serialize one field."""
     number, kind, content = field
     tag = varint(number << 3 | kind)
     return tag + varint(len(content)) + content if kind == WITH_LENGTH else tag + content

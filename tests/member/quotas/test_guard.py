@@ -90,7 +90,7 @@ async def test_a_full_prefix_refuses_and_deletions_free_it(tmp_path: Path, start
         with pytest.raises(LimitReached) as caught:
             await call(member, put(b"a/9"))
         assert caught.value.message == (
-            "etcdserver: limit reached: 6 keys under a/, delete some first (--max-prefix-keys)"
+            "etcdserver: limit reached: the quota is 6 keys under a/; delete some keys first (--max-prefix-keys)"
         )
         assert await is_taken(member, put(b"a/1", b"x" * 100)), "it is there already"
         assert await is_taken(member, put(b"c/1"))
@@ -149,7 +149,7 @@ async def test_the_log_names_a_full_prefix(tmp_path: Path, start_member: StartMe
         await until_counted(member)
         with capture_logs() as lines:
             assert not await is_taken(member, put(b"b/1", b"x" * 58))
-    (line,) = [line for line in lines if line["event"] == "a prefix has met its limit"]
+    (line,) = [line for line in lines if line["event"] == "refused a write that exceeds a prefix quota"]
     assert (line["prefix"], line["limit"], line["untold"]) == ("b/", "--max-prefix-bytes", 0)
 
 

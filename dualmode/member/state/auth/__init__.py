@@ -1,1 +1,1 @@
-"""Users and roles as the log has them, and what they allow."""
+"""The replicated auth store: users, roles and their permissions."""

@@ -1,12 +1,12 @@
-"""Decides: which users and roles there are and whether anyone is asked who they are, kept in etcd's buckets.
+"""Users, roles and the authentication setting, persisted in etcd's buckets.
 
     auth        authEnabled    one byte, 0 or 1
-                authRevision   8 bytes, big endian: counts every change of a user or role
+                authRevision   8 bytes, big endian: counts every change to a user or role
     authUsers   name           authpb.User
     authRoles   name           authpb.Role
 
-Changed by log entries only, inside a pass of the store (`management.py`). What a user may do is worked out when it is
-first asked and kept until the revision moves.
+Only log entries change them (see `management`). A user's effective permissions are computed on first use and cached
+until the auth revision changes.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ _USERS: Final = b"authUsers"
 _ROLES: Final = b"authRoles"
 _ENABLED_ROW: Final = b"authEnabled"
 _REVISION_ROW: Final = b"authRevision"
-#: etcd counts the making of its buckets as the first change.
+#: etcd counts the creation of its buckets as the first change.
 _FIRST_REVISION: Final = 1
 
 
 class Accounts:
-    """Users, roles, the switch and the revision. `is_enabled` is what every call looks at first."""
+    """The auth store of one member: users, roles, `is_enabled` and the auth `revision`."""
 
     def __init__(self, rows: BucketRows) -> None:
         self._rows = rows
@@ -38,7 +38,7 @@ class Accounts:
         self.load()
 
     def load(self) -> None:
-        """Reads switch and revision anew: at the start, and after the store's content was replaced."""
+        """Read the setting and the revision from the store, at start-up or after a snapshot."""
         self.is_enabled = self._rows.bucket_get(_AUTH, _ENABLED_ROW) == b"\x01"
         stored = self._rows.bucket_get(_AUTH, _REVISION_ROW)
         self.revision = int.from_bytes(stored, "big") if stored else _FIRST_REVISION
@@ -47,25 +47,28 @@ class Accounts:
     # --- Reading ---------------------------------------------------------------------------------------------
 
     def user(self, name: str) -> Any | None:
-        """An `authpb.User` of the caller's own, None when there is none."""
+        """Return a new copy of an `authpb.User`, or None if the user does not exist."""
         stored = self._rows.bucket_get(_USERS, names.encode(name))
         return None if stored is None else _read(authpb.User, stored)
 
     def role(self, name: str) -> Any | None:
-        """The same for an `authpb.Role`."""
+        """Return a new copy of an `authpb.Role`, or None if the role does not exist."""
         stored = self._rows.bucket_get(_ROLES, names.encode(name))
         return None if stored is None else _read(authpb.Role, stored)
 
     def users(self) -> list[Any]:
-        """All users, by name."""
+        """Return all users in order of name."""
         return [_read(authpb.User, value) for _, value in self._rows.bucket_rows(_USERS)]
 
     def roles(self) -> list[Any]:
-        """All roles, by name."""
+        """Return all roles in order of name."""
         return [_read(authpb.Role, value) for _, value in self._rows.bucket_rows(_ROLES)]
 
     def rights(self, name: str) -> UserPermissions | None:
-        """What a user may do, None when there is no such user. Unknown names are not kept: callers choose them."""
+        """Return a user's effective permissions, or None for an unknown user.
+
+        Unknown names are not cached, because clients could fill the cache with them.
+        """
         rights = self._rights.get(name)
         if rights is None:
             user = self.user(name)
@@ -75,31 +78,31 @@ class Accounts:
             rights = self._rights[name] = permissions_of(user, found)
         return rights
 
-    # --- Changing, inside a pass -----------------------------------------------------------------------------
+    # --- Changes, during an apply batch --------------------------------------------------------------------------
 
     def put_user(self, user: Any) -> None:
-        """Makes or replaces a user."""
+        """Create or replace a user."""
         self._rows.bucket_put(_USERS, names.encode(user.name.decode()), names.serialised(user))
 
     def delete_user(self, name: str) -> None:
-        """Deletes a user."""
+        """Delete a user."""
         self._rows.bucket_delete(_USERS, names.encode(name))
 
     def put_role(self, role: Any) -> None:
-        """Makes or replaces a role."""
+        """Create or replace a role."""
         self._rows.bucket_put(_ROLES, names.encode(role.name.decode()), names.serialised(role))
 
     def delete_role(self, name: str) -> None:
-        """Deletes a role."""
+        """Delete a role."""
         self._rows.bucket_delete(_ROLES, names.encode(name))
 
     def switch(self, is_enabled: bool) -> None:
-        """Turns authentication on or off."""
+        """Enable or disable authentication."""
         self.is_enabled = is_enabled
         self._rows.bucket_put(_AUTH, _ENABLED_ROW, b"\x01" if is_enabled else b"\x00")
 
     def advance(self) -> None:
-        """A user or role has changed: one revision more, and nothing is known of anyone's rights."""
+        """Increment the auth revision and clear the cached permissions, after a change to a user or role."""
         self.revision += 1
         self._rights = {}
         self._rows.bucket_put(_AUTH, _REVISION_ROW, self.revision.to_bytes(8, "big"))

@@ -1,9 +1,9 @@
-"""Decides: whether what a log entry asks for is allowed to its proposer; the same on every member.
+"""Authorization of requests and log entries.
 
-etcd's published holes of 2026 were all checks that looked at a part of a request: a transaction inside a transaction
-(CVE-2026-33343), a put in a transaction that answers with the previous record or takes hold of a lease. Here one
-function per operation says what it touches, wherever the operation stands. Where members without those mendings are in
-the cluster, the same checks do not count for what is in the log (`state.missing_checks`).
+etcd's vulnerabilities of 2026 came from checks that covered only part of a request: nested transactions
+(CVE-2026-33343), and puts in a transaction that return the previous record or attach a lease. Here, one function per
+operation checks everything that it touches, wherever it appears. While the cluster has etcd members without those
+fixes, the same checks are disabled for log entries (see `state.missing_checks`).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction
 from dualmode.member.state.missing_checks import NESTED_RIGHTS, PUT_RIGHTS
 
-#: What only root may change, by the kind of its entry.
+#: The kinds of entries that require the root role.
 ROOT_KINDS: Final = frozenset(
     (
         requests.AUTH_ENABLE,
@@ -37,13 +37,13 @@ ROOT_KINDS: Final = frozenset(
 
 
 class AttachedKeys(Protocol):
-    """Which keys hang on a lease (`storage.leases.Leases`)."""
+    """The keys attached to each lease (`storage.leases.Leases`)."""
 
     def keys_of(self, lease_id: int) -> Iterable[bytes]: ...
 
 
 class DisabledChecks(Protocol):
-    """Which checks do not count now (`state.missing_checks.MissingChecks`)."""
+    """The checks that are currently disabled (`state.missing_checks.MissingChecks`)."""
 
     @property
     def checks(self) -> int: ...
@@ -54,7 +54,7 @@ class _None:
 
 
 class Authorizer:
-    """Asked by the applier before each entry while authentication is on, and by services before they propose one."""
+    """Permission checks for each kind of request, used both before proposing and when applying an entry."""
 
     def __init__(
         self, accounts: Accounts, attached: AttachedKeys, disabled_checks: DisabledChecks | None = None
@@ -70,7 +70,7 @@ class Authorizer:
         } | dict.fromkeys(ROOT_KINDS, self._check_root)
 
     def check(self, kind: int, request: Any, caller: Caller) -> None:
-        """Raises `RpcError` when the caller may not do this; kinds that are not in the table are for everyone."""
+        """Raise `RpcError` unless `caller` may make the request. Kinds without a check are open to all."""
         check = self._checks.get(kind)
         if check is not None:
             check(request, caller)
@@ -79,11 +79,11 @@ class Authorizer:
         self._permissions.check_root(caller)
 
     def check_range(self, request: Any, caller: Caller) -> None:
-        """A RangeRequest."""
+        """Require read permission for a RangeRequest's interval."""
         self._permissions.check_read(caller, request.key, request.range_end)
 
     def check_put(self, request: Any, caller: Caller) -> None:
-        """A PutRequest: the key, what hangs on the lease already, and the record that is answered."""
+        """Require write permission for a put's key and for its lease's keys, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, b"")
         if request.lease:
             self.check_lease(request.lease, caller)
@@ -91,13 +91,13 @@ class Authorizer:
             self._permissions.check_read(caller, request.key, b"")
 
     def check_delete_range(self, request: Any, caller: Caller) -> None:
-        """A DeleteRangeRequest."""
+        """Require write permission for a deletion's interval, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
             self._permissions.check_read(caller, request.key, request.range_end)
 
     def check_txn(self, transaction: Transaction, caller: Caller) -> None:
-        """All compares and both branches, whichever will be taken, and all of what is nested in them."""
+        """Check all comparisons and both branches, including nested transactions, regardless of which will run."""
         for compare in transaction.compares:
             self._permissions.check_read(caller, compare.key, compare.range_end)
         for branch in (transaction.success, transaction.failure):
@@ -121,8 +121,11 @@ class Authorizer:
         self.check_lease(request.ID, caller)
 
     def check_lease(self, lease_id: int, caller: Caller) -> None:
-        """Whether the caller may end, or prolong, the life of all keys on a lease. Who may not must not tie a key to
-        it either: nobody could then revoke it."""
+        """Require write permission for every key attached to a lease.
+
+        This guards revoking and renewing. It also guards attaching a key, which could otherwise leave a lease that none
+        of its users may revoke.
+        """
         if self._permissions.is_root(caller):
             return
         for key in self._attached.keys_of(lease_id):

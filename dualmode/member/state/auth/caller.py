@@ -1,7 +1,6 @@
-"""Decides: who asks for something: a user, and the revision of users and roles at which they were recognised.
+"""The identity behind a request: a user name and the auth revision at which it was authenticated.
 
-Both travel with a proposal through the log (RequestHeader.username and .auth_revision), so that every member judges an
-entry by the same words.
+Both are written into a proposal's RequestHeader, so that every member authorizes the entry identically.
 """
 
 from __future__ import annotations
@@ -9,17 +8,17 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-#: The user, and the role, that may do everything.
+#: The name of the user and of the role that have all permissions.
 ROOT: Final = "root"
 
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """A recognised user. Revision 0 is nobody's: counting starts at 1."""
+    """An authenticated user. Auth revisions start at 1, so revision 0 marks an anonymous caller."""
 
     username: str
     auth_revision: int
 
 
-#: Who has not said who they are; also everyone while authentication is off.
+#: An anonymous caller. While authentication is disabled, every caller is anonymous.
 NOBODY: Final = Caller("", 0)

@@ -1,8 +1,8 @@
-"""Decides: whether a user may ask for a range that ends before it begins, as members of etcd decide it.
+"""Authorization of ranges whose end is not after their start, with the same result as in etcd.
 
-Such a range holds no key, but a transaction that asks for one also writes, and every member has to judge it alike. etcd
-looks for a permission in which the range begins, in a red-black tree, and leaves out branches where none could meet a
-range that is none: so the shape of the tree counts, and with it the order in which permissions were put there.
+Such a range has no keys, but it can be part of a transaction that writes, so all members must agree on it. etcd
+searches a red-black interval tree of permissions and prunes subtrees in a way that assumes a non-empty range. The
+result depends on the shape of the tree, so this module builds the same tree.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ _LEFT, _RIGHT = 0, 1
 
 
 class _Node:
-    """One permission, [low, high); high None: without end."""
+    """One permission, [low, high). A `high` of None is unbounded."""
 
     __slots__ = ("children", "high", "is_red", "low", "parent")
 
@@ -26,19 +26,19 @@ class _Node:
 
     @property
     def side(self) -> int:
-        """Which child of its parent it is."""
+        """Whether this node is its parent's left or right child."""
         assert self.parent is not None
         return _LEFT if self.parent.children[_LEFT] is self else _RIGHT
 
     def reaches_behind(self, key: bytes) -> bool:
-        """Whether it, or one below it, ends behind a key."""
+        """Return whether any interval in this subtree ends after `key`."""
         if self.high is None or self.high > key:
             return True
         return any(child is not None and child.reaches_behind(key) for child in self.children)
 
 
 class PermissionTree:
-    """Of the intervals of keys that a user may read, or write, in etcd's order: by role, then as they stand there."""
+    """A user's readable or writable intervals, inserted in etcd's order: by role, then as stored in the role."""
 
     def __init__(self, intervals: Iterable[tuple[bytes, bytes | None]]) -> None:
         self._root: _Node | None = None
@@ -46,7 +46,7 @@ class PermissionTree:
             self._insert(low, high)
 
     def allows(self, low: bytes, high: bytes) -> bool:
-        """Whether the user may ask for [low, high), where high is not above low."""
+        """Return whether etcd permits the empty range [low, high), where `high` is not greater than `low`."""
         return self._finds(self._root, low, high)
 
     def _finds(self, node: _Node | None, low: bytes, high: bytes) -> bool:
@@ -73,7 +73,7 @@ class PermissionTree:
             self._balance(node)
 
     def _balance(self, node: _Node) -> None:
-        """No red node may have a red parent."""
+        """Restore the rule that no red node has a red parent."""
         while (parent := node.parent) is not None and parent.is_red:
             above = parent.parent
             assert above is not None, "the root is black"
@@ -94,7 +94,7 @@ class PermissionTree:
         self._root.is_red = False
 
     def _rotate(self, node: _Node, side: int) -> None:
-        """Puts a node below its child of the other side, as the child of this one."""
+        """Rotate `node` down to `side`, so that its child on the other side takes its place."""
         child = node.children[1 - side]
         assert child is not None
         moved = child.children[side]

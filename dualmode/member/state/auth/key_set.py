@@ -1,8 +1,7 @@
-"""Decides: sets of keys made of intervals, and whether an interval lies in one entirely.
+"""Sets of keys built from intervals, for permission checks.
 
-A permission is for a key, a range or everything from a key on; a user has many, through several roles. What a request
-touches is again an interval, and it is allowed when the permissions together cover all of it, also where several of
-them have to be laid side by side. Merged once into disjoint intervals, that is one binary search.
+A request is allowed if the union of the user's permissions covers its whole interval, even if that takes several
+adjacent permissions. They are merged once into disjoint intervals, so a check is one binary search.
 """
 
 from __future__ import annotations
@@ -12,13 +11,12 @@ from collections.abc import Iterable
 
 from dualmode.member.state.auth.empty_ranges import PermissionTree
 
-#: [low, high) of keys; high None: without end (see `storage.mvcc.interval`).
+#: The keys in [low, high). A `high` of None is unbounded (see `storage.mvcc.interval`).
 Interval = tuple[bytes, bytes | None]
 
 
 class KeySet:
-    """Immutable. Intervals may overlap, touch and come in any order, which counts for `covers` of what is empty; empty
-    ones hold nothing."""
+    """An immutable union of intervals, which may overlap or be empty. Their order only matters for empty queries."""
 
     __slots__ = ("_given", "_highs", "_lows")
 
@@ -31,7 +29,7 @@ class KeySet:
                 self._add(low, high)
 
     def _add(self, low: bytes, high: bytes | None) -> None:
-        """`low` is no lower than any before it, so only the last interval can meet the new one."""
+        """Add an interval. Intervals arrive sorted by `low`, so it can only merge with the last one."""
         if not self._highs:
             self._lows.append(low)
             self._highs.append(high)
@@ -47,14 +45,14 @@ class KeySet:
 
     @property
     def intervals(self) -> list[Interval]:
-        """Disjoint, not touching, ascending."""
+        """The merged intervals in ascending order. They neither overlap nor touch."""
         return list(zip(self._lows, self._highs, strict=True))
 
     def covers(self, low: bytes, high: bytes | None) -> bool:
-        """Whether every key of [low, high) is in the set.
+        """Return whether every key of [low, high) is in the set.
 
-        One that holds no key (high <= low) is covered where its low end is in the set, as far as etcd finds it there:
-        who may not see what is around it is not told that it is empty.
+        An empty interval (high <= low) is covered if `low` is in the set and etcd's search would find it (see
+        `empty_ranges`).
         """
         at = bisect_right(self._lows, low) - 1
         if at < 0:

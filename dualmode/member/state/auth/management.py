@@ -1,8 +1,7 @@
-"""Decides: what the log entries do that change users, roles and the switch; the same on every member.
+"""The effects of the log entries that change users and roles, or enable and disable authentication.
 
-Each effect gives the serialised answer or raises one of etcd's errors having changed nothing. Whether its proposer may
-do it has been asked before (`authorization.py`). Every change advances the auth revision, turning authentication on
-does not.
+Each effect either succeeds or raises one of etcd's errors without changing anything. `authorization` has already
+checked the caller. Every change advances the auth revision, except enabling authentication.
 """
 
 from __future__ import annotations
@@ -20,35 +19,34 @@ from dualmode.member.state.auth.caller import ROOT, Caller
 from dualmode.member.state.auth.user_permissions import is_permission_range
 from dualmode.runtime.varints import varint
 
-#: The hash of a password, as bcrypt writes it.
+#: A function that returns the bcrypt hash of a password.
 HashPassword = Callable[[str], bytes]
 
 
 class Tokens(Protocol):
-    """The tokens of one kind. `simple_tokens` and `jwt_tokens` are the kinds."""
+    """A token provider, implemented by `member.auth.simple_tokens` and `member.auth.jwt_tokens`."""
 
     def sign(self, username: str, auth_revision: int) -> str | None:
-        """A token for a user whose password was right, made here; None where all members make it, through the log."""
+        """Return a token for an authenticated user, or None if tokens are created through the log."""
 
     def assign(self, username: str, auth_revision: int, prefix: str, index: int) -> str:
-        """A log entry (its index is given) has logged a user in: the token to answer with, "" where the log has no
-        part in making them."""
+        """Apply the login entry at `index` and return its token, or "" if tokens are not created through the log."""
 
     def caller_of(self, token: str, auth_revision: int) -> Caller | None:
-        """Who brings this token; None for a token that is not valid (any more)."""
+        """Return the user that a token identifies, or None if it is invalid or expired."""
 
     def forget_user(self, username: str) -> None:
-        """The user is gone or has another password."""
+        """Invalidate a user's tokens, after the user was deleted or the password was changed."""
 
     def clear(self) -> None:
-        """Authentication was turned off."""
+        """Invalidate all tokens, after authentication was disabled."""
 
 
 class Management:
-    """The effects, by the kind of their entry.
+    """The effects of auth entries, by kind.
 
-    `hash_password` is asked for entries of etcd 3.4 alone, which carry passwords as they are; newer members hash before
-    they propose.
+    `hash_password` is only used for entries from etcd 3.4, which carry plaintext passwords. Newer members hash a
+    password before proposing it.
     """
 
     def __init__(self, accounts: Accounts, tokens: Tokens, hash_password: HashPassword) -> None:
@@ -68,7 +66,7 @@ class Management:
             requests.AUTH_ROLE_REVOKE_PERMISSION: self._role_revoke_permission,
         }
 
-    # --- The switch ------------------------------------------------------------------------------------------
+    # --- Enabling, disabling and logging in ----------------------------------------------------------------------
 
     def _enable(self, request: Any) -> None:
         if self.accounts.is_enabled:
@@ -87,7 +85,7 @@ class Management:
             self.tokens.clear()
 
     def authenticate(self, request: Any, index: int) -> bytes:
-        """Gives a user a token; the member that proposed this has checked the password. Gives the answer's field 2."""
+        """Apply a login and return the response's serialized token field. The proposer has verified the password."""
         if not self.accounts.is_enabled:
             raise errors.AUTH_NOT_ENABLED
         user = self.accounts.user(request.name)
@@ -140,7 +138,7 @@ class Management:
 
     def _user_grant_role(self, request: Any) -> None:
         user = self._user(request.user)
-        # The role root is the one that need not be there.
+        # The root role can be granted without having been created.
         if request.role != ROOT and self.accounts.role(request.role) is None:
             raise errors.ROLE_NOT_FOUND
         if request.role in user.roles:
@@ -190,11 +188,11 @@ class Management:
         self.accounts.advance()
 
     def grant_permission(self, request: Any) -> None:
-        """Gives a role a permission that `check_grant` has passed."""
+        """Grant a role a permission that has passed `check_grant`."""
         role = self._role(request.name)
         given, permissions = _known(request.perm), role.keyPermission
-        # As in etcd, which looks at the first permission of the key only: of several ranges that begin with one key
-        # the later ones are not found, and stand there twice. Every member must have the same, so it is the same here.
+        # Like etcd, compare only with the first permission for this key. If several ranges start at the same key, the
+        # later ones are not found and get duplicated. This must match etcd for mixed clusters to agree.
         first = next((one for one in permissions if one.key >= given.key), None)
         if first is not None and (first.key, first.range_end) == (given.key, given.range_end):
             first.permType = given.permType
@@ -215,13 +213,15 @@ class Management:
 
 
 def _known(given: Any) -> Any:
-    """A permission without fields that nobody knows: members of etcd keep none here."""
+    """Return a copy of a permission without unknown fields, which etcd drops here too."""
     return authpb.Permission(permType=given.permType, key=given.key, range_end=given.range_end)
 
 
 def check_grant(request: Any, may_be_of_no_key: bool = False) -> None:
-    """Whether an AuthRoleGrantPermissionRequest says what for and, unless `may_be_of_no_key`, a key can be in that.
-    Also asked before it is proposed: an entry without a permission stops etcd 3.4 for ever."""
+    """Check that a grant has a permission and, unless `may_be_of_no_key`, that its range is not empty.
+
+    This is also checked before proposing, because an entry without a permission crashes etcd 3.4 permanently.
+    """
     if not request.HasField("perm"):
         raise errors.PERMISSION_NOT_GIVEN
     if not may_be_of_no_key and not is_permission_range(request.perm.key, request.perm.range_end):
@@ -229,6 +229,6 @@ def check_grant(request: Any, may_be_of_no_key: bool = False) -> None:
 
 
 def token_field(token: str) -> bytes:
-    """`AuthenticateResponse.token`."""
+    """Return the serialized `token` field of an AuthenticateResponse."""
     text = token.encode()
     return b"\x12" + varint(len(text)) + text if text else b""

@@ -1,6 +1,6 @@
-"""Decides: whether a caller may do something, or which of etcd's errors they are told.
+"""Permission checks for a caller, which raise the same errors as etcd.
 
-The same questions are asked when a call arrives and again when its entry is applied, on every member.
+They run when a request arrives, and again on every member when its entry is applied.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ from dualmode.storage.mvcc.interval import interval
 
 
 class Permissions:
-    """Asks the accounts. Nothing here looks at the switch: ask while authentication is on."""
+    """Permission checks against the auth store. They must only be used while authentication is enabled."""
 
     def __init__(self, accounts: Accounts) -> None:
         self._accounts = accounts
 
     def _rights(self, caller: Caller) -> UserPermissions:
-        """Raises for a caller without a name, one recognised before the last change, and one who is gone."""
+        """Return the caller's permissions. Raises if the caller is anonymous, outdated or no longer exists."""
         if caller.auth_revision == 0:
             raise errors.USER_EMPTY
         if caller.auth_revision < self._accounts.revision:
@@ -30,31 +30,31 @@ class Permissions:
         return rights
 
     def check_read(self, caller: Caller, key: bytes, range_end: bytes) -> None:
-        """Whether the caller may read all that (key, range_end) means."""
+        """Require read permission for the whole interval."""
         rights = self._rights(caller)
         if not rights.is_root and not rights.readable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
     def check_write(self, caller: Caller, key: bytes, range_end: bytes) -> None:
-        """Whether the caller may write all of it."""
+        """Require write permission for the whole interval."""
         rights = self._rights(caller)
         if not rights.is_root and not rights.writable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
     def check_unchanged(self, caller: Caller) -> None:
-        """A read is refused to who was recognised at another revision, higher ones too: a token can say anything."""
+        """Require the current auth revision for a read. A higher one is refused too, since a token can claim any."""
         if caller.auth_revision != self._accounts.revision:
             raise errors.AUTH_OLD_REVISION
 
     def check_user(self, caller: Caller) -> None:
-        """Whether the caller is a user that exists."""
+        """Require the caller to be an existing user."""
         if not caller.username:
             raise errors.USER_EMPTY
         if self._accounts.rights(caller.username) is None:
             raise errors.PERMISSION_DENIED
 
     def check_root(self, caller: Caller) -> None:
-        """Whether the caller has the role root. The revision does not matter: whoever has it now, has it."""
+        """Require the caller to have the root role now, regardless of the caller's auth revision."""
         if not caller.username:
             raise errors.USER_EMPTY
         rights = self._accounts.rights(caller.username)
@@ -64,11 +64,11 @@ class Permissions:
             raise errors.PERMISSION_DENIED
 
     def is_root(self, caller: Caller) -> bool:
-        """The same as a question."""
+        """Return whether the caller has the root role."""
         rights = self._accounts.rights(caller.username)
         return rights is not None and rights.is_root
 
     def has_role(self, caller: Caller, role: str) -> bool:
-        """Whether the caller has this role."""
+        """Return whether the caller has `role`."""
         user = self._accounts.user(caller.username)
         return user is not None and role in user.roles

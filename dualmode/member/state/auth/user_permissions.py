@@ -1,4 +1,4 @@
-"""Decides: what a user may do, from the roles they have."""
+"""A user's effective permissions, computed from the user's roles."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ READ, WRITE, READWRITE = 0, 1, 2
 
 @dataclass(frozen=True, slots=True)
 class UserPermissions:
-    """Of one user, all roles taken together."""
+    """The union of the permissions of one user's roles."""
 
     is_root: bool
     readable: KeySet
@@ -27,7 +27,7 @@ _ROOT_RIGHTS: Final = UserPermissions(True, _NO_KEYS, _NO_KEYS)
 
 
 def permissions_of(user: Any, roles: Iterable[Any]) -> UserPermissions:
-    """The rights of an `authpb.User` with these `authpb.Role`s (those of its roles that exist)."""
+    """Return the effective permissions of an `authpb.User`, given those of its `authpb.Role`s that exist."""
     if ROOT in user.roles:
         return _ROOT_RIGHTS
     readable: list[Interval] = []
@@ -35,7 +35,7 @@ def permissions_of(user: Any, roles: Iterable[Any]) -> UserPermissions:
     for role in roles:
         for permission in role.keyPermission:
             if not is_permission_range(permission.key, permission.range_end):
-                continue  # granted by an etcd that did not refuse it: it means nothing
+                continue  # an invalid range that an older etcd accepted grants nothing
             keys = interval(permission.key, permission.range_end)
             if permission.permType in (READ, READWRITE):
                 readable.append(keys)
@@ -45,5 +45,5 @@ def permissions_of(user: Any, roles: Iterable[Any]) -> UserPermissions:
 
 
 def is_permission_range(key: bytes, range_end: bytes) -> bool:
-    """Whether a permission can be for this: a key, everything from a key on, or a range that is not empty."""
+    """Return whether a permission's range is valid: a single key, an open-ended range or a non-empty range."""
     return bool(key) and (not range_end or range_end == FROM_KEY or key < range_end)

@@ -1,1 +1,1 @@
-"""Who is a member, and what a change of members does."""
+"""The cluster's membership and the log entries that change it."""

@@ -1,13 +1,12 @@
-"""Decides: changes of the membership as log entries: their content, whether one holds, and what applying it does.
+"""Membership changes as log entries: building, validating and applying them.
 
-Every member judges a change once, when it applies it, by the members it knows then; all know the same, so all judge
-alike (etcd `membership.ValidateConfigurationChange`). One that does not hold has its entry all the same: Raft is told
-of it with member 0, which changes nothing. A restart judges nothing again: Raft goes on with the members of the store.
+Every member validates a change when it applies it, like etcd's `membership.ValidateConfigurationChange`. All have the
+same membership at that point, so all agree. An invalid change is passed to Raft with member ID 0, which changes
+nothing. After a restart, Raft resumes from the stored membership without validating again.
 
-Some releases of etcd write down for a voter what is a learner, when one of them is asked to give it other peer URLs. To
-Raft it is a learner still, but they do not promote it any more, so nobody may: it has to be given its URLs by way of
-another member, or to be removed and added again. Once no such release is in the cluster only the latter helps: the
-later ones leave what is written there as it is.
+Some etcd releases record a learner as a voter when they are asked to update its peer URLs. Raft still treats it as a
+learner, but those members refuse to promote it, so all members must refuse. The remedy is to update its URLs through
+another member, or to remove and add it again. Only the latter works once no such release is in the cluster.
 """
 
 from __future__ import annotations
@@ -24,7 +23,7 @@ from dualmode.raft import ConfChange, ConfChangeType, ConfState, Entry, EntryTyp
 
 
 def member_json(member: Member, is_promotion: bool = False) -> bytes:
-    """The context of a change, in etcd's form."""
+    """Return the JSON context of a membership change, in etcd's format."""
     fields = member.to_json()
     if is_promotion:
         fields |= {"peerURLs": None, "isPromote": True}
@@ -32,42 +31,42 @@ def member_json(member: Member, is_promotion: bool = False) -> bytes:
 
 
 def add_change(change_id: int, member: Member) -> ConfChange:
-    """Adds a member, as a voter or as a learner."""
+    """Return the change that adds a voter or a learner."""
     kind = ConfChangeType.ADD_LEARNER_NODE if member.is_learner else ConfChangeType.ADD_NODE
     return ConfChange(kind, member.id, member_json(member), change_id)
 
 
 def promote_change(change_id: int, member_id: int) -> ConfChange:
-    """Makes a voter of a learner."""
+    """Return the change that promotes a learner to a voter."""
     return ConfChange(ConfChangeType.ADD_NODE, member_id, member_json(Member(member_id, ()), True), change_id)
 
 
 def remove_change(change_id: int, member_id: int) -> ConfChange:
-    """Removes a member for ever."""
+    """Return the change that removes a member permanently."""
     return ConfChange(ConfChangeType.REMOVE_NODE, member_id, b"", change_id)
 
 
 def update_change(change_id: int, member: Member) -> ConfChange:
-    """Gives a member other peer URLs."""
+    """Return the change that updates a member's peer URLs."""
     return ConfChange(ConfChangeType.UPDATE_NODE, member.id, member_json(member), change_id)
 
 
 def add_member_entry(index: int, term: int, member: Member) -> Entry:
-    """The entry that adds a member at bootstrap (etcd: change id 0, the member's JSON as context)."""
+    """Return the entry that adds a member at bootstrap. As in etcd, its change ID is 0."""
     return Entry(EntryType.CONF_CHANGE, term, index, add_change(0, member).encode())
 
 
 @dataclass(frozen=True, slots=True)
 class AppliedChange:
-    """What has become of one entry."""
+    """The result of applying one membership change."""
 
     change_id: int
-    conf_state: ConfState  #: as of this entry
-    fault: RpcError | None  #: why it changed nothing
+    conf_state: ConfState  # the configuration after this entry
+    fault: RpcError | None  # why the change was rejected, if it was
 
 
 def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> AppliedChange:
-    """Tells the membership and, as far as it holds, the Raft node."""
+    """Apply a membership change to `membership` and, if it is valid, to the Raft node."""
     change = decode_change(entry)
     if not isinstance(change, ConfChange):
         return AppliedChange(0, node.apply_conf_change(change, entry.index), None)
@@ -78,12 +77,12 @@ def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> Ap
 
 
 def changes_members(entries: list[Entry]) -> bool:
-    """Whether any of these entries is a change of members."""
+    """Return whether any of the entries is a membership change."""
     return any(entry.type != EntryType.NORMAL for entry in entries)
 
 
 def _change_members(membership: Membership, change: ConfChange) -> RpcError | None:
-    """Changes the membership, or says why not."""
+    """Apply a change to the membership, or return the error that rejects it."""
     member_id = change.node_id
     if membership.is_removed(member_id):
         return errors.MEMBER_NOT_FOUND
@@ -104,7 +103,10 @@ def _change_members(membership: Membership, change: ConfChange) -> RpcError | No
 
 
 def _context_of(change: ConfChange) -> tuple[dict[str, Any], Member] | None:
-    """(the JSON, the member in it); None when it is none: a log entry must not end the member that applies it."""
+    """Return the change's JSON context and its member, or None if it is malformed.
+
+    An entry must never crash a member.
+    """
     try:
         fields: dict[str, Any] = json.loads(change.context)
         member = Member.from_json(fields)

@@ -1,12 +1,10 @@
-"""Decides: the entries that make a member the only one of its cluster (etcd's --force-new-cluster).
+"""The log entries that turn a member into a single-member cluster (`--force-new-cluster`).
 
-For when the majority is lost for good. Behind all that is in the log entries remove every other member, and make a
-voter of this one if it is none. They count as committed, though nobody else has seen them: that is what makes this
-unsafe, should one of the others still live.
+This recovers from a permanent loss of quorum. The entries make this member a voter and remove all others. They count as
+committed although no other member has seen them, which is unsafe if another member is still running.
 
-etcd gives up what this member does not know to be committed. The tail of its log may have been, and acknowledged, with
-only the news of it still on the way; nobody is left who could say otherwise. So here it is kept: a write whose client
-was told of a timeout may turn out to have happened, which is what a timeout means anyway.
+etcd discards the entries that this member does not know to be committed. dualmode keeps them, because they may have
+been committed and acknowledged. A write that timed out may therefore take effect, as a timeout always allows.
 """
 
 from __future__ import annotations
@@ -21,8 +19,10 @@ from dualmode.raft import AnyConfChange, ConfChange, ConfChangeType, ConfState, 
 def single_member_entries(
     own_id: int, peer_urls: tuple[str, ...], conf_state: ConfState, entries: Sequence[Entry], term: int, last_index: int
 ) -> list[Entry]:
-    """What is appended behind `last_index`. `conf_state` is that of the entry which `entries` come behind. This
-    member stays a voter, or becomes one, before the others go: a cluster never has none."""
+    """Return the entries to append after `last_index`. `conf_state` is the configuration that precedes `entries`.
+
+    This member becomes a voter before the others are removed, so the cluster always has one.
+    """
     voters, learners = set(conf_state.voters) | set(conf_state.voters_outgoing), set(conf_state.learners)
     for entry in entries:
         if entry.type != EntryType.NORMAL:

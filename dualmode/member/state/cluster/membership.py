@@ -1,4 +1,4 @@
-"""Decides: who the members are, changed by log entries only and kept in etcd's buckets `members` and `cluster`."""
+"""The cluster's members and version, changed only by log entries and persisted in etcd's buckets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _UNKNOWN_FORM: Final = (3, 0)
 
 
 class Membership:
-    """The members and the cluster's version."""
+    """The current and removed members, and the cluster version."""
 
     def __init__(
         self,
@@ -31,20 +31,23 @@ class Membership:
         on_change: Callable[[int], None] = lambda member_id: None,
         forgets_learners: Callable[[], bool] = lambda: False,
     ) -> None:
-        """`on_change` is called with a member's id after anything about it has changed. `forgets_learners` says whether
-        there are members that take a learner for a voter once it has other peer URLs."""
+        """Load the membership from `rows`.
+
+        `on_change` is called with a member's ID after any change to it. `forgets_learners` returns whether the cluster
+        has etcd members that lose a learner's flag when its peer URLs are updated.
+        """
         self._rows = rows
         self.max_learners = max_learners
         self._members: dict[int, Member] = {}
         self._removed: set[int] = set()
-        #: "3.6.0", or None while it is not decided.
+        #: For example "3.6.0". None until it has been decided.
         self.cluster_version: str | None = None
         self.on_change = on_change
         self.forgets_learners = forgets_learners
         self.load()
 
     def load(self) -> None:
-        """Reads everything anew: at the start, and after the store's content was replaced."""
+        """Read the membership from the store, at start-up or after a snapshot."""
         rows = self._rows
         stored = (Member.from_json(json.loads(value)) for _, value in rows.bucket_rows(_MEMBERS))
         self._members = {one.id: one for one in stored}
@@ -57,36 +60,35 @@ class Membership:
 
     @property
     def needs_old_form(self) -> bool:
-        """Whether members may be of a release before 3.5, which knows no requests of their own for versions and
-        names."""
+        """Whether a member might predate etcd 3.5, and so needs v2 requests for member attributes and the version."""
         if self.cluster_version is None:
             return len(self._members) != 1
         return release_of(self.cluster_version) < _NEW_FORM
 
     @property
     def storage_version(self) -> str | None:
-        """What etcd says of how its database is written: it follows the cluster's version, and there was none before
-        3.5. None while the cluster's version is not settled."""
+        """The storage version to report: the cluster version but at least 3.5.0, or None while that is undecided."""
         return max(self.cluster_version or "", "3.5.0", key=release_of) if self.knows_releases else None
 
     @property
     def knows_releases(self) -> bool:
-        """Whether the cluster's version says of which release its oldest member is. A cluster that has not heard all of
-        its members yet has the version 3.0, or none."""
+        """Whether the cluster version reflects the oldest member.
+
+        It is 3.0 or unset until all members have reported.
+        """
         return self.cluster_version is not None and release_of(self.cluster_version) > _UNKNOWN_FORM
 
     @property
     def has_old_members(self) -> bool:
-        """Whether a member is known to be of a release before 3.5, which takes no password that is hashed before it
-        reaches the log."""
+        """Whether a member is known to predate etcd 3.5, and so cannot apply entries with hashed passwords."""
         return self.knows_releases and self.needs_old_form
 
     def members(self) -> list[Member]:
-        """All members, by id."""
+        """Return all members in order of ID."""
         return [self._members[key] for key in sorted(self._members)]
 
     def conf_state(self) -> ConfState:
-        """What Raft knows of them: every change that holds is made here and there."""
+        """Return the Raft configuration that corresponds to the members."""
         members = self.members()
         return ConfState(
             voters=tuple(one.id for one in members if not one.is_learner),
@@ -94,37 +96,37 @@ class Membership:
         )
 
     def get(self, member_id: int) -> Member | None:
-        """One member."""
+        """Return the member with this ID, or None."""
         return self._members.get(member_id)
 
     @property
     def learners(self) -> int:
-        """How many members do not vote, and can be made voters."""
+        """The number of learners that can be promoted."""
         return sum(one.is_learner and one.is_promotable for one in self._members.values())
 
     @property
     def removed(self) -> list[int]:
-        """The ids that were removed, in order."""
+        """The IDs of removed members, in ascending order."""
         return sorted(self._removed)
 
     def is_removed(self, member_id: int) -> bool:
-        """Whether a member of this id was removed: the id is never used again."""
+        """Return whether this ID belonged to a removed member. Such an ID is never reused."""
         return member_id in self._removed
 
     def uses_any(self, peer_urls: Iterable[str], but: int = 0) -> bool:
-        """Whether a member other than `but` has one of these peer URLs."""
+        """Return whether a member other than `but` has one of these peer URLs."""
         taken = {url for one in self._members.values() if one.id != but for url in one.peer_urls}
         return not taken.isdisjoint(peer_urls)
 
     def put(self, member: Member) -> None:
-        """A log entry has added a member or changed what is known of it."""
+        """Add or replace a member."""
         self._members[member.id] = member
         text = json.dumps(member.to_json(), separators=(",", ":"))
         self._rows.bucket_put(_MEMBERS, _row(member.id), text.encode())
         self.on_change(member.id)
 
     def remove(self, member_id: int) -> None:
-        """A conf change has removed a member; its id is never used again."""
+        """Remove a member and record its ID as removed."""
         if self._members.pop(member_id, None) is not None:
             self._rows.bucket_delete(_MEMBERS, _row(member_id))
             self._rows.bucket_put(_REMOVED, _row(member_id), b"removed")
@@ -132,18 +134,18 @@ class Membership:
             self.on_change(member_id)
 
     def note_removed(self, member_id: int) -> None:
-        """A snapshot says that there was a member of this id once."""
+        """Record an ID that a snapshot lists as removed."""
         self._rows.bucket_put(_REMOVED, _row(member_id), b"removed")
         self._removed.add(member_id)
 
     def set_attributes(self, member_id: int, name: str, client_urls: list[str]) -> None:
-        """A member has published its name and client URLs."""
+        """Set the name and client URLs that a member has published."""
         member = self._members.get(member_id)
         if member is not None:
             self.put(replace(member, name=name, client_urls=tuple(client_urls)))
 
     def set_cluster_version(self, version: str) -> None:
-        """The leader has decided the cluster's version."""
+        """Set the cluster version that the leader has decided."""
         self.cluster_version = version
         self._rows.bucket_put(_CLUSTER, _VERSION_ROW, version.encode())
 

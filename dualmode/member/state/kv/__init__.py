@@ -1,1 +1,1 @@
-"""Ranges and transactions on the multi-version store."""
+"""Ranges, writes and transactions on the multi-version store."""

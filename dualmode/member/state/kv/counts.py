@@ -1,11 +1,13 @@
-"""Decides: how many keys an interval has, now or at an older revision, without counting all of them for every page.
+"""Counting the keys of an interval, at the current or an older revision, without scanning it for every page.
 
-Every answer to a Range tells how many keys there are in all, so a page of 500 keys out of a million would cost a walk
-over the million. How many there are now is told by blocks of cache (`key_blocks.py`). An older revision differs by
-the keys that were created and deleted since (`deltas.py`); one far behind is counted from its history. And where a page
-ended, it is remembered how many were left: the next page of that revision begins there.
+Every RangeResponse has the total count, so a page of 500 keys out of 1,000,000 would otherwise scan them all.
 
-What is not known is counted in steps, and whoever asks waits between them: everybody else gets the loop.
+- `KeyBlocks` knows the current number of keys in blocks of adjacent keys.
+- `KeyCountDeltas` corrects that for a recent revision, from the keys created and deleted since.
+- `HistoryCount` counts an older revision from the history rows.
+- `Counts` combines them, and caches the remaining count at the end of each page for the next page.
+
+Anything unknown is counted in steps, so that other requests are served in between.
 """
 
 from __future__ import annotations
@@ -30,12 +32,12 @@ COUNT_STEP_SECONDS: Final = 0.002
 COUNT_STEPS_AT_ONCE: Final = 4
 #: Cached keys of blocks in which an interval started or ended. Each costs 80 bytes plus its length.
 COUNTED_KEYS_KEPT: Final = 32_768
-#: The number of a block that nobody has counted.
+#: The size of a block that has not been counted.
 _UNKNOWN: Final = -1
 
 
 class KeyScanner(Protocol):
-    """What is needed of the store."""
+    """The part of the store that `KeyBlocks` uses."""
 
     def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]: ...
 
@@ -43,21 +45,25 @@ class KeyScanner(Protocol):
 
 
 class KeyBlocks:
-    """Every key that can be is in one block. One is made of `block_keys` keys. Asked between passes only."""
+    """A partition of the key space into blocks of about `block_keys` keys whose sizes are known.
+
+    A count is a lookup at each end of the interval plus a sum. Blocks are created on demand, so start-up reads nothing,
+    and one that grows too large is split at the next count. They may only be used between apply batches.
+    """
 
     def __init__(self, store: KeyScanner, block_keys: int, most_kept: int = COUNTED_KEYS_KEPT) -> None:
         self._store = store
         self._block_keys = block_keys
         self._most_kept = most_kept
-        #: Where each block begins; it ends where the next one does. No key is empty.
+        #: The lower bound of each block, which ends where the next one starts. Keys are never empty.
         self._lows: list[bytes] = [b"\0"]
         self._numbers: list[int] = [_UNKNOWN]
-        #: The keys themselves of blocks in which an interval began or ended, by where these begin; how many were read.
+        #: The keys of blocks in which an interval started or ended, by lower bound, and how many have been loaded.
         self._keys: dict[bytes, list[bytes]] = {}
         self._kept = 0
 
     def forget(self) -> None:
-        """The store may be any other one."""
+        """Discard all blocks, because the store's contents have changed in an unknown way."""
         self._lows, self._numbers = [b"\0"], [_UNKNOWN]
         self._forget_keys()
 
@@ -65,7 +71,7 @@ class KeyBlocks:
         self._keys, self._kept = {}, 0
 
     def add(self, key: bytes, difference: int) -> None:
-        """`key` was created (1) or deleted (-1)."""
+        """Record that `key` was created (`difference` 1) or deleted (-1)."""
         numbers = self._numbers
         place = bisect_right(self._lows, key) - 1
         number = numbers[place]
@@ -86,7 +92,7 @@ class KeyBlocks:
             self._join(place)
 
     def _join(self, place: int) -> None:
-        """Makes one block of this and the former, if that is a short one."""
+        """Merge a block into its predecessor if that is small too."""
         numbers = self._numbers
         if _UNKNOWN != numbers[place - 1] <= self._block_keys // 2:
             numbers[place - 1] += numbers[place]
@@ -95,9 +101,10 @@ class KeyBlocks:
             del numbers[place], self._lows[place]
 
     def count(self, low: bytes, high: bytes | None, most_walks: int) -> tuple[int, bytes | None]:
-        """(how many keys there are from `low` on, where it is to go on: None when that is all of [low, high)).
+        """Count the keys in [low, high), scanning at most `most_walks` unknown blocks.
 
-        At most so many blocks are counted anew; what they have is remembered."""
+        Returns the count so far and the key at which to resume, or None if the count is complete.
+        """
         lows, numbers = self._lows, self._numbers
         total = 0
         position: bytes | None = low
@@ -113,7 +120,7 @@ class KeyBlocks:
                 number, rest = self._walk(position, next_low)
                 if rest is not None or position == lows[place] or number >= self._block_keys // 4:
                     place = self._keep(place, position, number, rest)
-                    continue  # it is known now
+                    continue  # the block's size is known now
                 if not is_whole:
                     number, _ = self._walk(position, high)
             elif is_whole and position == lows[place]:
@@ -131,7 +138,7 @@ class KeyBlocks:
         return total, None
 
     def _count_within(self, place: int, low: bytes, high: bytes | None) -> int:
-        """How many keys a known block has in [low, high), which is a part of it."""
+        """Return the number of keys in [low, high), which is part of one known block."""
         begin = self._lows[place]
         keys = self._keys.get(begin)
         if keys is None:
@@ -143,7 +150,7 @@ class KeyBlocks:
         return (len(keys) if high is None else bisect_left(keys, high)) - bisect_left(keys, low)
 
     def _known_until(self, place: int, high: bytes | None) -> int:
-        """The first block from this one on that is unknown or not wholly before `high`."""
+        """Return the index of the first block from `place` on that is unknown or extends beyond `high`."""
         end = len(self._lows) if high is None else max(bisect_right(self._lows, high) - 1, place)
         try:
             return self._numbers.index(_UNKNOWN, place, end)
@@ -151,13 +158,15 @@ class KeyBlocks:
             return end
 
     def _walk(self, low: bytes, high: bytes | None) -> tuple[int, bytes | None]:
-        """(how many keys there are in [low, high), no more than make a block; where others begin)."""
+        """Count at most one block's worth of keys in [low, high). Return the count and where the remainder starts."""
         number, rest = self._store.count_some(low, FROM_KEY if high is None else high, self._block_keys)
         return number, None if rest == high else rest
 
     def _keep(self, place: int, low: bytes, number: int, rest: bytes | None) -> int:
-        """An unknown block has so many keys from `low` on, until `rest` or its end. Gives the place of the block that
-        begins there now."""
+        """Record that an unknown block has `number` keys from `low` up to `rest` or its end.
+
+        Returns the index of the block that now starts at `low`.
+        """
         lows, numbers = self._lows, self._numbers
         if low == lows[place]:
             numbers[place] = number
@@ -171,9 +180,9 @@ class KeyBlocks:
         return place
 
 
-#: Looked at one by one, in 20 us.
+#: Deltas per short block. Scanning them one by one takes 20 µs.
 SHORT_BLOCK_DELTAS: Final = 512
-#: So many short ones are sorted together, in a millisecond or two.
+#: Short blocks per long block. Merging them takes 1 to 2 ms.
 LONG_BLOCK_PARTS: Final = 16
 
 _Delta = tuple[int, bytes, int]
@@ -181,12 +190,12 @@ _key_of: Final = itemgetter(1)
 
 
 class _Block:
-    """KeyCountDeltas of neighbouring revisions, in the order of keys."""
+    """The deltas of consecutive revisions, sorted by key, with prefix sums."""
 
     __slots__ = ("_differences", "_keys", "_parts", "_revisions", "_sums", "first", "last")
 
     def __init__(self, first: int, last: int, deltas: list[_Delta], parts: Sequence[_Block] = ()) -> None:
-        #: The revisions of the oldest and the newest.
+        #: The oldest and the newest revision in the block.
         self.first, self.last = first, last
         deltas.sort(key=_key_of)
         self._keys = [key for _, key, _ in deltas]
@@ -197,18 +206,18 @@ class _Block:
 
     @classmethod
     def joined(cls, parts: Sequence[_Block]) -> _Block:
-        """One of several that follow each other."""
+        """Return a long block made of consecutive short ones."""
         return cls(parts[0].first, parts[-1].last, list(chain.from_iterable(part.deltas() for part in parts)), parts)
 
     def __len__(self) -> int:
         return len(self._keys)
 
     def deltas(self) -> zip[_Delta]:
-        """All of them, in the order of keys."""
+        """Return all deltas in key order."""
         return zip(self._revisions, self._keys, self._differences, strict=True)
 
     def since(self, revision: int, low: bytes, high: bytes | None) -> int:
-        """How many more keys [low, high) has got behind `revision`."""
+        """Return the net number of keys that this block adds to [low, high) after `revision`."""
         if revision >= self.last:
             return 0
         if revision >= self.first and self._parts:
@@ -222,26 +231,30 @@ class _Block:
 
 
 class KeyCountDeltas:
-    """Those behind the revision `start`: `most` of them, give or take a block; 100 bytes each and their keys."""
+    """The key creations and deletions after revision `start`: about `maximum` of them, at 100 bytes each plus the key.
+
+    A block that lies entirely after the requested revision needs only two lookups. A long block keeps its short blocks,
+    so at most one short block is ever scanned.
+    """
 
     def __init__(self, start: int, maximum: int) -> None:
         self.start = start
         self._most = maximum
         self._short_deltas = min(SHORT_BLOCK_DELTAS, maximum // 2 + 1)
-        #: In order: long blocks, short ones, and what is in none yet.
+        #: Oldest first: long blocks, short blocks, and deltas that are not in a block yet.
         self._long: deque[_Block] = deque()
         self._short: deque[_Block] = deque()
         self._newest: list[_Delta] = []
 
     def forget(self, revision: int) -> None:
-        """Nothing is known of what was up to this one."""
+        """Discard all deltas and restart at `revision`."""
         self.start = revision
         self._long.clear()
         self._short.clear()
         self._newest = []
 
     def forget_compacted(self, compacted: int) -> None:
-        """Nobody can ask for a revision before this one."""
+        """Discard the deltas that only compacted revisions would need."""
         if compacted <= self.start:
             return
         self.start = compacted
@@ -251,7 +264,7 @@ class KeyCountDeltas:
         self._newest = [delta for delta in self._newest if delta[0] > compacted]
 
     def add(self, revision: int, key: bytes, difference: int) -> None:
-        """A key was created (1) or deleted (-1); revisions come in order."""
+        """Record that a key was created (`difference` 1) or deleted (-1). Revisions must not decrease."""
         self._newest.append((revision, key, difference))
         if len(self._newest) >= self._short_deltas:
             self._short.append(_Block(self._newest[0][0], revision, self._newest))
@@ -263,7 +276,7 @@ class KeyCountDeltas:
                 self.start = (self._long or self._short).popleft().last
 
     def since(self, revision: int, low: bytes, high: bytes | None) -> int:
-        """How many more keys there are in [low, high) now than were at `revision`, which is not before `start`."""
+        """Return how many more keys [low, high) has now than at `revision`, which must not be below `start`."""
         newest = [
             difference
             for changed_at, key, difference in self._newest
@@ -272,22 +285,24 @@ class KeyCountDeltas:
         return sum(newest) + sum([block.since(revision, low, high) for block in (*self._long, *self._short)])
 
 
-#: History rows that are looked at in one step: a millisecond or two.
+#: History rows scanned per step: 1 to 2 ms of work.
 HISTORY_COUNT_STEP_ROWS: Final = 2048
 
 
 class HistoryCount:
-    """One such count. `view` is the store's, of a time at which the revision was not compacted; it is closed when all
-    keys are counted."""
+    """An incremental count of an interval at an older revision, from the history rows.
+
+    `view` must have been opened before that revision was compacted. It is closed when the count is complete.
+    """
 
     def __init__(self, view: View, key: bytes, range_end: bytes, revision: int, step_rows: int) -> None:
-        self.page = (key, range_end, revision)  #: what is counted
+        self.page = (key, range_end, revision)  # what is being counted
         self.total = 0
         self._view = view
         self._versions = history.versions_at(view, *interval(key, range_end), revision, step_rows)
 
     def step(self) -> bool:
-        """Looks at some more rows; True when these were the last, and `total` is the number."""
+        """Scan some rows and return whether `total` is final."""
         for version in self._versions:
             if version == history.PAUSE:
                 return False
@@ -296,20 +311,18 @@ class HistoryCount:
         return True
 
 
-#: Pages that clients may go on from, and how many keys are left there: some 200 bytes each.
+#: Cached counts of the keys that remain after a page. Each takes about 200 bytes.
 CACHED_PAGE_COUNTS: Final = 1024
-#: Keys that were created or deleted lately, for counts at older revisions, in some 15 MB; after a longer key they begin
-#: anew.
+#: Deltas kept for counts at older revisions, in about 15 MB. A key longer than `COUNTED_KEY_BYTES` resets them.
 MAX_KEY_COUNT_DELTAS: Final = 131_072
 COUNTED_KEY_BYTES: Final = 1024
-#: Keys counted in one step, which make a block whose number is known: cold ones with values of 4 KiB take 3 ms, small
-#: ones 50 us. So many steps are done at once, since most intervals are short; then others get the loop after the step
-#: with which this time is over. Who counts again sums them up.
+#: Keys counted per step, which is also the size of a block. A step takes 50 µs for small values, and 3 ms for uncached
+#: values of 4 KiB.
 COUNT_STEP_KEYS: Final = 256
 
 
 class CountedView(Protocol):
-    """What counting needs of the store."""
+    """The part of the store that any count uses."""
 
     revision: int
 
@@ -317,7 +330,7 @@ class CountedView(Protocol):
 
 
 class History(CountedView, KeyScanner, Protocol):
-    """And what remembering needs (`storage.mvcc.Store`)."""
+    """The part of the store that `Counts` uses."""
 
     @property
     def compacted(self) -> int: ...
@@ -326,25 +339,27 @@ class History(CountedView, KeyScanner, Protocol):
 
 
 class Counting(Protocol):
-    """How a Range counts. Revision 0 is now."""
+    """A strategy for counting the keys of a range. Revision 0 is the current one."""
 
     def total(self, view: CountedView, key: bytes, range_end: bytes, revision: int) -> int:
-        """How many keys the interval has. Raises as `view.count`, and `CountIncompleteError` where that can
-        be waited for."""
+        """Return the number of keys in the interval.
+
+        Raises what `view.count` raises, or `CountIncompleteError` if the count must be finished incrementally.
+        """
 
     def note_page(self, key: bytes, range_end: bytes, revision: int, total: int) -> None:
-        """A page ended before `key`; from there on are so many."""
+        """Record that a page ended before `key` and that `total` keys remain from there."""
 
 
 @dataclass(frozen=True, slots=True)
 class CountBounds:
-    """How much is remembered, and counted at a time; the defaults are the program's own."""
+    """Cache sizes and step sizes for counting."""
 
     pages: int = CACHED_PAGE_COUNTS
     deltas: int = MAX_KEY_COUNT_DELTAS
     past_rows: int = HISTORY_COUNT_STEP_ROWS
     step_keys: int = COUNT_STEP_KEYS
-    #: Who finishes a long count goes on for so long before others get the loop.
+    #: How long an incremental count runs before it yields to the event loop.
     step_seconds: float = COUNT_STEP_SECONDS
 
 
@@ -352,20 +367,19 @@ _DEFAULT_BOUNDS: Final = CountBounds()
 
 
 class CountIncompleteError(Exception):
-    """Counting has begun and takes longer: `finish_count` it, then ask again."""
+    """A count needs more steps. Finish it with `member.kv.key_count.finish_count`, then repeat the query."""
 
     def __init__(self, low: bytes, high: bytes | None, past: HistoryCount | None = None) -> None:
         super().__init__("the keys of an interval are being counted")
-        #: What is left of it, for `Counts.advance`.
+        #: The interval that `Counts.advance` still has to count.
         self.low = low
         self.high = high
-        #: Of an older revision.
+        #: Set if the count is of an older revision.
         self.past = past
 
 
 class Counts:
-    """The numbers of one store, which tells of its changes (`Store.on_change`). It is asked between passes only: then a
-    revision is what it will always be."""
+    """The key counts of one store. It must receive every change, and may only be used between apply batches."""
 
     def __init__(self, store: History, bounds: CountBounds = _DEFAULT_BOUNDS) -> None:
         self._store = store
@@ -373,12 +387,12 @@ class Counts:
         self._blocks = KeyBlocks(store, bounds.step_keys)
         self._pages: OrderedDict[tuple[bytes, bytes, int], int] = OrderedDict()
         self._deltas = KeyCountDeltas(store.revision, bounds.deltas)
-        #: Keys that were created less those that were deleted, and how often the store has become another one.
+        #: The net number of keys created, and how often the counts have been reset.
         self.growth = 0
         self.stores = 0
 
     def on_change(self, commits: Iterable[Commit] | None) -> None:
-        """A pass has ended with these commits. None: the store may be any other one."""
+        """Record the commits of an apply batch. None means that the changes are unknown, and resets the counts."""
         if commits is None:
             self.stores += 1
             self._pages.clear()
@@ -424,7 +438,7 @@ class Counts:
         return past.total
 
     def advance(self, pending: CountIncompleteError) -> bool:
-        """Counts some more keys; True when these were the last."""
+        """Do one step of an incomplete count and return whether it is finished."""
         if pending.past is not None:
             if not pending.past.step():
                 return False

@@ -1,12 +1,11 @@
-"""Decides: transactions of the usual shape, read from their bytes: compares of single keys, puts of key and value, and
-anything in `failure`.
+"""Hand-written parsers for the most common KV requests, which are several times cheaper than protobuf objects.
 
-That is a compare-and-swap, what a lock or an object store sends, and a batch of puts. Building protobuf's objects and
-asking each for its fields costs several times what reading the bytes does; for a hundred puts it was half of all that a
-member did with them. Whatever has another shape, or any byte that is not what a serialiser writes, is left to protobuf.
+They accept a Put of only a key and a value, a Txn of single-key comparisons and such puts (with any failure branch),
+and a Txn of single-key reads. For any other shape, or any encoding that a serializer would not produce, they return
+None and the caller uses protobuf, which also reports malformed input.
 
-    TxnRequest { compare = 1, success = 2, failure = 3 }        RequestOp { request_put = 2, ... }
     PutRequest { key = 1, value = 2, lease = 3 ... }
+    TxnRequest { compare = 1, success = 2, failure = 3 }        RequestOp { request_range = 1, request_put = 2 ... }
     Compare { result = 1, target = 2, key = 3, one of version, create_revision, mod_revision, value, lease = 4 .. 8,
               range_end = 64 }
 """
@@ -38,16 +37,16 @@ _VALUE: Final = 0x12
 _RESULT: Final = 0x08
 _TARGET: Final = 0x10
 _COMPARED_KEY: Final = 0x1A
-#: By target: the tag of what it is held against.
+#: The tag of the field that holds the operand, by comparison target.
 _WANTED: Final = (0x20, 0x28, 0x30, 0x3A, 0x40)
 _WANTED_VALUE: Final = 0x3A
 
-#: The greatest number that takes one byte. Most lengths are below, and are looked at without a call.
+#: The largest one-byte varint. Most lengths fit, and are read without a function call.
 _ONE_BYTE: Final = 0x7F
 
 
 def parse_txn(data: bytes, max_operations: int = UNLIMITED) -> Transaction | None:
-    """The transaction; None: ask protobuf, which also says what is wrong with bytes that are no TxnRequest."""
+    """Parse a TxnRequest whose success branch has only simple puts, or return None."""
     try:
         return _read(data, max_operations)
     except (IndexError, DecodeError):
@@ -86,14 +85,14 @@ def _read(data: bytes, max_operations: int) -> Transaction | None:
     for one in others:
         operation = etcdserverpb.RequestOp.FromString(one)
         operation.DiscardUnknownFields()
-        if operation.ByteSize() != len(one):  # protobuf passes over fields of a wrong type
+        if operation.ByteSize() != len(one):  # protobuf ignores fields of the wrong wire type
             return None
         failure.append(operation_of(operation, left))
     return Transaction(compares, None, failure, puts)
 
 
 def _read_compare(data: bytes, at: int, end: int) -> Compare | None:
-    """Bytes behind `end` may be looked at, but then what was read does not end there."""
+    """Parse the Compare in `data[at:end]`, or return None. Reading beyond `end` always results in None."""
     result = target = 0
     if data[at] == _RESULT:
         result = data[at + 1]
@@ -117,16 +116,16 @@ def _read_compare(data: bytes, at: int, end: int) -> Compare | None:
     if wanted_tag == _WANTED_VALUE:
         start, at = at, at + number
         return Compare(key, b"", result, target, data[start:at]) if at == end else None
-    if number >> 63:  # below zero, or more than there can be
+    if number >> 63:  # negative or out of range
         return None
     return Compare(key, b"", result, target, number) if at == end else None
 
 
 def _read_puts(data: bytes, at: int, maximum: int, puts: list[PlainPut]) -> int:
-    """Adds the puts that stand here; gives the position behind them.
+    """Append the simple puts that start at `at` to `puts`, and return the position after them.
 
-    The bytes in front of a key and of a value are tags and lengths. Where they are those of the put before, which keys
-    and values of one length have in common, all positions are the same too, and they are compared, not read.
+    Puts with keys and values of equal length have identical tags and lengths. These are compared with the previous
+    put's instead of being parsed again.
     """
     end = len(data)
     head = middle = b""
@@ -165,7 +164,7 @@ def _read_puts(data: bytes, at: int, maximum: int, puts: list[PlainPut]) -> int:
 
 
 class SimplePut:
-    """Stands for a PutRequest: all of its fields are here, those that it does not have with their defaults."""
+    """A stand-in for a PutRequest that has only a key and a value."""
 
     __slots__ = ("key", "value")
 
@@ -180,7 +179,7 @@ class SimplePut:
 
 
 def parse_put(data: bytes) -> SimplePut | None:
-    """The put, which has a key; None: ask protobuf, which also says what is wrong with bytes that are no PutRequest."""
+    """Parse a PutRequest that has only a non-empty key and a value, or return None."""
     try:
         if data[0] != _KEY:
             return None
@@ -199,13 +198,13 @@ def parse_put(data: bytes) -> SimplePut | None:
 
 
 _REQUEST_RANGE: Final = 0x0A
-#: Tags and lengths in front of a key that is this short: one byte each.
+#: The three tags and three one-byte lengths that precede a short key.
 _LEAD_BYTES: Final = 6
 _LONGEST_KEY_BYTES: Final = 0x7F - 4
 
 
 def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
-    """The keys, one or more and `most` at most; None: something else is asked for, or it is no TxnRequest."""
+    """Return the keys of a TxnRequest that only reads between 1 and `maximum` single keys, or None."""
     at, end = 0, len(data)
     keys: list[bytes] = []
     while at < end:
@@ -228,7 +227,7 @@ def parse_gets(data: bytes, maximum: int) -> list[bytes] | None:
 
 
 def gets_response(found: list[bytes | None], revision: int, header_field: bytes) -> bytes:
-    """The serialised TxnResponse: what each key holds at this revision, None where there is none."""
+    """Return the serialized TxnResponse for `parse_gets`. `found` has each key's KeyValue, or None if it is absent."""
     header = transaction_run.inner_header(revision)
     parts = [header_field, b"\x10\x01"]
     for kv in found:

@@ -1,7 +1,7 @@
-"""Decides: records without their values, many at a time.
+"""Bulk removal of values from serialized records.
 
-Taking one record apart in Python costs a microsecond; a range may have thousands. So they are handed to protobuf as one
-message of a type that knows no values: to it they are unknown fields, and it drops all of them in C.
+Parsing a record in Python costs 1 µs, and a range can have thousands. So protobuf parses them all as a message type
+without a value field, and discards the unknown fields in C.
 """
 
 from __future__ import annotations
@@ -13,8 +13,10 @@ from typing import Any
 
 @cache
 def _records() -> Any:
-    """The class of a message that is `mvccpb.KeyValue` without field 5, many of them as field 2: where RangeResponse
-    has them. Made when it is needed: the import takes a hundredth of a start."""
+    """Return a message class whose field 2 is a list of `mvccpb.KeyValue` without the value.
+
+    It is built on first use, because the imports add about 1% to the start-up time.
+    """
     from google.protobuf import descriptor_pb2, descriptor_pool
     from google.protobuf.message_factory import GetMessageClass
 
@@ -34,8 +36,7 @@ def _records() -> Any:
 
 
 def without_values(fields: Iterable[bytes]) -> bytes:
-    """The elements of `kvs` (tag, length, record; in pieces, however cut) as they are without their values. The records
-    are ours: whole, and in order."""
+    """Return the serialized `kvs` field without values. `fields` holds that field in chunks of any size."""
     records = _records().FromString(b"".join(fields))
     records.DiscardUnknownFields()
     return bytes(records.SerializeToString())

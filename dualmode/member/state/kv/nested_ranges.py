@@ -1,8 +1,8 @@
-"""Decides: a transaction whose ranges stand in transactions of their own, and its answer as if they did not.
+"""Wrapping of a transaction's ranges in nested transactions, so that etcd members validate them.
 
-Members of etcd before 3.7 leave the ranges out of a transaction that another member has taken from a client. So one
-that cannot be read, or not by this user, ends the transaction at one member, and the others write. Inside a transaction
-inside it they leave none out.
+etcd before 3.7 drops the top-level ranges of a transaction that it does not respond to. If such a range fails, because
+of its revision or the user's permissions, the responding member aborts the transaction while the others apply its
+writes. Ranges in nested transactions are never dropped.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.member.state.kv.transaction import RANGE, Transaction
 
 
 def may_fail(transaction: Transaction, has_users: bool) -> bool:
-    """Whether one of its ranges may be one that cannot be read. `has_users`: not everybody may read everything."""
+    """Return whether a top-level range could fail. `has_users` means that authentication is enabled."""
     then = [] if transaction.puts is not None else transaction.success
     for operation in (*then, *transaction.failure):
         if operation.kind == RANGE and (has_users or operation.request.revision):
@@ -23,7 +23,7 @@ def may_fail(transaction: Transaction, has_users: bool) -> bool:
 
 
 def nested(request: Any) -> Any:
-    """The same TxnRequest, with each range of its own in a transaction."""
+    """Return a copy of a TxnRequest in which each top-level range is in a nested transaction."""
     made = etcdserverpb.TxnRequest()
     made.CopyFrom(request)
     for operation in (*made.success, *made.failure):
@@ -34,7 +34,7 @@ def nested(request: Any) -> Any:
 
 
 def unnested(answer: bytes, request: Any) -> bytes:
-    """What `request` is answered with, from the answer to `nested(request)`."""
+    """Convert the serialized response to `nested(request)` into the response to `request`."""
     made = etcdserverpb.TxnResponse.FromString(answer)
     branch = request.success if made.succeeded else request.failure
     for operation, response in zip(branch, made.responses, strict=True):

@@ -1,7 +1,7 @@
-"""Decides: a Range request against the store, answered as bytes.
+"""Execution of a RangeRequest against the store.
 
-The store holds serialised `mvccpb.KeyValue`s; an answer is put together from them with tag and length, nothing is
-decoded but where a filter or a sort needs it.
+The store holds serialized `mvccpb.KeyValue`s, so a response is built by concatenating them with a tag and a length.
+Records are only parsed for filtering and sorting.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.interval import interval
 
-#: Records read at a time by a range that wants keys only: their values need not all be in memory at once.
+#: Records that a keys-only range reads at a time, which limits how many values are in memory.
 KEYS_ONLY_PIECE: Final = 512
 
-#: Tag and length of a `kvs` element (field 2), by length, for the lengths that matter.
+#: Precomputed tag and length of a `kvs` element (field 2) for common record sizes.
 _KNOWN_LENGTHS: Final = 4096
 _KV_PREFIXES: Final = tuple(b"\x12" + varint(length) for length in range(_KNOWN_LENGTHS))
 
 _NONE, _ASCEND, _DESCEND = 0, 1, 2
 _BY_KEY: Final = 0
 _BY_VALUE: Final = 4
-#: Of each sort target that is no value, its tag: KEY, VERSION, CREATE, MOD.
+#: The KeyValue tag for the sort targets KEY, VERSION, CREATE and MOD.
 _SORT_TAGS: Final = (
     keyvalue.KEY_TAG,
     keyvalue.VERSION_TAG,
@@ -35,11 +35,11 @@ _SORT_TAGS: Final = (
 
 
 class ReadTooLargeError(Exception):
-    """The answer is long, or nobody knows: it is to be read in steps (`member.kv.long_range`)."""
+    """The read may be too large for one event-loop iteration and must be done by `member.kv.incremental`."""
 
 
 class ReadView(Protocol):
-    """What a range needs of the store (`storage.mvcc.Store`)."""
+    """The part of the store (`storage.mvcc.Store`) that a range uses."""
 
     revision: int
 
@@ -51,28 +51,28 @@ class ReadView(Protocol):
 
 
 class CountEachTime:
-    """Counts by asking the view: inside transactions, where a revision is not over yet."""
+    """A `Counting` that scans the view every time. Transactions use it, because their revision is still changing."""
 
     def total(self, view: CountedView, key: bytes, range_end: bytes, revision: int) -> int:
         return view.count(key, range_end, revision)
 
     def note_page(self, key: bytes, range_end: bytes, revision: int, total: int) -> None:
-        """Nobody goes on from a page of a transaction."""
+        """Do nothing, since pages of a transaction are not cached."""
 
 
 _COUNT_EACH_TIME: Final = CountEachTime()
 
 
 class CachedPage(NamedTuple):
-    """Records that are framed already."""
+    """Records from the range cache, already framed for a response."""
 
-    elements: list[bytes]  #: of all keys, one behind the other, in pieces
-    total: int  #: how many keys these are
-    rest: bytes | None  #: the interval has more keys: all of them from here on
+    elements: list[bytes]  # the `kvs` field in chunks
+    total: int  # the number of records
+    rest: bytes | None  # where the interval's remaining keys start, or None if there are none
 
 
 class CachedRanges(Protocol):
-    """Who has records framed, as they are now or were lately (`member.kv.range_cache`)."""
+    """A cache of framed records at the current and older revisions (`member.kv.range_cache`)."""
 
     def has(self, revision: int) -> bool: ...
 
@@ -91,11 +91,12 @@ def execute(
     cache: CachedRanges | None = None,
     piece_keys: int = KEYS_ONLY_PIECE,
 ) -> bytes:
-    """The serialised RangeResponse; raises COMPACTED or FUTURE_REVISION.
+    """Return the serialized RangeResponse. Raises COMPACTED or FUTURE_REVISION.
 
-    `cache` are asked for what is there now or was lately, in the order of keys; they have values or not, as the
-    request wants it. What is not for them, or too much for one turn of the loop, raises `ReadTooLargeError`. Inside a
-    transaction there are none. Of records whose values are not wanted, `piece_keys` are read at a time."""
+    With a `cache`, intervals are read only from it, and a request that it cannot serve in one event-loop iteration
+    raises `ReadTooLargeError`. The cache must have values exactly if the request wants them. Transactions pass no
+    cache. A keys-only range reads `piece_keys` records at a time.
+    """
     key, range_end, revision = request.key, request.range_end, request.revision
     if request.count_only:
         return header_field + count_field(counting.total(view, key, range_end, revision))
@@ -139,7 +140,7 @@ def _page(cache: CachedRanges, view: ReadView, request: Any, counting: Counting)
 
 
 def _is_ranked(request: Any) -> bool:
-    """Whether the first few of an interval are wanted in the order of a number, or the last ones in that of keys."""
+    """Return whether the request asks for the top few records by a numeric field, or for the last few by key."""
     if request.limit <= 0 or not request.range_end or is_filtered(request):
         return False
     if request.sort_target == _BY_KEY:
@@ -158,7 +159,7 @@ def _ranked(cache: CachedRanges, request: Any) -> bytes:
 
 
 def elements(kvs: list[bytes]) -> list[bytes]:
-    """Records as elements of `kvs`: prefix, record, prefix, record ..."""
+    """Return the chunks of a serialized `kvs` field: each record preceded by its tag and length."""
     lengths = list(map(len, kvs))
     parts = kvs + kvs
     parts[1::2] = kvs
@@ -170,14 +171,14 @@ def elements(kvs: list[bytes]) -> list[bytes]:
 
 
 def _is_sorted(request: Any) -> bool:
-    """Whether anything but the order of the keys is asked for."""
+    """Return whether the request asks for an order other than ascending by key."""
     if request.sort_target == _BY_KEY:
         return bool(request.sort_order == _DESCEND)
     return True
 
 
 def _all_keys(view: ReadView, request: Any, piece_keys: int) -> bytes:
-    """The keys of a whole interval, and their count, with few values in memory at a time."""
+    """Return the `kvs` and `count` fields for all keys of an interval, holding few values in memory at a time."""
     key, range_end, revision = request.key, request.range_end, request.revision
     parts: list[bytes] = []
     count = 0
@@ -192,23 +193,23 @@ def _all_keys(view: ReadView, request: Any, piece_keys: int) -> bytes:
 
 
 def one_key(kv: bytes | None, header_field: bytes) -> bytes:
-    """The serialised RangeResponse for one key: its record and a count of 1, or neither."""
+    """Return the serialized RangeResponse for a single key, where None means that the key does not exist."""
     return header_field if kv is None else header_field + field(kv) + b"\x20\x01"
 
 
 def field(kv: bytes) -> bytes:
-    """One element of `kvs`. (`prev_kv` of PutResponse is field 2 as well.)"""
+    """Frame a record as field 2, which is `kvs` in a RangeResponse and `prev_kv` in a PutResponse."""
     length = len(kv)
     return (_KV_PREFIXES[length] if length < _KNOWN_LENGTHS else b"\x12" + varint(length)) + kv
 
 
 def count_field(count: int) -> bytes:
-    """What a RangeResponse ends with."""
+    """Return the serialized `count` field of a RangeResponse."""
     return b"\x20" + varint(count) if count else b""
 
 
 def is_filtered(request: Any) -> bool:
-    """Whether records are left out by their revisions."""
+    """Return whether the request filters by creation or modification revision."""
     return bool(
         request.min_mod_revision
         or request.max_mod_revision
@@ -218,10 +219,10 @@ def is_filtered(request: Any) -> bool:
 
 
 def _fetch(view: ReadView, request: Any, counting: Counting, piece_keys: int) -> tuple[list[bytes], int]:
-    """What the interval holds and how many keys that is; no more than limit + 1 where the order allows it.
+    """Return the interval's records and its total count, reading at most limit + 1 records if the order allows.
 
-    `count` is of the whole interval whatever limit and filters say. A limit is dropped for an explicit order or a
-    filter only: etcd sorts what an order-less request for another target fetched under its limit.
+    The count ignores the limit and the filters. Only an explicit sort order or a filter reads the whole interval. Given
+    a sort target without an order, etcd sorts just the records that it fetched under the limit.
     """
     key, range_end, revision, limit = request.key, request.range_end, request.revision, request.limit
     if limit <= 0 or request.sort_order != _NONE or is_filtered(request):
@@ -236,7 +237,7 @@ def _fetch(view: ReadView, request: Any, counting: Counting, piece_keys: int) ->
 
 
 def _select_all(view: ReadView, request: Any, piece_keys: int) -> list[bytes]:
-    """The whole interval. Who wants keys only, and does not sort by values, gets by with few values in memory."""
+    """Return all records of the interval. A keys-only request that does not sort by value gets them without values."""
     key, range_end, revision = request.key, request.range_end, request.revision
     if not request.keys_only or request.sort_target == _BY_VALUE:
         return view.select(key, range_end, revision, 0)
@@ -250,7 +251,7 @@ def _select_all(view: ReadView, request: Any, piece_keys: int) -> list[bytes]:
 
 
 def filtered(kvs: list[bytes], request: Any) -> list[bytes]:
-    """Those that the revisions in the request let pass."""
+    """Return the records that pass the request's revision filters."""
     low_mod, high_mod = request.min_mod_revision, request.max_mod_revision
     low_create, high_create = request.min_create_revision, request.max_create_revision
     kept = []
@@ -266,7 +267,7 @@ def filtered(kvs: list[bytes], request: Any) -> list[bytes]:
     return kept
 
 
-#: What each sort target takes of a record.
+#: The sort key function for each sort target.
 _SORTED_BY: Final[tuple[Callable[[bytes], Any], ...]] = (
     keyvalue.key_of,
     lambda kv: keyvalue.number_of(kv, keyvalue.VERSION_TAG),
@@ -277,14 +278,14 @@ _SORTED_BY: Final[tuple[Callable[[bytes], Any], ...]] = (
 
 
 class SortOrder(NamedTuple):
-    """How a request wants its records sorted."""
+    """The order in which a request wants its records."""
 
-    of: Callable[[bytes], Any]  #: what counts of a record
+    of: Callable[[bytes], Any]  # extracts the sort value from a record
     is_descending: bool
 
 
 def sort_order(request: Any) -> SortOrder | None:
-    """None where that is the order of keys."""
+    """Return the request's sort order, or None if it is ascending by key."""
     order, target = request.sort_order, request.sort_target
     if target != _BY_KEY and order == _NONE:
         order = _ASCEND

@@ -1,8 +1,7 @@
-"""Decides: a TxnRequest taken apart, once: what the checks, the quota, the gate, and the three passes of a Txn walk.
+"""A TxnRequest converted to plain objects, for validation, quotas, authorization and execution.
 
-Asking a protobuf message for a field, or for which operation it holds, costs more than what is then done with the
-answer. So it is asked here, and everything else walks plain objects. Most transactions need not even be asked: see
-`transaction_fast_path`.
+Reading a protobuf field costs more than the work done with it, so each field is read only once, here. `fast_path`
+builds the same objects for common requests without protobuf.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from typing import Any, Final, Protocol
 
 from dualmode.api import etcdserverpb
 
-#: Which operation a RequestOp holds, by its field number there; NOTHING when it holds none.
+#: Operation kinds, numbered like the fields of a RequestOp. NOTHING is an empty RequestOp.
 NOTHING: Final = 0
 RANGE: Final = 1
 PUT: Final = 2
@@ -21,15 +20,15 @@ TXN: Final = 4
 
 _KINDS: Final = {None: NOTHING, "request_range": RANGE, "request_put": PUT, "request_delete_range": DELETE_RANGE}
 _WANTED: Final = ("version", "create_revision", "mod_revision", "value", "lease")
-#: Who takes an entry apart that is in the log asks for no limit: its proposer did.
+#: The operation limit for entries from the log, which their proposer has already checked.
 UNLIMITED: Final = sys.maxsize
 
-#: Key and value of a put that has nothing else.
+#: The key and value of a put that has no other fields.
 PlainPut = tuple[bytes, bytes]
 
 
 def have_distinct_keys(puts: list[PlainPut]) -> bool:
-    """Whether each put has a key, and another one than the others."""
+    """Return whether all puts have non-empty, distinct keys."""
     if len(puts) == 1:
         return bool(puts[0][0])
     keys = {key for key, _ in puts}
@@ -37,7 +36,7 @@ def have_distinct_keys(puts: list[PlainPut]) -> bool:
 
 
 class Compare:
-    """One condition. `wanted` is the value its target is held against; 0 for a target this version does not know."""
+    """One comparison. `wanted` is its operand, or 0 if the target is unknown."""
 
     __slots__ = ("key", "range_end", "result", "target", "wanted")
 
@@ -50,7 +49,7 @@ class Compare:
 
 
 class Operation:
-    """One operation of a branch: `request` is the protobuf message of `kind`, a `Transaction` for TXN."""
+    """One operation of a branch. `request` is the protobuf message for `kind`, or a `Transaction` for TXN."""
 
     __slots__ = ("kind", "request")
 
@@ -77,11 +76,13 @@ SKIP_RANGES: Final = SkipRanges()
 
 
 class Transaction:
-    """What a TxnRequest holds. `puts` is there when `success` is known to be plain puts and nothing else, one or more:
-    whoever can do with those pairs need not look at the operations, which are only made when somebody asks for them.
+    """The contents of a TxnRequest.
 
-    One that has more compares or operations in a branch than it may is not taken apart further: `is_too_long` says so,
-    whoever checks it refuses it, and until then it has cost nothing.
+    `puts` is set if the success branch is known to consist of one or more plain puts. The `success` operations are then
+    only built on demand.
+
+    A request with too many comparisons or operations is left empty and marked `is_too_long`, so that rejecting it is
+    cheap.
     """
 
     __slots__ = ("_success", "compares", "failure", "is_too_long", "puts", "range_reader")
@@ -104,7 +105,7 @@ class Transaction:
 
     @property
     def success(self) -> list[Operation]:
-        """What is done when all compares hold."""
+        """The operations to run if all comparisons hold."""
         if self._success is None:
             put = etcdserverpb.PutRequest
             self._success = [Operation(PUT, put(key=key, value=value)) for key, value in self.puts or ()]
@@ -112,12 +113,12 @@ class Transaction:
 
 
 def parse_transaction(request: Any, max_operations: int = UNLIMITED) -> Transaction:
-    """A TxnRequest as a `Transaction`."""
+    """Convert a protobuf TxnRequest to a `Transaction`."""
     compares, success, failure = request.compare, request.success, request.failure
     longest = max(len(compares), len(success), len(failure))
     if longest > max_operations:
         return Transaction([], [], [], is_too_long=True)
-    # A nested transaction gets what the longest list of its parent leaves, so nesting cannot multiply the work.
+    # A nested transaction gets what its parent's longest list leaves of the limit, so nesting cannot multiply the work.
     left = max_operations - longest
     return Transaction(
         [compare_of(compare) for compare in compares],
@@ -127,14 +128,14 @@ def parse_transaction(request: Any, max_operations: int = UNLIMITED) -> Transact
 
 
 def compare_of(message: Any) -> Compare:
-    """A protobuf Compare as a `Compare`."""
+    """Convert a protobuf Compare to a `Compare`."""
     target = message.target
     wanted = getattr(message, _WANTED[target]) if 0 <= target < len(_WANTED) else 0
     return Compare(message.key, message.range_end, message.result, target, wanted)
 
 
 def operation_of(message: Any, max_operations: int) -> Operation:
-    """A RequestOp as an `Operation`."""
+    """Convert a protobuf RequestOp to an `Operation`."""
     name = message.WhichOneof("request")
     if name == "request_put":
         return Operation(PUT, message.request_put)

@@ -1,13 +1,11 @@
-"""Decides: a Txn: which branch of the whole tree is taken, whether it can be done, then its operations in order.
+"""Execution of a transaction in three passes, as in etcd, so that it is applied completely or not at all.
 
-Three passes, as etcd has it, so that a transaction is done entirely or not at all:
+1. Evaluate the comparisons, including nested ones, against the state before the transaction.
+2. Check the selected operations: leases exist, keys whose value or lease is kept exist, and revisions are readable.
+3. Execute them in order. Each sees the earlier writes, and all writes share one revision.
 
-1. every compare of the tree, nested ones too, is evaluated against the state before the transaction;
-2. the operations on the path that was found are checked (leases exist, ignored fields have something to keep,
-   revisions can be read);
-3. they are executed; each sees what the earlier ones wrote; all writes share one revision.
-
-Answers are put together as bytes: an operation's answer is field 1 to 4 of a ResponseOp inside field 3 of TxnResponse.
+Responses are built as bytes. An operation's response is one of fields 1 to 4 of a ResponseOp, inside field 3 of the
+TxnResponse.
 """
 
 from __future__ import annotations
@@ -34,7 +32,7 @@ _EQUAL: Final = 0
 _GREATER: Final = 1
 _LESS: Final = 2
 _NOT_EQUAL: Final = 3
-#: By target: the tag of what is compared, in a record.
+#: The KeyValue tag of the compared field, by comparison target.
 _TAGS: Final = (
     keyvalue.VERSION_TAG,
     keyvalue.CREATE_REVISION_TAG,
@@ -44,26 +42,26 @@ _TAGS: Final = (
 )
 _VALUE: Final = 3
 
-#: The field `succeeded`, an empty header, and by tag what an operation of a kind is answered with.
+#: Serialized fragments: `succeeded = true`, an empty header, and the ResponseOp tags of a range and a transaction.
 SUCCEEDED: Final = b"\x10\x01"
 NO_HEADER: Final = b"\x0a\x00"
 RANGE_RESPONSE: Final = b"\x0a"
 TXN_RESPONSE: Final = b"\x22"
 
-#: One boolean per transaction of the tree, parents before children, in the order they are met on the taken path.
+#: Whether the comparisons held, for each transaction that is executed, in depth-first order.
 Path = list[bool]
 
 
 def holds(view: ranges.ReadView, transaction: Transaction) -> bool:
-    """Whether all compares of a transaction hold, those of nested ones apart."""
-    for compare in transaction.compares:  # noqa: SIM110 - a generator costs more than the one compare there mostly is
+    """Return whether all of a transaction's own comparisons hold."""
+    for compare in transaction.compares:  # noqa: SIM110  # a generator is slow for the usual single comparison
         if not _holds(view, compare):
             return False
     return True
 
 
 def evaluate(view: ranges.ReadView, transaction: Transaction, taken: bool) -> Path:
-    """Pass 1: the branch each transaction on the taken path takes; `taken` is what `holds` says of this one."""
+    """Pass 1: return the branch that each executed transaction takes. `taken` is the result of `holds` for this one."""
     path = [taken]
     for operation in transaction.success if taken else transaction.failure:
         if operation.kind == TXN:
@@ -84,12 +82,12 @@ def _holds(view: ranges.ReadView, compare: Compare) -> bool:
 
 
 def holds_for_missing_key(compare: Compare) -> bool:
-    """A key that is not there compares as all zero, but has no value that could compare to anything."""
+    """Evaluate a comparison for a missing key. Its numeric fields count as 0, and a value comparison always fails."""
     return compare.target != _VALUE and _compares(0, compare)
 
 
 def record_holds(kv: bytes, compare: Compare) -> bool:
-    """Whether one record is as the compare wants it."""
+    """Return whether the comparison holds for one record."""
     target = compare.target
     if target == _VALUE:
         return _compares(keyvalue.value_of(kv), compare)
@@ -97,8 +95,7 @@ def record_holds(kv: bytes, compare: Compare) -> bool:
 
 
 def _compares(have: Any, compare: Compare) -> bool:
-    """Whether `have`, a number or a value, is to the wanted one as the condition says. A result that this version does
-    not know holds always, as in etcd."""
+    """Compare `have` with the comparison's operand. An unknown operator always holds, as in etcd."""
     result, wanted = compare.result, compare.wanted
     if result == _EQUAL:
         return bool(have == wanted)
@@ -117,9 +114,10 @@ def check(
     compacted: int,
     reports_first: Callable[[], bool],
 ) -> None:
-    """Pass 2; raises what etcd raises, having changed nothing. Where several operations cannot be done, what is wrong
-    with a put is told before what is wrong with a range, wherever they stand; or, if `reports_first`, what
-    stands first.
+    """Pass 2: raise etcd's error if a selected operation cannot be executed. Nothing is changed.
+
+    If several operations are invalid, an error of a put takes precedence over an error of a range. If `reports_first`
+    returns True (etcd 3.6 and later), the first invalid operation is reported instead.
     """
     operations = on_path(transaction, path)
     try:
@@ -136,7 +134,7 @@ def check(
 
 
 def on_path(transaction: Transaction, path: Path) -> list[Operation]:
-    """The operations that are taken, nested ones in their place."""
+    """Return the selected operations in execution order, with nested transactions flattened."""
     if len(path) == 1:
         return transaction.success if path[0] else transaction.failure
     taken: list[Operation] = []
@@ -153,7 +151,7 @@ def _raise_first(store: writes.WriteView, leases: writes.Leases, operations: lis
 
 
 def _take_operations(transaction: Transaction, path: Path, position: int, taken: list[Operation]) -> int:
-    """Adds the operations on the taken path, nested ones in their place; gives the position in the path behind it."""
+    """Append a transaction's selected operations to `taken`, and return the next position in `path`."""
     branch = transaction.success if path[position] else transaction.failure
     position += 1
     for operation in branch:
@@ -172,8 +170,10 @@ def _check_revision(store: writes.WriteView, revision: int, compacted: int) -> N
 
 
 def execute(store: writes.WriteView, transaction: Transaction, path: Path) -> bytes:
-    """Pass 3: the serialised TxnResponse without its header, which tells the revision afterwards: whoever has it puts
-    it in front."""
+    """Pass 3: execute the operations and return the serialized TxnResponse without its header.
+
+    The caller prepends the header, which needs the revision after the commit.
+    """
     parts: list[bytes] = []
     _execute(store, transaction.range_reader, transaction, path, 0, parts)
     return b"".join(parts)
@@ -187,7 +187,7 @@ def _execute(
     position: int,
     parts: list[bytes],
 ) -> int:
-    """Adds the fields of the answer behind its header; gives the position in the path behind this transaction."""
+    """Execute a transaction, append its response fields to `parts`, and return the next position in `path`."""
     if path[position]:
         parts.append(SUCCEEDED)
         branch = transaction.success
@@ -215,43 +215,45 @@ def _execute(
 
 
 def response_start(tag: bytes, size_bytes: int) -> bytes:
-    """What stands in front of an operation's answer of this length, as a field of the whole."""
+    """Return the tags and lengths that precede an operation's response of `size_bytes` in a TxnResponse."""
     size = varint(size_bytes)
     return b"\x1a" + varint(1 + len(size) + size_bytes) + tag + size
 
 
 def response(tag: bytes, response: bytes) -> tuple[bytes, ...]:
-    """An operation's answer as a field of the whole, in pieces to be joined."""
+    """Return the chunks of a TxnResponse's `responses` element for one operation's serialized response."""
     size = varint(len(response))
     return b"\x1a", varint(1 + len(size) + len(response)), tag, size, response
 
 
 def inner_header(revision: int) -> bytes:
-    """Inside a transaction a header carries the revision and nothing else."""
+    """Return the header field of a response inside a transaction, which has only the revision."""
     header = b"\x18" + varint(revision)
     return b"\x0a" + varint(len(header)) + header
 
 
 def _inner_header(store: writes.WriteView) -> bytes:
-    """With the revision that is being written, once it has begun."""
+    """Return the inner header with the revision being written, or the current one if nothing has been written yet."""
     return inner_header(store.current_revision)
 
 
 def only_deletion(branch: list[Operation]) -> Any | None:
-    """The request of a branch that does nothing but one deletion."""
+    """Return the DeleteRangeRequest of a branch that has no other operation, or None."""
     return branch[0].request if len(branch) == 1 and branch[0].kind == DELETE_RANGE else None
 
 
 def deletion_response(store: writes.WriteView, taken: bool, count: int, previous: list[bytes]) -> bytes:
-    """What `execute` gives for a branch of that kind, once it is done."""
+    """Return what `execute` would return for a branch with a single deletion, after that deletion has been applied."""
     answer = writes.delete_range_response(_inner_header(store), count, previous)
     body = b"".join(response(b"\x1a", answer))
     return b"\x10\x01" + body if taken else body
 
 
 def puts_response(revision: int, count: int) -> bytes:
-    """What `execute` gives for so many plain puts at one revision: they are all answered alike, and all that is in an
-    answer is an inner header. That is short, so each length is one byte."""
+    """Return what `execute` would return for `count` plain puts at `revision`.
+
+    Their responses are identical and contain only an inner header, so every length fits into one byte.
+    """
     number = varint(revision)
     size = len(number)
     return b"\x10\x01" + b"\x1a%c\x12%c\x0a%c\x18%b" % (size + 5, size + 3, size + 1, number) * count

@@ -1,4 +1,4 @@
-"""Decides: Put and DeleteRange against the store, alone or inside a transaction."""
+"""Execution of Put and DeleteRange against the store, on their own or inside a transaction."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ _NOTHING: Final = (b"", 0, 0, 0, b"", 0)
 
 
 class WriteView(ranges.ReadView, Protocol):
-    """What a write needs of the store (`storage.mvcc.Store`), inside a pass."""
+    """The part of the store (`storage.mvcc.Store`) that a write uses during an apply batch."""
 
     @property
     def current_revision(self) -> int:
-        """The revision of what has been written so far by the open transaction, or the current one."""
+        """The revision that the open transaction is writing, or the current one if it has written nothing."""
 
     def put(self, key: bytes, value: bytes, lease: int) -> bytes | None: ...
 
@@ -26,30 +26,30 @@ class WriteView(ranges.ReadView, Protocol):
 
 
 class Leases(Protocol):
-    """What a put needs to know of leases."""
+    """The set of existing leases."""
 
     def has(self, lease_id: int) -> bool: ...
 
 
 def check_put(store: ranges.ReadView, leases: Leases, request: Any) -> None:
-    """Whether a put can be done now: its lease exists, and so does the key whose value or lease it keeps."""
+    """Raise KEY_NOT_FOUND if the put keeps the value or lease of a missing key, and then check its lease."""
     if (request.ignore_value or request.ignore_lease) and store.get(request.key) is None:
         raise errors.KEY_NOT_FOUND
     check_lease(leases, request)
 
 
 def check_lease(leases: Leases, request: Any) -> None:
-    """Whether the lease a put names exists."""
+    """Raise LEASE_NOT_FOUND if the put names a lease that does not exist."""
     if request.lease and not leases.has(request.lease):
         raise errors.LEASE_NOT_FOUND
 
 
 def put(store: WriteView, request: Any) -> bytes | None:
-    """Writes a put that `check_put` has passed; gives the previous record when it was asked for."""
+    """Write a put that has passed `check_put`. Return the previous record if the request asks for it."""
     value, lease = request.value, request.lease
     if request.ignore_value or request.ignore_lease:
-        # The check looked at the state before the transaction; an earlier operation of it may have deleted the key
-        # since ("from key on" deletes escape the duplicate check). Then there is nothing to keep.
+        # The check saw the state before the transaction. An earlier operation may have deleted the key since, because
+        # open-ended deletions escape the duplicate check. Then there is nothing to keep.
         current = store.get(request.key)
         _, _, _, _, old_value, old_lease = keyvalue.fields(current) if current is not None else _NOTHING
         if request.ignore_value:
@@ -61,13 +61,16 @@ def put(store: WriteView, request: Any) -> bytes | None:
 
 
 def delete_range(store: WriteView, request: Any, header_field: Callable[[], bytes]) -> bytes:
-    """The serialised DeleteRangeResponse; `header_field` is asked after the deletion."""
+    """Delete a range and return the serialized DeleteRangeResponse. `header_field` is called after the deletion."""
     previous = store.delete_range(request.key, request.range_end)
     return delete_range_response(header_field(), len(previous), previous if request.prev_kv else [])
 
 
 def delete_range_response(header: bytes, count: int, previous: list[bytes]) -> bytes:
-    """The answer to a deletion of so many keys; `previous` are their KeyValues, where they were asked for."""
+    """Return the serialized DeleteRangeResponse for `count` keys.
+
+    `previous` has their KeyValues if they were requested.
+    """
     parts = [header]
     if count:
         parts.append(b"\x10" + varint(count))
