@@ -57,7 +57,6 @@ _COMPARE_TAG: Final = b"\x0a"
 _DELETE_OPERATION_TAG: Final = b"\x1a"
 #: A tag in a DeleteRangeRequest.
 _KEY: Final = 0x0A
-_UINT64: Final = (1 << 64) - 1
 _TAGS: Final = {
     number: varint(number << 3 | 2)
     for number in (
@@ -189,7 +188,7 @@ def decode(data: bytes) -> Decoded:
 
     Raises `google.protobuf.message.DecodeError` if it is neither an InternalRaftRequest nor a v2 request.
     """
-    simple = _usual(data)
+    simple = _decode_simple(data)
     if simple is not None:
         return simple
     said = missing_checks.read(data)
@@ -204,7 +203,7 @@ def decode(data: bytes) -> Decoded:
         message, transaction = lenient_decoding.read(data)
     header = message.header
     request_id = header.ID or message.ID
-    caller = Caller(header.username, header.auth_revision) if header.username or header.auth_revision else NOBODY
+    caller = _caller_of(header)
     if transaction is not None:
         return Decoded(TXN, transaction, request_id, caller)
     for descriptor, value in message.ListFields():
@@ -214,7 +213,7 @@ def decode(data: bytes) -> Decoded:
     return Decoded(0, None, request_id, caller)
 
 
-def _usual(data: bytes) -> Decoded | None:
+def _decode_simple(data: bytes) -> Decoded | None:
     """Decode a Put or a simple transaction as `encode` writes it, or return None for any other entry."""
     tag = data[:1]
     if tag != _PUT_TAG and tag != _TXN_TAG:
@@ -222,47 +221,51 @@ def _usual(data: bytes) -> Decoded | None:
     try:
         length, start = read_varint(data, 1)
         end = start + length
-        if data[end : end + 2] != _HEADER_TAG or len(data) != end + 3 + data[end + 2] or data[end + 3] != 0x08:
+        header_bytes = data[end + 2]
+        if data[end : end + 2] != _HEADER_TAG or header_bytes > 0x7F or len(data) != end + 3 + header_bytes:
             return None
-        request_id, next_low = _read_id(data, end + 4)
-    except IndexError:
-        return None
-    if next_low != len(data):
-        return None
-    if tag == _PUT_TAG:
+        request_id, caller = _read_header(data, end + 3)
         content = data[start:end]
-        try:
-            return Decoded(PUT, fast_path.parse_put(content) or etcdserverpb.PutRequest.FromString(content), request_id)
-        except DecodeError:
-            return None
-    transaction = fast_path.parse_txn(data[start:end])
-    if transaction is None or not have_distinct_keys(transaction.puts or []):  # the proposer may not have validated it
+        if tag == _PUT_TAG:
+            put: Any = fast_path.parse_put(content) or etcdserverpb.PutRequest.FromString(content)
+            return Decoded(PUT, put, request_id, caller)
+    except (IndexError, DecodeError):
         return None
-    return Decoded(TXN, transaction, request_id)
+    transaction = fast_path.parse_txn(content)
+    # A transaction that puts a key twice is invalid, but its proposer may not have validated it.
+    if transaction is None or not have_distinct_keys(transaction.puts or []):
+        return None
+    return Decoded(TXN, transaction, request_id, caller)
 
 
-#: The decoded high bits of request IDs, by their encoded bytes (see `_read_id`).
-_high_parts: dict[bytes, int] = {}
-_HIGH_PARTS: Final = 64
+#: The high bits of the request ID and the caller, by the header's bytes after the ID's first two.
+_header_tails: Final[dict[bytes, tuple[int, Caller]]] = {}
+_HEADER_TAILS: Final = 1024
 
 
-def _read_id(data: bytes, position: int) -> tuple[int, int]:
-    """Return the request ID at `position` and the position after it. Raises `IndexError` if it is truncated.
+def _read_header(data: bytes, position: int) -> tuple[int, Caller]:
+    """Return the request ID and the caller of the RequestHeader that ends `data`.
 
-    A member's IDs mostly differ only in their first two bytes, so the value of the remaining bytes is cached.
+    A user's consecutive requests through one member differ only in the ID's low 14 bits, so the rest is cached. Raises
+    `IndexError` or `DecodeError` for a header that needs the general decoder.
     """
-    low, next_low = data[position], data[position + 1]
-    if low > 0x7F and next_low > 0x7F:
-        high = _high_parts.get(data[position + 2 :])
-        if high is not None:
-            return high | (next_low & 0x7F) << 7 | low & 0x7F, len(data)
-    number, behind = read_varint(data, position)
-    number &= _UINT64
-    if low > 0x7F and next_low > 0x7F and behind == len(data):
-        if len(_high_parts) >= _HIGH_PARTS:
-            _high_parts.clear()
-        _high_parts[data[position + 2 :]] = number & ~0x3FFF
-    return number, behind
+    low, middle, tail = data[position + 1], data[position + 2], data[position + 3 :]
+    has_low_bits = data[position] == 0x08 and low > 0x7F and middle > 0x7F
+    known = _header_tails.get(tail) if has_low_bits else None
+    if known is not None:
+        return known[0] | (middle & 0x7F) << 7 | low & 0x7F, known[1]
+    header = etcdserverpb.RequestHeader.FromString(data[position:])
+    caller = _caller_of(header)
+    # In a canonical encoding the ID occurs only once, so the tail cannot override its low bits.
+    if has_low_bits and header.SerializeToString() == data[position:]:
+        if len(_header_tails) >= _HEADER_TAILS:
+            _header_tails.clear()
+        _header_tails[tail] = header.ID & ~0x3FFF, caller
+    return header.ID, caller
+
+
+def _caller_of(header: etcdserverpb.RequestHeader) -> Caller:
+    return Caller(header.username, header.auth_revision) if header.username or header.auth_revision else NOBODY
 
 
 def _of_legacy(request: Any | None, request_id: int) -> Decoded:

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from dualmode.api import etcdserverpb
 from dualmode.member.state import lenient_decoding, requests
 from dualmode.member.state.auth.caller import Caller
+from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.storage.mvcc import keyvalue
 from tests.member.state.conftest import Bench
@@ -76,6 +77,25 @@ def test_what_may_delete_many_keys(kind: int, request_: Any, may: bool) -> None:
 def test_a_put_for_somebody_keeps_its_caller() -> None:
     decoded = requests.decode(requests.encode(requests.PUT, PUT, 300, Caller("root", 5)))
     assert (decoded.request_id, decoded.caller) == (300, Caller("root", 5))
+
+
+@given(
+    st.lists(
+        st.tuples(
+            st.integers(2**62, 2**62 + 2**15), st.sampled_from(["", "a", "b", "ü", "n" * 200]), st.integers(0, 2)
+        ),
+        max_size=12,
+    )
+)
+def test_cached_headers_never_confuse_callers(headers: list[tuple[int, str, int]]) -> None:
+    for request_id, name, revision in headers:
+        decoded = requests.decode(requests.encode(requests.PUT, PUT, request_id, Caller(name, revision)))
+        assert (decoded.request_id, decoded.caller) == (request_id, Caller(name, revision))
+
+
+def test_entries_of_a_user_take_the_fast_path() -> None:
+    message = etcdserverpb.PutRequest(key=b"key", value=b"value").SerializeToString()
+    assert type(requests.decode(requests.encode(requests.PUT, message, 2**62, Caller("alice", 5))).request) is SimplePut
 
 
 @given(st.integers(0, 40), st.binary(max_size=3))
