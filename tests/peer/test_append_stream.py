@@ -247,7 +247,10 @@ def unit(entries: list[bytes]) -> bytes:
         (b"\x01" + (1).to_bytes(8, "big") + (limits.PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"), "exceeds the limit"),
         (b"\x02" + (2).to_bytes(8, "big") + b"\xff\xff", "not a Raft message"),
         (b"\x01" + (1).to_bytes(8, "big") + (2).to_bytes(8, "big") + b"\xff\xff" + bytes(8), "not a Raft entry"),
-        (b"\x02" + len(captures.HEARTBEAT).to_bytes(8, "big") + captures.HEARTBEAT, "MsgHeartbeat on a stream"),
+        (
+            b"\x02" + len(captures.HEARTBEAT).to_bytes(8, "big") + captures.HEARTBEAT,
+            "MsgHeartbeat on the append stream",
+        ),
     ],
 )
 def test_rubbish_is_refused(data: bytes, fault: str) -> None:

@@ -11,6 +11,9 @@ from dualmode.errors import RpcError
 from dualmode.member.replica.leadership import Leadership
 from dualmode.raft import RawNode
 
+#: These tests pass a fake Raft node, which compiled code rejects.
+pytestmark = pytest.mark.plain
+
 
 @dataclass
 class Node:

@@ -11,6 +11,9 @@ from dualmode.member.replica.peers import NoPeers
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, PeerNotFound, ProposalDropped, RawNode
 
+#: These tests pass a fake Raft node, which compiled code rejects.
+pytestmark = pytest.mark.plain
+
 
 class Node:
     """A RawNode that notes what it is told."""
