@@ -1,13 +1,13 @@
-"""Does: the life of a run: started, ready, asked to stop or stopped by itself, closed in order, and its exit code.
+"""The life cycle of a server process: start-up, readiness, graceful shutdown and the exit code.
 
-A mode is one async function that serves until it is cancelled, and closes in order on the way out: listeners, calls in
-flight, then server, then storage. Around it stand a task that waits for signals and the words to systemd. Whatever ends
-first ends the rest once: that is what etcd's select over its error channel, its stop channel and its signals does.
+A mode is one async function that serves until it is cancelled, and then shuts down its listeners, calls in flight,
+server and storage, in that order. This module adds signal handling and systemd notifications. Whichever event comes
+first stops the rest:
 
-- SIGTERM or SIGINT: an orderly close, exit code 0. (etcd kills itself with the signal instead; supervisors that ask for
-  a stop then report a failure.)
-- A second one: out at once, for a close that hangs. etcd swallows it.
-- An error of the mode: told in one line, exit code 1. Its first error is told; what breaks because of it is not news.
+    SIGTERM or SIGINT  A graceful shutdown with exit code 0. etcd instead re-raises the signal, which
+                       supervisors report as a failure.
+    A second signal    An immediate exit, for a shutdown that hangs. etcd ignores it.
+    An error           One log line and exit code 1. Errors that follow from the first are not reported.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ _log = log.get("main")
 
 
 class Start(Protocol):
-    """What a mode gives: serves until cancelled or stopped by itself, and calls `ready` once when it serves."""
+    """A mode's entry point. It calls `ready` once when it is serving, and runs until it is cancelled or stops."""
 
     def __call__(self, *, ready: Callable[[], None]) -> Awaitable[None]: ...
 
 
 def run(start: Start, environ: Mapping[str, str] = os.environ) -> int:
-    """Runs one mode to its end and gives the exit code. Everything that goes wrong has been told when it returns."""
+    """Run a mode to completion, log any error, and return the exit code."""
     life = _Run(start, environ.get("NOTIFY_SOCKET", ""))
     try:
         trio.run(life.live, instruments=[LOOP_MONITOR])
@@ -49,7 +49,7 @@ def run(start: Start, environ: Mapping[str, str] = os.environ) -> int:
 
 
 def first_error(error: BaseException) -> BaseException:
-    """The one error to tell: the first in a group that is not a cancellation."""
+    """Return the error to report: the first one in an exception group that is not a cancellation."""
     while isinstance(error, BaseExceptionGroup):
         inner = [one for one in error.exceptions if not isinstance(one, trio.Cancelled)]
         error = (inner or error.exceptions)[0]
@@ -58,7 +58,7 @@ def first_error(error: BaseException) -> BaseException:
 
 def _report(error: BaseException) -> int:
     if isinstance(error, KeyboardInterrupt | SystemExit):
-        raise error  # a ^C before there was anything to close
+        raise error  # Ctrl-C before the signal handler was installed
     if isinstance(error, DualmodeError):
         _log.critical(str(error))
     elif isinstance(error, OSError) and error.strerror:
@@ -75,40 +75,43 @@ class _Run:
     def __init__(self, start: Start, notify_socket: str) -> None:
         self._start = start
         self._notify_socket = notify_socket
-        self._told: set[str] = set()
+        self._notified: set[str] = set()
 
     async def live(self) -> None:
-        """Until the mode has ended, by itself or because a signal cancelled it."""
+        """Run the mode until it stops or a signal cancels it."""
         try:
             with trio.open_signal_receiver(*_SIGNALS) as signals:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._await_signal, signals, nursery.cancel_scope)
-                    await self._start(ready=lambda: self._tell("READY=1"))
+                    await self._start(ready=lambda: self._notify("READY=1"))
                     nursery.cancel_scope.cancel()
         finally:
-            self._tell("STOPPING=1")
+            self._notify("STOPPING=1")
 
     async def _await_signal(self, signals: AsyncIterator[int], scope: trio.CancelScope) -> None:
         number = await anext(signals)
         _log.info("received signal; shutting down", signal=signal.Signals(number).name)
-        self._tell("STOPPING=1")
+        self._notify("STOPPING=1")
         for each in _SIGNALS:
-            # Straight from the interpreter, since what hangs may be the loop. The receiver puts the old ones back.
+            # A plain handler works even if the event loop hangs. The signal receiver restores the old handlers.
             signal.signal(each, _exit_immediately)
         scope.cancel()
 
-    def _tell(self, state: str) -> None:
-        """systemd, once."""
-        if state in self._told or not self._notify_socket:
+    def _notify(self, state: str) -> None:
+        """Send a state to systemd, at most once."""
+        if state in self._notified or not self._notify_socket:
             return
-        self._told.add(state)
-        if fault := notify_systemd(self._notify_socket, state):
-            _log.warning("failed to notify systemd", state=state, error=fault)
+        self._notified.add(state)
+        if error := notify_systemd(self._notify_socket, state):
+            _log.warning("failed to notify systemd", state=state, error=error)
 
 
 def notify_systemd(address: str, state: str) -> str:
-    """Sends one datagram as sd_notify(3) has it; `@` begins an abstract address. Gives what failed, or an empty text:
-    a supervisor that does not listen is no reason to stop."""
+    """Send one sd_notify(3) datagram and return the error text, or "" on success.
+
+    A leading `@` marks an abstract address. Errors are not raised, because a supervisor that is not listening is no
+    reason to stop.
+    """
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
             sender.sendto(state.encode(), "\0" + address[1:] if address.startswith("@") else address)

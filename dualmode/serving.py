@@ -1,6 +1,7 @@
-"""Does: from serving settings to running servers: sockets, TLS, engine, client and metrics listeners, in both modes.
+"""The listeners and servers of both modes, built from the serving settings.
 
-Everything that can fail (a port in use, an unreadable certificate) fails when `Serving` is made, before anything runs.
+Everything that can fail at start-up, such as a port in use or an unreadable certificate, fails when `Serving` is
+created, before anything runs.
 """
 
 from __future__ import annotations
@@ -40,14 +41,14 @@ from dualmode.status.rpc_metrics import Bindings
 from dualmode.urls import Url
 
 _log = log.get("embed")
-#: What a listener of clients serves, as the log has it.
+#: The kinds of traffic on a client listener, as they appear in the log.
 GRPC_AND_HTTP: Final = "grpc+http"
 GRPC: Final = "grpc"
 HTTP: Final = "http"
 
 
 class Serving:
-    """The listeners of one run, and the servers on them."""
+    """The listeners of one run and the servers on them."""
 
     def __init__(
         self,
@@ -58,14 +59,16 @@ class Serving:
         peer_tls: TlsSettings | None = None,
         other_certificates: tuple[str, ...] = (),
     ) -> None:
-        """Binds the sockets and reads the certificates; those of other members too, where there are any. Raises
-        StartError, with nothing left open. `other_certificates` are files that are only looked at for their end."""
+        """Bind the sockets and load the certificates, including those for peers if `peer_tls` is given.
+
+        Raises StartError and leaves nothing open. `other_certificates` are further files for the certificate monitor.
+        """
         self._settings = settings
         self._flusher = flusher
         #: Shared by the client servers and the peer transport. The peer server has its own: clients cannot starve it.
         self.polling = Polling(flusher)
         groups = [settings.tls] if peer_tls is None else [settings.tls, peer_tls]
-        #: Says when certificates end; whoever serves runs it.
+        #: Warns of expiring and incompatible certificates. The caller runs it.
         self.certificates = CertificateMonitor(
             (*(file for one in groups for file in (one.cert_file, one.client_cert_file)), *other_certificates),
             (one.trusted_ca_file for one in groups),
@@ -73,7 +76,7 @@ class Serving:
         urls = settings.client_urls + settings.client_http_urls + settings.metrics_urls
         tls = server_tls(settings.tls, data_dir / "fixtures" / "client", urls)
         engine, http2_options = ENGINES[settings.http2_engine].server, _http2_options(settings)
-        #: Of clients; other members and who reads the metrics always get a connection.
+        #: Applies to client listeners only. Peers and metrics scrapers are always admitted.
         self._admission = Admission(settings.max_connections, settings.max_connections_per_address)
         self._options = ServerOptions(
             http2=lambda classify: engine(classify, http2_options),
@@ -94,7 +97,7 @@ class Serving:
             self._peer_options = ServerOptions(tls=peer_server_tls)
         self._metrics_listeners: list[Listener] = []
         self._peer_listeners: list[Listener] = []
-        #: Of clients, by what is served there.
+        #: The client listeners, by kind of traffic.
         self._client_listeners: dict[str, list[Listener]] = {}
         self._audit_log = AuditLog(settings.audit_log) if settings.audit_log else None
         try:
@@ -112,7 +115,7 @@ class Serving:
         return bind_all(listen_sockets(map(str, urls)), reuse_port=self._settings.reuse_port)
 
     def abandon(self) -> None:
-        """Closes the sockets of a run that never began to serve."""
+        """Close the sockets and the audit log of a run that never started serving."""
         for listeners in (*self._client_listeners.values(), self._metrics_listeners, self._peer_listeners):
             for listener in listeners:
                 listener.close()
@@ -129,7 +132,7 @@ class Serving:
         return AuditGuard(self._audit_log.write, user_of, limit_bytes)
 
     def bindings(self) -> Bindings:
-        """Numbers for the metrics."""
+        """Return the metrics of the listeners."""
         return {
             "dualmode_audit_records_dropped_total": lambda: 0 if self._audit_log is None else self._audit_log.dropped,
             "dualmode_connections": lambda: self._admission.open,
@@ -147,8 +150,10 @@ class Serving:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serves until `close` has done its work. Raises what a listener raises. See `ServerOptions` for what is called
-        when."""
+        """Serve clients until `close` has finished. Raises the error of a listener that fails.
+
+        See `ServerOptions` for `on_tick` and `on_reset`.
+        """
         options = replace(self._options, on_tick=on_tick, on_reset=on_reset, admission=self._admission)
         client_mux, metrics_mux = self._readiness.wrap(client_mux), self._readiness.wrap(metrics_mux)
         muxes = {
@@ -178,7 +183,7 @@ class Serving:
             background.cancel_scope.cancel()
 
     async def run_peers(self, mux: Mux, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serves other members until cancelled. Raises what a listener raises."""
+        """Serve peers until cancelled. Raises the error of a listener that fails."""
         server = Server(self._peer_listeners, mux, self._peer_options, self._flusher)
         for listener in self._peer_listeners:
             _log.info("serving peer traffic", address=listener.address)
@@ -192,14 +197,17 @@ class Serving:
             await trio.sleep(self._settings.drain_delay_seconds)
 
     async def close(self) -> None:
-        """Stops accepting clients, lets calls in flight finish for a while, then cuts. Other members are served on."""
+        """Stop accepting clients, give calls in flight --drain-timeout to finish, and abort the rest.
+
+        Peers are still served afterwards.
+        """
         async with trio.open_nursery() as nursery:
             for server in self._servers:
                 nursery.start_soon(server.close, self._settings.drain_timeout_seconds)
 
 
 async def until_cancelled(live: Callable[[trio.Event], Awaitable[None]]) -> None:
-    """Runs `live`, which is not cancelled when we are: it is told by its event, and closes in order."""
+    """Run `live` shielded from cancellation, and set its event when cancelled so that it shuts down gracefully."""
 
     async def shielded(stopping: trio.Event) -> None:
         with trio.CancelScope(shield=True):
@@ -217,7 +225,7 @@ async def until_cancelled(live: Callable[[trio.Event], Awaitable[None]]) -> None
 
 def _http2_options(settings: ServingSettings) -> Http2Options:
     return Http2Options(
-        # etcd's default is "no limit"; ours is a bound that nobody meets by accident.
+        # etcd has no limit by default. This one is high enough that no client reaches it by accident.
         concurrent_streams=min(settings.concurrent_streams, limits.HTTP2_CONCURRENT_STREAMS),
         keepalive_min_time_seconds=settings.keepalive_min_time_seconds,
         keepalive_interval_seconds=settings.keepalive_interval_seconds,
@@ -228,13 +236,13 @@ def _http2_options(settings: ServingSettings) -> Http2Options:
 
 
 def server_tls(group: TlsSettings, fixtures: Path, urls: Iterable[Url]) -> ServerTls | None:
-    """TLS of a kind of listener; None when no URL asks for it. Raises StartError for files that cannot be used."""
+    """Return the TLS configuration for `urls`, or None if none of them uses TLS. Raises StartError for a bad file."""
     tls_urls = [url for url in urls if url.is_tls]
     if not tls_urls:
         return None
     cert_file, key_file = group.cert_file, group.key_file
     if group.is_automatic and not cert_file:
-        from dualmode.edge.tls.self_signed import self_signed_pair  # what makes certificates is long to import
+        from dualmode.edge.tls.self_signed import self_signed_pair  # slow to import
 
         hosts = [url.host for url in tls_urls if not url.is_unix]
         now = datetime.datetime.now(datetime.UTC)
@@ -256,11 +264,13 @@ def server_tls(group: TlsSettings, fixtures: Path, urls: Iterable[Url]) -> Serve
 
 
 def _by_traffic(urls: Sequence[Url], http_urls: Sequence[Url]) -> dict[str, list[Url]]:
-    """Where plain HTTP has URLs of its own (`--listen-client-http-urls`) the others have gRPC alone. An address that is
-    named for both has both."""
+    """Group client URLs by the traffic that they serve.
+
+    With `--listen-client-http-urls`, the other URLs serve only gRPC. An address in both lists serves both.
+    """
     if not http_urls:
         return {GRPC_AND_HTTP: list(urls)}
-    named = {url.address for url in urls if url.port or url.is_unix}  # port 0 is another one each time
+    named = {url.address for url in urls if url.port or url.is_unix}  # each port 0 becomes a different port
     both = named & {url.address for url in http_urls}
     found = {
         GRPC_AND_HTTP: [url for url in dict.fromkeys((*urls, *http_urls)) if url.address in both],

@@ -1,6 +1,7 @@
-"""Decides: certificates for development: an authority, and what it signs for servers, members and users.
+"""Generation of development certificates: a CA, and certificates for servers, members and users.
 
-Not for production: the authority's key lies beside what it signed. ECDSA on P-256 throughout, which every client takes.
+They are not for production, because the CA's key is stored with them. All keys are ECDSA on P-256, which every client
+supports.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 ORGANIZATION: Final = "dualmode development"
-#: Clocks of neighbours differ.
+#: Allows for clock skew between machines.
 _BACKDATED: Final = datetime.timedelta(minutes=5)
 SERVER: Final = (ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH)
 CLIENT: Final = (ExtendedKeyUsageOID.CLIENT_AUTH,)
@@ -43,7 +44,7 @@ class Pair:
 
 
 def make_ca(now: datetime.datetime, days: int) -> Pair:
-    """A self-signed authority that signs certificates, and nothing below it does."""
+    """Create a self-signed CA that cannot have intermediate CAs."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = _name("dualmode development CA")
     builder = _builder(name, name, key, now, days).add_extension(
@@ -53,7 +54,7 @@ def make_ca(now: datetime.datetime, days: int) -> Pair:
 
 
 def load_pair(certificate_pem: bytes, key_pem: bytes) -> Pair:
-    """Raises ValueError for what is not a certificate and its key."""
+    """Parse a PEM certificate and its key. Raises ValueError if either is invalid or they do not match."""
     certificate = x509.load_pem_x509_certificate(certificate_pem)
     key = serialization.load_pem_private_key(key_pem, password=None)
     if not isinstance(key, ec.EllipticCurvePrivateKey) or key.public_key() != certificate.public_key():
@@ -69,8 +70,10 @@ def issue(
     now: datetime.datetime,
     days: int,
 ) -> Pair:
-    """A certificate for a server (with its hosts), a user (whose name is the common name), or a client that is nobody
-    (without one). Raises ValueError."""
+    """Issue a certificate. Raises ValueError for an invalid name.
+
+    A server's has `hosts`, a user's has the user name as `common_name`, and an anonymous client's has neither.
+    """
     key = ec.generate_private_key(ec.SECP256R1())
     builder = (
         _builder(_name(common_name), authority.certificate.subject, key, now, days)
@@ -85,7 +88,7 @@ def issue(
 
 
 def is_issued_by(authority: Pair, certificate: x509.Certificate) -> bool:
-    """Whether the authority has signed it."""
+    """Return whether the CA signed the certificate."""
     try:
         certificate.verify_directly_issued_by(authority.certificate)
     except (ValueError, TypeError, InvalidSignature):
@@ -94,7 +97,7 @@ def is_issued_by(authority: Pair, certificate: x509.Certificate) -> bool:
 
 
 def hosts_of(certificate: x509.Certificate) -> set[x509.GeneralName]:
-    """The names and addresses that it is for."""
+    """Return the host names and addresses that a certificate is valid for."""
     try:
         return set(certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value)
     except x509.ExtensionNotFound:
@@ -102,7 +105,7 @@ def hosts_of(certificate: x509.Certificate) -> set[x509.GeneralName]:
 
 
 def general_name(host: str) -> x509.GeneralName:
-    """An IP address, or else a DNS name."""
+    """Return `host` as an IP address if it is one, and otherwise as a DNS name."""
     try:
         return x509.IPAddress(ipaddress.ip_address(host))
     except ValueError:
@@ -110,7 +113,7 @@ def general_name(host: str) -> x509.GeneralName:
 
 
 def describe(certificate: x509.Certificate, now: datetime.datetime) -> list[tuple[str, str]]:
-    """What people look for in a certificate, as labels and texts."""
+    """Return the main properties of a certificate as (label, text) rows."""
     rows = [
         ("subject", certificate.subject.rfc4514_string()),
         ("issuer", certificate.issuer.rfc4514_string()),
@@ -154,7 +157,7 @@ def _sign(
     builder: x509.CertificateBuilder, key: ec.EllipticCurvePrivateKey, authority_key: ec.EllipticCurvePrivateKey
 ) -> x509.Certificate:
     if key is not authority_key:
-        # Strict verifiers (Python 3.13's default) want the issuer's key named.
+        # Strict verifiers, the default since Python 3.13, require an authority key identifier.
         named = x509.AuthorityKeyIdentifier.from_issuer_public_key(authority_key.public_key())
         builder = builder.add_extension(named, critical=False)
     return builder.sign(authority_key, hashes.SHA256())

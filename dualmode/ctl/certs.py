@@ -1,7 +1,7 @@
-"""Does: `dualmode certs`: makes certificates for development in a directory, and shows what is in one.
+"""`dualmode certs`, which creates development certificates and shows the contents of certificate files.
 
-What is there is kept, so that a second call adds a user and breaks nobody, but for what its authority has not signed,
-or what lacks a host that is invocation for; `--force` makes everything anew.
+Existing files are kept, so a second run can add a user without invalidating the others. A certificate is replaced only
+if the CA did not sign it or it lacks a requested host. `--force` regenerates everything.
 """
 
 from __future__ import annotations
@@ -36,12 +36,12 @@ from dualmode.edge.tls.compatibility import find_problems
 
 _MOST_DAYS: Final = 3650
 _HOSTS: Final = "localhost,127.0.0.1,::1"
-#: The common name becomes part of a file's name.
+#: Restricted because the common name becomes part of a file name.
 _COMMON_NAME: Final = re.compile(r"[A-Za-z0-9_@+.-]{1,64}")
 
 
 def main(arguments: Sequence[str]) -> int:
-    """Runs `dualmode certs ...` and gives the exit code."""
+    """Run `dualmode certs` and return the exit code."""
     invocation = Invocation("dualmode certs", CERTS, arguments)
     try:
         invocation.find()
@@ -54,17 +54,17 @@ def main(arguments: Sequence[str]) -> int:
         print(f"Error: {error}\nRun '{invocation.path} --help' for usage.", file=sys.stderr)
         return 2
     except (OSError, ValueError) as error:
-        print(f"Error: {_told(error)}", file=sys.stderr)
+        print(f"Error: {_describe_error(error)}", file=sys.stderr)
         return 1
     return 0
 
 
-def _told(error: OSError | ValueError) -> str:
+def _describe_error(error: OSError | ValueError) -> str:
     return f"{error.filename}: {error.strerror}" if isinstance(error, OSError) else str(error)
 
 
 def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: int, force: bool) -> None:  # noqa: A002
-    """Raises OSError, ValueError, UsageError."""
+    """Create the certificates that are missing from `dir`. Raises OSError, ValueError or UsageError."""
     if words:
         raise UsageError(f"certs create accepts only flags, got {words[0]}")
     now = datetime.datetime.now(datetime.UTC)
@@ -88,7 +88,7 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
             partial(issue, authority, name, names, SERVER, now, days),
             lambda certificate: is_ours(certificate) and wanted <= hosts_of(certificate),
         )
-    # Of a proxy toward members: it must not name a user, who all of the proxy's clients would be.
+    # The proxy's certificate has no common name, or members would treat all its clients as that user.
     maker.take("proxy", partial(issue, authority, "", (), CLIENT, now, days), is_ours)
     for name, user in zip(client_names, users, strict=True):
         maker.take(name, partial(issue, authority, user, (), CLIENT, now, days), is_ours)
@@ -117,14 +117,14 @@ def _read_certificates(file: str) -> list[x509.Certificate]:
 
 
 class _Maker:
-    """Takes pairs from the directory, or makes and writes them."""
+    """A directory of certificates and keys, which creates those that are missing."""
 
     def __init__(self, directory: Path, force: bool) -> None:
         self._directory = directory
         self._force = force
 
     def check(self, authority: str, names: Sequence[str]) -> None:
-        """That nothing would be overwritten, and that all would belong to one authority. Raises ValueError."""
+        """Raise ValueError if a certificate or key lacks its counterpart, or if certificates exist without the CA."""
         if self._force:
             return
         for name in (authority, *names):
@@ -138,17 +138,22 @@ class _Maker:
                 raise ValueError(f"{orphans[0]} exists but the CA is missing; restore it, or regenerate with --force")
 
     def take(
-        self, name: str, make: Callable[[], Pair], does: Callable[[x509.Certificate], bool] = lambda certificate: True
+        self,
+        name: str,
+        make: Callable[[], Pair],
+        is_usable: Callable[[x509.Certificate], bool] = lambda certificate: True,
     ) -> Pair:
-        """The pair of that name: the one that is there if it `does`. Raises ValueError for one that is there and is
-        none, OSError."""
+        """Return the pair called `name`: the existing one if `is_usable` accepts it, and otherwise a new one.
+
+        Raises ValueError if the existing files are invalid, and OSError if they cannot be read or written.
+        """
         certificate, key = self._certificate(name), self._key(name)
         if certificate.exists() and not self._force:
             try:
                 there = load_pair(certificate.read_bytes(), key.read_bytes())
             except ValueError as error:
                 raise ValueError(f"{certificate} with {key}: {error}") from error
-            if does(there.certificate):
+            if is_usable(there.certificate):
                 print(f"kept {certificate}")
                 return there
         pair = make()
@@ -165,7 +170,7 @@ class _Maker:
 
 
 def _write(file: Path, data: bytes, mode: int) -> None:
-    """Whole or not at all, and never readable by others on the way."""
+    """Write a file atomically. The temporary file never has wider permissions than `mode`."""
     making = file.with_suffix(".tmp")
     with open(os.open(making, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
         os.fchmod(stream.fileno(), mode)

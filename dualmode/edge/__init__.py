@@ -1,1 +1,1 @@
-"""Listeners, TLS, sniffing, the mux and the connection loop: what both modes serve their clients with."""
+"""The network edge of both modes: listeners, TLS, protocol detection, request routing and the connection loop."""

@@ -1,7 +1,7 @@
-"""Decides: which sockets a list of listen URLs asks for, and what each of them may speak.
+"""The sockets that a list of listen URLs requires, and the protocols that each accepts.
 
-etcd's rule: URLs with the same address share one socket, so `http://h:p` and `https://h:p` together make one port that
-takes both, told apart by the first bytes (`edge/sniff.py`).
+As in etcd, URLs with the same address share a socket. `http://h:p` and `https://h:p` together make one port that
+accepts both, distinguished by the first bytes (`edge/sniff.py`).
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.urls import Url, parse_address
 
 @dataclass(frozen=True, slots=True)
 class ListenSocket:
-    """One socket to bind, and what may arrive on it."""
+    """An address to bind, and whether it accepts plaintext, TLS or both."""
 
     target: Url
     allows_plain: bool
@@ -29,7 +29,7 @@ class ListenSocket:
 
 
 def listen_sockets(urls: Iterable[str]) -> list[ListenSocket]:
-    """One ListenSocket per address, in the order in which the addresses first appear. Raises StartError."""
+    """Return one ListenSocket per address, in order of first appearance. Raises StartError for an invalid URL."""
     found: dict[str, ListenSocket] = {}
     for url in urls:
         target = parse_address(url)

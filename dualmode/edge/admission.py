@@ -1,30 +1,31 @@
-"""Decides: whether a client's connection may stay, by how many there are already, in all and from its address.
+"""Limits on the number of client connections, in total and per address.
 
-One that may not is closed at once: left in the kernel's queue it would look open to its client and hang.
+A connection over a limit is closed immediately. Left in the kernel's accept queue, it would look open to its client and
+hang.
 """
 
 from __future__ import annotations
 
 from typing import Final
 
-#: Between two log lines about connections that were closed for want of a place: a flood of them must not fill the log.
+#: The minimum time between log lines about refused connections, so that a flood of them cannot fill the log.
 REFUSAL_LOG_SECONDS: Final = 60.0
 
 
 class Admission:
-    """The places for connections. One object may serve several listeners: it counts them together."""
+    """A counter of open connections that enforces limits. Listeners that share one are counted together."""
 
     def __init__(self, connections: int = 0, connections_per_address: int = 0) -> None:
-        """Limits; 0 is none."""
+        """Set the limits. 0 means no limit."""
         self._limit = connections
         self._limit_per_address = connections_per_address
         self._of_address: dict[str, int] = {}
         self._log_at = 0.0
-        #: Plain counts for the metrics: connections there are, and how many were closed for want of a place.
+        #: For the metrics: connections that are open, and connections refused because of a limit.
         self.open = self.refused = 0
 
     def refusal(self, address: str | None) -> str:
-        """Why a connection from this address (None: a unix socket) may not stay; "" when it may."""
+        """Return the option that forbids another connection from `address`, or "". None means a Unix socket."""
         if self._limit and self.open >= self._limit:
             return f"--max-connections={self._limit}"
         per_address = self._limit_per_address
@@ -33,13 +34,13 @@ class Admission:
         return ""
 
     def enter(self, address: str | None) -> None:
-        """It stays. `leave` is called once for it."""
+        """Count an admitted connection. `leave` must be called once for it."""
         self.open += 1
         if self._limit_per_address and address is not None:
             self._of_address[address] = self._of_address.get(address, 0) + 1
 
     def leave(self, address: str | None) -> None:
-        """It has ended: its place is free."""
+        """Stop counting a connection that has closed."""
         self.open -= 1
         if self._limit_per_address and address is not None:
             left = self._of_address[address] - 1
@@ -49,7 +50,7 @@ class Admission:
                 del self._of_address[address]
 
     def refuse(self, now: float) -> bool:
-        """Counts one that was closed. True when that is worth a line in the log: the first one, then one in a while."""
+        """Count a refused connection, and return whether to log it."""
         self.refused += 1
         if now < self._log_at:
             return False
@@ -58,8 +59,7 @@ class Admission:
 
 
 def host_of(address: object) -> str | None:
-    """What counts as one address: the host of a socket address, IPv4 the same on every kind of listener. None for unix
-    sockets, whose clients have none."""
+    """Return the host of a socket address, with IPv4-mapped addresses as IPv4, or None for a Unix socket."""
     if not isinstance(address, tuple):
         return None
     return str(address[0]).removeprefix("::ffff:")

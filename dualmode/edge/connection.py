@@ -1,14 +1,14 @@
-"""Does: one client connection: read, hand all that is complete to its routes, write once.
+"""One client connection: read, pass every complete request to its route, and write once.
 
-A connection is a `Link` that is called when there is something to read (`edge/polling.py`). It handles everything that
-one read brought: the HTTP engine parses it, every complete call is given to its route, and what was answered leaves in
-one write (`edge/flusher.py`). Neither a connection nor a unary call has a task. Routes that need one get it with
-`spawn`, in the server's nursery, and a connection has one while it waits for a peer that does not read.
+`edge/polling.py` calls a connection when its socket is readable. The HTTP engine parses everything that one read
+returned, each complete request goes to its route, and the responses leave in one write (`edge/flusher.py`). Neither a
+connection nor a unary call has a task. A route that needs one calls `spawn`, and a connection has one while it waits
+for a peer that is not reading.
 
-Time is looked after from outside: `tick`, every second or two. There is no timer per connection or per read.
+There is no timer per connection or per read. The server calls `tick` every second or two instead.
 
-The life of a connection: opening (`edge/handshake.py`), open, ending (our half is shut, the peer's last bytes are
-thrown away), over.
+A connection is first opening (`edge/handshake.py`), then open, then ending (the write side is shut down and input is
+discarded), and finally closed.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 
 class Host(Protocol):
-    """`edge/server.py`."""
+    """The part of `edge.server.Server` that a connection uses."""
 
     mux: Mux
     options: ServerOptions
@@ -55,25 +55,25 @@ class Host(Protocol):
     now: Callable[[], float]
 
     def start_task(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """Starts a task that lives no longer than the server."""
+        """Start a task that is cancelled when the server stops."""
 
     def forget(self, connection: Any) -> None:
-        """The connection is over."""
+        """Remove a connection that has closed."""
 
 
-#: Answers of this length are handed to the kernel one by one, shorter ones leave together.
+#: Responses of at least this size are written immediately. Smaller ones are written together.
 LONG_ANSWER_BYTES: Final = 64 * 1024
 #: Spreads the reconnects of clients that connected together.
 _MAX_AGE_JITTER: Final = (0.9, 1.1)
 
 _log = log.get("edge")
 
-#: Answers to them that leave together: up to this many times `LONG_ANSWER_BYTES` is held for it.
+#: The most responses to pipelined requests that are written together. It bounds the memory that they take.
 PIPELINED_PER_SEND: Final = 16
 
 
 class Connection(FlusherMember):
-    """An accepted connection, open from `begin` until it calls `Host.forget`."""
+    """An accepted connection, and the `Link` that routes respond on. It is open from `begin` to `Host.forget`."""
 
     __slots__ = (
         "_age_limit",
@@ -103,15 +103,15 @@ class Connection(FlusherMember):
         self._handshake: Handshake | None = Handshake(
             self._socket_stream, address, server.options.tls, server.now, allows_plain, allows_tls
         )
-        #: Mostly ours for HTTP/2: where that is said, compiled code calls it without looking its methods up.
+        #: Naming the usual engine lets compiled code call its methods directly.
         self._http: Http2ServerConnection | HttpServerConnection | None = None
-        #: The same engine when it is HTTP/1.1, which has two wishes more: see `_pause` and `flush`.
+        #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
         self._http1: Http1ServerConnection | None = None
         self._wanted = Signal()
         self._streams = Streams(server.options.on_reset)
-        #: Above so much of it nothing is read.
+        #: Reading pauses while more than this is unsent.
         self._unsent_bytes = server.options.unsent_bytes
-        #: When the connection is cut unless it has got on by then; None while it may live for ever.
+        #: When the connection is aborted unless it makes progress first. None if there is no deadline.
         self._deadline: float | None = now + server.options.handshake_timeout_seconds
         self._left_at_deadline = 0
         #: When the connection reaches its maximum age, and after that, when its grace period ends.
@@ -129,7 +129,7 @@ class Connection(FlusherMember):
         if self._streams.sinks:
             self._streams.sinks.pop(stream_id, None)
         if len(body) >= LONG_ANSWER_BYTES:
-            self.send_now()  # gathering is for short answers: a hundred of these would be copied together in vain
+            self.send_now()  # joining many large responses would only copy them
         if not self.is_dirty:
             self._flusher.mark(self)
 
@@ -163,7 +163,7 @@ class Connection(FlusherMember):
             self._flusher.mark(self)
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """See routing.Link. Counts what waits in the socket's queue too, when anything does."""
+        """Return the unsent bytes of a stream, including everything in the socket's send queue."""
         return self._http.unsent_bytes(stream_id) + self._socket_stream.unsent_bytes  # type: ignore[union-attr]
 
     def attach(self, stream_id: int, sink: Sink) -> None:
@@ -185,13 +185,13 @@ class Connection(FlusherMember):
         self._streams.spawn(self, self._server.start_task, function, args)
 
     def _sent_all(self) -> None:
-        """The peer reads again: those who held back because of `unsent_bytes` may go on."""
+        """Resume the streams that paused because of `unsent_bytes`, now that the send queue is empty."""
         self._resume_requests()
         with self._flusher:
             self._streams.drained(self)
 
     def _resume_requests(self) -> None:
-        """There may be room for requests that were held back."""
+        """Schedule the pipelined HTTP/1.1 requests that were held back."""
         if self._http1 is not None:
             with self._flusher:
                 self._flusher.mark(self)
@@ -240,13 +240,13 @@ class Connection(FlusherMember):
         """Read once and respond to every request that can be served immediately. Never raises."""
         try:
             if self._http1 is not None and not self._wants_input and not self.is_ending:
-                self._wait_in_task(self._pause)  # what it has sent before comes before what it sends now, or its end
+                self._wait_in_task(self._pause)  # earlier requests come before new input and before end of file
                 return
             if not self.is_ending:
                 data = self._socket_stream.receive_now()
                 if self._http is None:
                     self._open(data)
-                elif data != b"":  # TLS may have given nothing yet
+                elif data != b"":  # a TLS record may be incomplete
                     self._take_in(data)
             if self.is_ending:
                 self._linger()
@@ -260,13 +260,13 @@ class Connection(FlusherMember):
             self._socket_stream.finish()
             self.cut()
         except OSError:
-            self.cut()  # the peer has reset it
+            self.cut()  # the peer reset the connection
         except Exception:
             _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
             self.cut()
 
     def _open(self, data: bytes | None) -> None:
-        """Sets the engine up as soon as it is known what the peer speaks."""
+        """Continue the handshake, and create the HTTP engine as soon as the protocol is known."""
         handshake, options = self._handshake, self._server.options
         assert handshake is not None
         protocol = WireProtocol.UNKNOWN if data is None else handshake.take(data)
@@ -286,48 +286,50 @@ class Connection(FlusherMember):
             scheme = b"https" if self.peer.is_tls else b"http"
             http = self._http1 = options.http1(classify, scheme)
         self._http = http
-        self._deadline = None  # from here on the engine's own timers hold
+        self._deadline = None  # the engine's own timers apply from here on
         http.start(self._server.now())
         if handshake.received:
             self._take_in(handshake.received)
-        else:  # TLS has given nothing yet, but we may begin
+        else:  # no plaintext yet, but the server can send its preface
             self._flusher.mark(self)
 
     def _take_in(self, data: bytes | None) -> None:
-        """Everything that these bytes bring (None: the peer's half has ended) is handled, and leaves in one write."""
+        """Handle every event in `data` and write the responses together. None means that the peer has half-closed."""
         http, flusher = self._http, self._flusher
         assert http is not None
         with flusher:
             events = http.receive(data or b"", self._server.now())
             self._streams.handle(self, events)
             if self._http1 is not None and self._server.polling.has_peer_ended:
-                self._server.options.on_reset()  # it has asked, and may be gone: whoever begins with it looks
+                self._server.options.on_reset()  # the client may be gone, so queued work should check first
             flusher.mark(self)
         if data is None and (self._http1 is None or self._http1.is_finished):
             self._end()
 
     @property
     def _wants_input(self) -> bool:
-        """Whether reading may go on: a peer that does not read our answers is not read from either."""
+        """Whether to keep reading. A peer that does not read its responses is not read from."""
         if self._http1 is not None and not self._http1.wants_input:
             return False
         return self._has_room
 
     def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
-        """What takes waiting has a task; until it is over nothing is read."""
+        """Stop reading and run `wait` in a task, which resumes reading or closes the connection."""
         self._server.polling.forget(self._socket_stream.sock)
         self._server.start_task(wait)
 
     async def _check_names(self) -> None:
-        """A member is let in once DNS has said that its certificate is for the address it calls from."""
+        """Continue the handshake after DNS has confirmed that the peer's certificate matches its address."""
         assert self._handshake is not None
         await self._handshake.check_names()
         if not self._socket_stream.is_closed and self.begin():
             self._on_readable()
 
     async def _pause(self) -> None:
-        """Waits until the peer reads our answers; HTTP/1.1 has no flow control but not reading, so there also while a
-        body or pipelined requests pile up."""
+        """Wait until the peer reads its responses, then resume reading.
+
+        HTTP/1.1 has no other flow control, so this also waits while a request body or pipelined requests pile up.
+        """
         while not self._wants_input and not self.is_ending:
             if not self._has_room:
                 await self._socket_stream.wait_for_room()
@@ -338,7 +340,7 @@ class Connection(FlusherMember):
             self.begin()
 
     def _linger(self) -> None:
-        """Throws away what the peer still sends until it ends its half; `tick` cuts it when that takes too long."""
+        """Discard input until the peer closes its half. `tick` aborts the connection if that takes too long."""
         if self._socket_stream.discard():
             return
         if self._socket_stream.unsent_bytes:
@@ -353,7 +355,10 @@ class Connection(FlusherMember):
     # --- Sending, timers and closing -----------------------------------------------------------------------------
 
     def send_now(self) -> None:
-        """Sends what the engine has, and does nothing else: nobody is served and nothing ends before `flush`."""
+        """Write the engine's output.
+
+        Unlike `flush`, this serves no request and does not close a finished connection.
+        """
         try:
             data = self._http.take_output()  # type: ignore[union-attr]
             if data:
@@ -363,7 +368,7 @@ class Connection(FlusherMember):
             self.cut()
 
     def flush(self) -> None:
-        """Sends what the engine has, and does what follows from that; called by the flusher."""
+        """Write the engine's output, serve pipelined requests, and close if finished. The flusher calls this."""
         self.is_dirty = False
         http = self._http
         assert http is not None
@@ -372,7 +377,7 @@ class Connection(FlusherMember):
                 self._advance(self._http1)
             self.send_now()
             if self._streams.are_over or http.is_finished:
-                if self._streams.sinks:  # the engine has given the peer up while something was sent
+                if self._streams.sinks:  # the engine gave up on the peer while sending
                     self._streams.handle(self, http.tick(self._server.now()))
                 self._end()
         except Exception:
@@ -380,7 +385,7 @@ class Connection(FlusherMember):
             self.cut()
 
     def _advance(self, http1: Http1ServerConnection) -> None:
-        """An answer may have made room for a request that is here already, or for more input."""
+        """Serve the pipelined requests that an earlier response has unblocked."""
         served = 0
         while http1.has_more and self._has_room:
             events = http1.tick(self._server.now())
@@ -394,16 +399,16 @@ class Connection(FlusherMember):
 
     @property
     def _has_room(self) -> bool:
-        """Whether the peer reads what it was answered. Until it does, requests that it has pipelined wait too."""
+        """Whether the peer is reading its responses. While it is not, its pipelined requests wait."""
         return self._socket_stream.unsent_bytes <= self._unsent_bytes
 
     @property
     def is_urgent(self) -> bool:
-        """It has a deadline, so it is looked at in every tick."""
+        """Whether the connection has a deadline, and so must be checked at every tick."""
         return self._deadline is not None
 
     def tick(self, now: float) -> None:
-        """Looks at the timers; the server calls it, and flushes afterwards."""
+        """Check the timers. The server calls this and flushes afterwards."""
         if self._deadline is not None:
             if now >= self._deadline and not self._is_still_sending(now):
                 self.cut()
@@ -438,7 +443,7 @@ class Connection(FlusherMember):
         return True
 
     def close(self) -> None:
-        """Orderly: calls in flight may finish, new ones are refused, then the connection ends."""
+        """Begin a graceful close: calls in flight may finish, and new ones are refused."""
         if self._http is None:
             self.cut()
         elif not self.is_ending:
@@ -446,8 +451,11 @@ class Connection(FlusherMember):
             self._flusher.mark(self)
 
     def leave(self) -> None:
-        """After `close`, again and again: goes on without an answer of the peer's. It hears which calls were taken
-        (others are safe to repeat elsewhere), and once it has been told everything the connection is cut."""
+        """Advance a graceful close without waiting for the peer's acknowledgement. Call it repeatedly after `close`.
+
+        The final GOAWAY tells the peer which calls were accepted, so it can retry the others elsewhere. The connection
+        is aborted once everything has been sent.
+        """
         if self.is_ending:
             if not self._socket_stream.unsent_bytes:
                 self.cut()
@@ -455,10 +463,10 @@ class Connection(FlusherMember):
             self.tick(self._server.now() + limits.HTTP2_GOAWAY_GRACE_SECONDS)
 
     def cut(self) -> None:
-        """Ends it now: nobody may wait for this connection any longer."""
+        """Abort the connection and cancel all its calls."""
         if self._socket_stream.is_closed:
             return
-        self.is_ending = self.is_dirty = True  # dirty for ever: nothing is marked any more
+        self.is_ending = self.is_dirty = True  # staying dirty keeps it out of the flusher
         self._wanted.set()
         self._server.polling.forget(self._socket_stream.sock, is_closing=True)
         self._socket_stream.abort()
@@ -474,17 +482,17 @@ class Connection(FlusherMember):
         self._server.forget(self)
 
     def _end(self) -> None:
-        """The polite end: what is queued leaves, then our half is shut."""
+        """Send what is queued, then shut down the write side."""
         if self.is_ending:
             return
         self.is_ending = True
         self._left_at_deadline = self._socket_stream.unsent_bytes
         self._deadline = self._server.now() + self._server.options.linger_seconds
-        self._socket_stream.discard()  # a peer that says goodbye has mostly closed already
+        self._socket_stream.discard()  # the peer has usually closed already
         self._socket_stream.finish()
 
     def _is_still_sending(self, now: float) -> bool:
-        """A last answer may be long and its reader slow: while it gets shorter, the deadline moves."""
+        """Extend the deadline and return True if a slow reader has made progress on the last response."""
         left = self._socket_stream.unsent_bytes
         if left >= self._left_at_deadline:
             return False
@@ -494,7 +502,7 @@ class Connection(FlusherMember):
 
 
 def _classify(mux: Mux, peer: PeerIdentity, head: RequestHead) -> int:
-    """The engine's Classifier: resolves the route, once per head."""
+    """Return the body limit for a request, resolving its route once per head. This is the engine's Classifier."""
     route = head.route
     if route is None:
         route = head.route = mux.resolve(head, peer)

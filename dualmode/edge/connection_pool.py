@@ -1,7 +1,6 @@
-"""Does: keeps an HTTP library's connections open between calls, and makes new ones when certificates have changed.
+"""An HTTP library's connection pool that is replaced when the TLS certificates change.
 
-Connections made with the certificates of before serve the calls that are under way on them, and are closed after the
-last one.
+Connections made with the old certificates finish their calls and are closed after the last one.
 """
 
 from __future__ import annotations
@@ -14,37 +13,40 @@ import trio
 
 from dualmode.runtime.lazy_imports import import_in_thread
 
-#: To say goodbye to peers; they notice without it.
+#: The timeout for closing a pool gracefully. Peers notice the closed sockets in any case.
 PEER_CLOSE_SECONDS: Final = 0.5
 
 
 class Closable(Protocol):
-    """As httpx has clients and transports."""
+    """An httpx client or transport."""
 
     async def aclose(self) -> None:
-        """Ends all connections, and the calls on them."""
+        """Close all connections, and the calls on them."""
 
 
 Http = TypeVar("Http", bound=Closable)
 
 
 class _Pool(Generic[Http]):
-    """Connections whose handshakes were made with one `context`."""
+    """The connections that were made with one TLS context."""
 
     def __init__(self, http: Http, context: Any) -> None:
         self.http = http
         self.context = context
-        #: Under way.
+        #: The number of calls in flight.
         self.calls = 0
 
     async def close(self) -> None:
-        """Also when the caller is cancelled."""
+        """Close the connections, even if the caller has been cancelled."""
         with trio.move_on_after(PEER_CLOSE_SECONDS, shield=True):
             await self.http.aclose()
 
 
 class ReloadingPool(Generic[Http]):
-    """`make` gives a client or transport for a TLS context; for False where no TLS is wanted."""
+    """A pool that follows changes of the TLS context.
+
+    `make` returns a client or transport for a context, or for False if TLS is not used.
+    """
 
     def __init__(self, make: Callable[[Any], Http]) -> None:
         self._make = make
@@ -52,12 +54,12 @@ class ReloadingPool(Generic[Http]):
 
     @property
     def context(self) -> Any:
-        """What the present connections were made with; False before there are any."""
+        """The TLS context of the current pool, or False before the first call."""
         return False if self._pool is None else self._pool.context
 
     @asynccontextmanager
     async def for_call(self, context: Any) -> AsyncIterator[Http]:
-        """What a call is made with, and its answer read, by a handshake with `context` if there has to be one."""
+        """Provide the client or transport for one call, first replacing the pool if `context` has changed."""
         if self._pool is None:
             await import_in_thread("httpx")
         before = pool = self._pool
@@ -74,7 +76,7 @@ class ReloadingPool(Generic[Http]):
                 await pool.close()
 
     async def close(self) -> None:
-        """Ends the calls too."""
+        """Close the current pool, including its calls in flight."""
         pool, self._pool = self._pool, None
         if pool is not None:
             await pool.close()

@@ -1,7 +1,7 @@
-"""Does: the opening of one accepted connection: what the peer speaks, and the TLS handshake where it wants one.
+"""The opening of an accepted connection: protocol detection and the TLS handshake.
 
-The first bytes tell (`edge/sniff.py`), within TLS what both ends agreed on (ALPN) or else the first bytes again. Who
-speaks what is not served here is told so in its own language where it has one.
+The first bytes identify the protocol (`edge/sniff.py`). Inside TLS, ALPN identifies it, or else the first decrypted
+bytes. A client that uses a protocol that the port does not serve gets an error in that protocol, where one exists.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from dualmode.runtime import log
 
 _log = log.get("edge")
 
-#: Go's answer to a plain request on a TLS port, understood by people with curl.
+#: Go's response to a plaintext request on a TLS port.
 _PLAIN_ON_TLS = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n"
-#: A fatal handshake_failure alert (RFC 8446 section 6): a TLS client on a plain port hears more than a closed socket.
+#: A fatal handshake_failure alert (RFC 8446 section 6), so that a TLS client on a plaintext port gets an error.
 _TLS_ON_PLAIN = b"\x15\x03\x01\x00\x02\x02\x28"
 _ALPN = {"h2": WireProtocol.HTTP2, "http/1.1": WireProtocol.HTTP1}
 
 
 class Handshake:
-    """Fed by the connection until it decides; how long that may take is the connection's to watch."""
+    """The state of a connection until its protocol is known. The connection enforces the timeout."""
 
     __slots__ = (
         "_allows_plain",
         "_allows_tls",
-        "_fault",
+        "_error",
         "_host",
         "_now",
         "_socket_stream",
@@ -54,14 +54,14 @@ class Handshake:
         self._now = now
         self._allows_plain = allows_plain
         self._allows_tls = allows_tls
-        #: Who it is, complete when `take` has decided.
+        #: The peer's identity, which is complete once `take` has returned a protocol.
         self.peer = PeerIdentity(address, is_tls=False)
         self._host = address.rpartition(":")[0].strip("[]")
-        #: The bytes that came so far, decrypted.
+        #: The plaintext received so far.
         self.received = b""
-        #: Host names that the client's address has to belong to: nothing is decided before `check_names` was awaited.
+        #: Host names that the client's address must match. `take` does not decide until `check_names` has run.
         self.names: tuple[str, ...] = ()
-        self._fault: PeerError | None = None
+        self._error: PeerError | None = None
 
     @property
     def may_need_tls_work(self) -> bool:
@@ -69,8 +69,11 @@ class Handshake:
         return self._allows_tls and not self.peer.is_tls
 
     def take(self, data: bytes) -> WireProtocol:
-        """More bytes have come: what does the peer speak? HTTP1 or HTTP2; UNDECIDED while that takes more bytes;
-        UNKNOWN when it is not served here, which the peer has been told. Raises PeerError (TLS)."""
+        """Add received bytes and return the protocol, or UNDECIDED if more are needed.
+
+        UNKNOWN means that the port does not serve the protocol, and that the peer has been sent an error. Raises
+        PeerError if the TLS handshake fails.
+        """
         socket_stream = self._socket_stream
         self.received += data
         protocol = self._negotiated_protocol() or sniff(self.received)
@@ -84,17 +87,20 @@ class Handshake:
         return protocol if self._is_served(protocol) else WireProtocol.UNKNOWN
 
     async def check_names(self) -> None:
-        """Asks whose the client's address is. What comes of it is for the next `take`."""
+        """Check the client's address against `names` in DNS. The next `take` raises if they do not match."""
         assert self._tls is not None
         try:
             await self._tls.check_names(self._host, self.names)
         except PeerError as error:
-            self._fault = error
+            self._error = error
         self.names = ()
 
     def log_rejection(self, reason: str, has_hung_up: bool = False) -> None:
-        """A line in the log, unless there have been many. Who has hung up was not refused: mostly this server was busy,
-        or had just begun."""
+        """Log a failed handshake, subject to a rate limit.
+
+        A client that disconnected was not rejected, and is logged at info level. Usually the server was busy or
+        starting.
+        """
         suppressed = self._tls.refusals.take(self._now(), reason) if self._tls is not None else None
         if suppressed is None:
             _log.debug("rejected connection", peer=self.peer.address, error=reason)
@@ -111,7 +117,7 @@ class Handshake:
         self.received = self._socket_stream.decrypt(self.received) or b""
 
     def _negotiated_protocol(self) -> WireProtocol | None:
-        """What the two ends agreed on in the handshake; None when it must be sniffed."""
+        """Check the client of a finished TLS handshake and return the ALPN protocol, or None if it must be sniffed."""
         session = self._socket_stream.tls
         if session is None or not session.is_established:
             return None
@@ -120,14 +126,14 @@ class Handshake:
             self._tls.check_client(session, self._now())
             self.names = self._tls.names_to_verify(session, self._host)
             self.peer = PeerIdentity(self.peer.address, True, session.common_name)
-        if self._fault is not None:
-            raise self._fault
+        if self._error is not None:
+            raise self._error
         if self.names:
             return WireProtocol.UNDECIDED
         return _ALPN.get(session.alpn or "")
 
     def _is_served(self, protocol: WireProtocol) -> bool:
-        """Whether it is; if not, the peer is told."""
+        """Return whether the port serves `protocol`. If it does not, send the peer an error."""
         is_http = protocol in (WireProtocol.HTTP1, WireProtocol.HTTP2)
         if is_http and (self._allows_plain or self._socket_stream.tls is not None):
             return True

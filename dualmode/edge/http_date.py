@@ -1,4 +1,4 @@
-"""Does: the time as HTTP writes it, made once a second however many answers carry it."""
+"""The value of the HTTP `Date` header, formatted once per second."""
 
 from __future__ import annotations
 
@@ -10,13 +10,13 @@ _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep",
 
 
 def http_date(second: int) -> str:
-    """Sun, 06 Nov 1994 08:49:37 GMT. (`email.utils` writes the same, and brings all of `email` along.)"""
+    """Format a time like `Sun, 06 Nov 1994 08:49:37 GMT`, without importing the large `email` package."""
     year, month, day, hour, minute, rest, weekday, *_ = time.gmtime(second)
     return f"{_DAYS[weekday]}, {day:02} {_MONTHS[month - 1]} {year:04} {hour:02}:{minute:02}:{rest:02} GMT"
 
 
 class HttpClock:
-    """Called for the value of `Date` (RFC 9110 section 6.6.1)."""
+    """A callable that returns the current value of `Date` (RFC 9110 section 6.6.1)."""
 
     __slots__ = ("_now", "_second", "_text")
 

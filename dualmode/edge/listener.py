@@ -1,4 +1,4 @@
-"""Does: binds listening sockets, TCP and unix, and says clearly why one cannot be bound."""
+"""Binding of TCP and Unix listening sockets, with errors that name the cause."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from dualmode.errors import StartError
 from dualmode.runtime import platform
 from dualmode.urls import Url
 
-#: Connections waiting in the kernel for our accept: a cluster's worth of clients that reconnect at once.
+#: The length of the kernel's accept queue, sized for many clients that reconnect together.
 LISTEN_BACKLOG: Final = 1024
-#: TCP keepalive probes of idle client connections (etcd's number): finds peers that are gone without a word.
+#: The interval of TCP keepalive probes on idle connections, as in etcd. They detect peers that have vanished.
 TCP_KEEPALIVE_SECONDS: Final = 30
 
 _REASONS = {
@@ -35,11 +35,11 @@ _REASONS = {
 
 @dataclass(slots=True)
 class Listener:
-    """A bound, listening, non-blocking socket. `listen_socket.target` has the real port when port 0 was asked for."""
+    """A bound, listening, non-blocking socket. If port 0 was requested, `listen_socket.target` has the real port."""
 
     listen_socket: ListenSocket
     sock: socket.socket
-    #: Device and inode of a unix socket's file, so that only our own file is removed at the end.
+    #: The device and inode of a Unix socket's file, so that `close` never removes another process's file.
     identity: tuple[int, int] | None = field(default=None)
 
     @property
@@ -47,7 +47,7 @@ class Listener:
         return self.listen_socket.target.address
 
     def close(self) -> None:
-        """Stops listening. The file of a unix socket is removed if it is still ours."""
+        """Stop listening, and remove a Unix socket's file unless it has been replaced."""
         self.sock.close()
         if self.identity is not None and _identity(self.listen_socket.target.path) == self.identity:
             os.unlink(self.listen_socket.target.path)
@@ -55,11 +55,12 @@ class Listener:
 
 
 def bind_all(wanted: Iterable[ListenSocket], *, reuse_port: bool = False) -> list[Listener]:
-    """Binds all or none. Raises StartError naming the URL that failed."""
+    """Bind all sockets or none. Raises StartError naming the URL that failed."""
     listeners: list[Listener] = []
     try:
         for listen_socket in wanted:
-            listeners.append(bind(listen_socket, reuse_port=reuse_port))  # noqa: PERF401 - what is bound is closed on failure
+            # the list must be complete for the cleanup
+            listeners.append(bind(listen_socket, reuse_port=reuse_port))  # noqa: PERF401
     except BaseException:
         for listener in listeners:
             listener.close()
@@ -68,10 +69,7 @@ def bind_all(wanted: Iterable[ListenSocket], *, reuse_port: bool = False) -> lis
 
 
 def bind(listen_socket: ListenSocket, *, reuse_port: bool = False) -> Listener:
-    """Binds one socket. SO_REUSEADDR is on: a restart need not wait for old connections to be forgotten.
-
-    Raises StartError.
-    """
+    """Bind one socket, with SO_REUSEADDR so that a restart need not wait for old connections. Raises StartError."""
     try:
         if listen_socket.target.is_unix:
             return _bind_unix(listen_socket)
@@ -90,9 +88,9 @@ def _bind_tcp(listen_socket: ListenSocket, reuse_port: bool) -> Listener:
         if reuse_port:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEPORT, 1)
         if family == socket.AF_INET6:
-            # As in Go, [::] takes IPv4 as well; a concrete IPv6 address does not care.
+            # As in Go, [::] accepts IPv4 too. The option has no effect on a specific IPv6 address.
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        # What Linux gives to every connection accepted here: so no connection has to ask for it.
+        # Accepted connections inherit these options on Linux, which saves system calls.
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         keep_alive(sock)
         sock.bind(address)
@@ -104,8 +102,8 @@ def _bind_tcp(listen_socket: ListenSocket, reuse_port: bool) -> Listener:
 
 
 def _resolve(target: Url) -> tuple[int, tuple[object, ...]]:
-    """The one address a name stands for, IPv4 before IPv6: `localhost` is 127.0.0.1, as in Go."""
-    # Python loads the tables for international names for any text, and for bytes none.
+    """Resolve a host to one address, preferring IPv4 as Go does, so that `localhost` is 127.0.0.1."""
+    # Passing a str would make Python import the IDNA tables.
     host = target.host.encode() if target.host.isascii() else target.host
     try:
         found = socket.getaddrinfo(host, target.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
@@ -129,7 +127,7 @@ def _bind_unix(listen_socket: ListenSocket) -> Listener:
 
 
 def _remove_stale(listen_socket: ListenSocket) -> None:
-    """Removes the socket file of a process that has died: nobody answers there. Anything else is left alone."""
+    """Remove a socket file that no process listens on. Raises an error if the path is in use or is not a socket."""
     path = listen_socket.target.path
     try:
         mode = os.stat(path).st_mode
@@ -143,13 +141,13 @@ def _remove_stale(listen_socket: ListenSocket) -> None:
     if outcome == errno.ECONNREFUSED:
         os.unlink(path)
     else:
-        # It answered, or its queue is full, or it is not ours to judge.
+        # A process is listening, even if its queue is full, or the socket may not be probed.
         reason = errno.EACCES if outcome == errno.EACCES else errno.EADDRINUSE
         raise OSError(reason, os.strerror(reason))
 
 
 def keep_alive(sock: socket.socket | trio.socket.SocketType) -> None:
-    """Lets the kernel find out that a peer is gone without a word."""
+    """Enable TCP keepalive probes on a socket. Does nothing for a Unix socket."""
     if sock.family == socket.AF_UNIX:
         return
     platform.enable_keepalive(sock, TCP_KEEPALIVE_SECONDS)

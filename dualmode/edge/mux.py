@@ -1,13 +1,13 @@
-"""Decides: which route a request goes to. Both modes build their mux here.
+"""Request routing for both modes.
 
-One port answers gRPC, JSON, metrics and health, over HTTP/1.1 and HTTP/2 alike. What a request is follows from its
-content type and its path, never from the protocol that carried it:
+One port serves gRPC, JSON, metrics and health checks over both HTTP/1.1 and HTTP/2. The route depends on the content
+type and the path, never on the HTTP version:
 
-1. `content-type: application/grpc...` is a gRPC call, found by its whole path;
-2. anything else is found by its path, with its escapes undone: an exact one first, then the longest prefix;
-3. what is not found gets the fallback of its kind: UNIMPLEMENTED for gRPC, 404 for the rest.
+    1. A request with `content-type: application/grpc...` is a gRPC call, matched by its whole path.
+    2. Any other request is matched by its unescaped path: first exactly, then by the longest prefix.
+    3. An unmatched request gets a fallback: UNIMPLEMENTED for gRPC, and 404 otherwise.
 
-A guard (CORS, host whitelist, `rpc/http_access.py`) may put something in front of what was found.
+Guards, such as the CORS and host checks in `rpc/access_guard.py`, can wrap or replace the matched route.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from urllib.parse import unquote_to_bytes
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, Mux, PeerIdentity, Route
 
-#: Sees what was found for a request and gives what shall serve it: the same route, one around it, or a refusal.
+#: Receives the matched route and returns the one to use: the same route, a wrapper around it, or a refusal.
 Guard = Callable[[RequestHead, PeerIdentity, Route], Route]
 
 _GRPC = b"application/grpc"
 
 
 class FixedRoute:
-    """Answers every request with the same bytes."""
+    """A route that sends the same response to every request."""
 
     body_limit = 0
 
@@ -35,16 +35,16 @@ class FixedRoute:
         self._fields = Fields((b":status", str(status).encode()), *fields, (b"content-length", str(len(body)).encode()))
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-        """Answers; HEAD gets no body."""
+        """Send the response, without its body for a HEAD request."""
         link.respond(stream_id, self._fields, b"" if head.method == b"HEAD" else self._body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Whatever came with it, the answer stays."""
+        """Send the same response, ignoring the request body."""
         self.serve(link, stream_id, head, b"")
 
 
 def text_route(status: int, text: str) -> FixedRoute:
-    """A plain text answer, as Go's http.Error gives it."""
+    """Return a route with a plain text response, in the format of Go's http.Error."""
     return FixedRoute(
         status,
         text.encode(),
@@ -53,12 +53,12 @@ def text_route(status: int, text: str) -> FixedRoute:
     )
 
 
-#: What Go's mux says, and so etcd.
+#: The same response as etcd's.
 NOT_FOUND = text_route(404, "404 page not found\n")
 
 
 class MuxBuilder:
-    """Collects routes; `build` gives the mux. Registering the same path twice is a mistake of ours."""
+    """A builder that collects routes and guards into a mux. Registering a path twice is a bug."""
 
     def __init__(self) -> None:
         self._grpc: dict[bytes, Route] = {}
@@ -69,32 +69,32 @@ class MuxBuilder:
         self._guard: Guard | None = None
 
     def grpc(self, path: bytes, route: Route) -> MuxBuilder:
-        """A gRPC method by its full path, `/package.Service/Method`."""
+        """Add a gRPC method by its full path, `/package.Service/Method`."""
         _add(self._grpc, path, route)
         return self
 
     def grpc_fallback(self, route: Route) -> MuxBuilder:
-        """gRPC calls of unknown methods (a proxy forwards them all)."""
+        """Set the route for unknown gRPC methods. A proxy forwards them."""
         self._grpc_fallback = route
         return self
 
     def path(self, path: bytes, route: Route) -> MuxBuilder:
-        """Everything but gRPC at exactly this path (without query)."""
+        """Add a route for non-gRPC requests with exactly this path, ignoring the query."""
         _add(self._exact, path, route)
         return self
 
     def prefix(self, prefix: bytes, route: Route) -> MuxBuilder:
-        """Everything but gRPC whose path starts so; longer prefixes win."""
+        """Add a route for non-gRPC requests whose path starts with `prefix`. The longest prefix wins."""
         _add(self._prefixes, prefix, route)
         return self
 
     def fallback(self, route: Route) -> MuxBuilder:
-        """Everything else."""
+        """Set the route for non-gRPC requests that match nothing else."""
         self._fallback = route
         return self
 
     def guard(self, guard: Guard) -> MuxBuilder:
-        """Stands in front of all routes, and of the guards that were there before."""
+        """Add a guard in front of all routes and all guards added earlier."""
         inner = self._guard
         if inner is None:
             self._guard = guard
@@ -103,7 +103,7 @@ class MuxBuilder:
         return self
 
     def build(self) -> Mux:
-        """The mux; later changes of the builder do not reach it."""
+        """Return the mux. Later changes to the builder do not affect it."""
         prefixes = sorted(self._prefixes.items(), key=lambda item: -len(item[0]))
         return _BuiltMux(
             dict(self._grpc), dict(self._exact), prefixes, self._grpc_fallback, self._fallback, self._guard
@@ -111,7 +111,7 @@ class MuxBuilder:
 
 
 class _BuiltMux:
-    """The mux of MuxBuilder."""
+    """The mux that `MuxBuilder.build` returns."""
 
     def __init__(
         self,
@@ -130,7 +130,7 @@ class _BuiltMux:
         self._guard = guard
 
     def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route:
-        """Asked once per head; the connection keeps the answer on `head.route`."""
+        """Return the route for a request. The connection caches the result in `head.route`."""
         route = self._find(head)
         return route if self._guard is None else self._guard(head, peer, route)
 
@@ -151,7 +151,7 @@ class _BuiltMux:
 
 
 class PartialMux:
-    """What is gRPC of another mux, or what is not, for listeners that have the one or the other."""
+    """A view of a mux with only its gRPC routes or only its other routes, for a listener that serves one kind."""
 
     def __init__(self, mux: Mux, *, has_grpc: bool) -> None:
         self._mux = mux
@@ -162,11 +162,11 @@ class PartialMux:
 
 
 def plain(path: bytes) -> bytes:
-    """A path as routes are registered: with its escapes undone, or without empty steps and dots.
+    """Normalize a path for matching: either unescape it, or remove its empty and dot segments.
 
-    Go's mux sends the client from `//v3` to `/v3` by a redirect, on which a POST becomes a GET; an address that ends in
-    a slash, and a path behind it, make two. Never both at once: what is a step and what is a part of one would then
-    depend on the order, and a guard (`rpc/resolved_paths.py`) could take the path for another one.
+    Go's mux redirects `//v3` to `/v3`, which turns a POST into a GET. Such paths arise when a base URL ends in a slash,
+    so they are served directly here. The two steps are never combined, because the segments would then depend on their
+    order, and a guard (`rpc/resolved_paths.py`) could read the path differently.
     """
     if b"%" in path:
         return unquote_to_bytes(path)
@@ -177,7 +177,7 @@ def plain(path: bytes) -> bytes:
 
 
 def is_grpc(head: RequestHead) -> bool:
-    """application/grpc, application/grpc+proto, application/grpc;... but not application/grpc-web."""
+    """Return whether the content type is application/grpc, optionally followed by `+` or `;`. grpc-web is not."""
     content_type = head.get(b"content-type")
     if content_type is None or not content_type.lower().startswith(_GRPC):
         return False

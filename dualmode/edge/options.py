@@ -1,4 +1,4 @@
-"""Decides: how a server serves: its engines, its TLS, and how much and how long it bears with a client."""
+"""The options of a server: its HTTP engines, TLS, limits and timeouts."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
 
-#: Descriptors kept back from client connections for files, peers and the store (etcd keeps 150).
+#: File descriptors reserved for files, peers and the store, as in etcd.
 RESERVED_DESCRIPTORS: Final = 150
 
 
 def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getrlimit) -> int:
-    """How many connections this process may hold: its descriptor limit less what everything else needs.
+    """Return how many connections the descriptor limit leaves room for.
 
-    Raises StartError when nothing is left, as etcd does.
+    Like etcd, raises StartError if there is room for none.
     """
     soft, _ = getrlimit(resource.RLIMIT_NOFILE)
     if soft <= RESERVED_DESCRIPTORS:
@@ -35,30 +35,30 @@ def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getr
 
 @dataclass(frozen=True, slots=True)
 class ServerOptions:
-    """How to serve; the defaults are the program's own."""
+    """The options of a `Server`, with dualmode's defaults."""
 
-    #: Makes the engine of an HTTP/2 connection: where `--http2-engine` arrives.
+    #: Creates the engine of an HTTP/2 connection, as selected by `--http2-engine`.
     http2: Callable[[Classifier], HttpServerConnection] = ServerConnection
-    #: The same for HTTP/1.1, with the scheme of its requests.
+    #: Creates the engine of an HTTP/1.1 connection, given the scheme of its requests.
     http1: Callable[[Classifier, bytes], Http1ServerConnection] = Http1ServerConnection
-    #: Needed when a listener allows TLS.
+    #: Required if a listener accepts TLS.
     tls: ServerTls | None = None
     connections: int = field(default_factory=connection_limit)
-    #: Who else may not stay: where `--max-connections` arrives. Its own without limits, unless given.
+    #: Enforces `--max-connections` and `--max-connections-per-address`. The default has no limits.
     admission: Admission = field(default_factory=Admission)
-    #: Called at every tick with the time, before the connections: deadlines of calls live there.
+    #: Called with the time at every tick, before the connections are checked. They expire call deadlines.
     on_tick: tuple[Callable[[float], None], ...] = ()
-    #: Called when a client has given up what it had asked for: who has it waiting need not begin with it.
+    #: Called when a client may have abandoned a request, so that queued work can be skipped.
     on_reset: Callable[[], None] = lambda: None
-    #: How often connections look at their timers.
+    #: The interval at which timers are checked.
     tick_seconds: float = limits.TICK_SECONDS
-    #: From accept to the end of the TLS handshake.
+    #: The time allowed from accept until the protocol is known, including the TLS handshake.
     handshake_timeout_seconds: float = limits.HANDSHAKE_TIMEOUT_SECONDS
-    #: After the last byte is sent the peer's end is waited for so long.
+    #: How long to wait for the peer to close after the last byte has been sent.
     linger_seconds: float = limits.LINGER_SECONDS
-    #: Accepting pauses so long when there is no descriptor left.
+    #: How long accepting pauses when the process is out of descriptors.
     accept_pause_seconds: float = limits.ACCEPT_PAUSE_SECONDS
-    #: A peer that leaves more than this unread is not read from.
+    #: Reading from a peer pauses while it has left more than this unread.
     unsent_bytes: int = limits.CONNECTION_UNSENT_BYTES
     #: Whether open connections are closed when their client certificate expires or is revoked.
     enforces_revocation: bool = False

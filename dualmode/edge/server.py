@@ -1,8 +1,8 @@
-"""Does: accepts connections, owns them and their tasks, looks after their time, and ends them in order.
+"""The server that accepts connections, owns their tasks, drives their timers and shuts them down gracefully.
 
-One nursery per server holds everything: accept loops, the task that calls connections when they have bytes, the tasks
-of streams, writers of slow connections, the ticker. A fault in one connection or route ends that one; only a listener
-that fails ends the server.
+One nursery holds all tasks of a server: the accept loops, the poller, stream handlers, writers for slow connections and
+the ticker. An error in a connection or route closes only that connection or stream. Only a failed listener stops the
+server.
 """
 
 from __future__ import annotations
@@ -29,27 +29,27 @@ from dualmode.runtime import log
 from dualmode.runtime.task_owner import TaskOwner
 from dualmode.runtime.waking import Signal
 
-#: Connections taken from one listener before others get their turn.
+#: Connections accepted from one listener per event-loop iteration.
 ACCEPTS_PER_TURN: Final = 64
-#: Connections without a deadline are looked at in every fourth tick, a quarter of them in each: 10,000 idle connections
-#: then cost 2 % of a core, and timers of ten seconds and more do not notice.
+#: Each tick checks a quarter of the connections that have no deadline. 10,000 idle connections then cost 2% of a core,
+#: and the delay is negligible for timers of ten seconds or more.
 TICKS_PER_ROUND: Final = 4
 
 _log = log.get("edge")
 
-#: accept(2) errors that belong to the connection that was to be accepted; the next one may be fine.
+#: accept(2) errors that concern only the connection being accepted.
 _LOST_BEFORE_ACCEPT = {errno.ECONNABORTED, errno.EPROTO, errno.EPERM, errno.ENETDOWN, errno.EHOSTUNREACH}
-#: No descriptor or no memory now.
+#: accept(2) errors that mean the process is out of descriptors or memory.
 _EXHAUSTED = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
-#: A client that listens has answered our goodbye by then, from far away too. Others (a program without a loop that is
-#: busy with something else) would hold up every end of a server.
+#: How long a shutdown waits for clients to acknowledge GOAWAY. An attentive client responds within this time, and a
+#: blocking client that is not reading would otherwise delay every shutdown.
 _GOODBYE_SECONDS: Final = 0.1
 
 
 class Server:
-    """Serves one mux on some listeners. `run` is its task; `close` asks it to end.
+    """A server for one mux on a set of listeners. `run` is its task, and `close` stops it.
 
-    `flusher` may be shared with others on the same loop (other servers, the apply pass).
+    `flusher` may be shared with other servers and with the replica on the same event loop.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class Server:
         flusher: Flusher | None = None,
         polling: Polling | None = None,
     ) -> None:
-        """Raises StartError when TLS is asked for and there is no certificate."""
+        """Create the server. Raises StartError if a listener accepts TLS but there is no certificate."""
         for listener in listeners:
             if listener.listen_socket.allows_tls and options.tls is None:
                 raise StartError(f"{listener.listen_socket.urls[-1]}: https requires a certificate and a key")
@@ -68,19 +68,19 @@ class Server:
         self.options = options
         self.flusher = flusher or Flusher()
         self.now = trio.current_time
-        #: Tells connections that there is something to read.
+        #: Calls connections when their sockets are readable.
         self.polling = polling or Polling(self.flusher)
-        #: With the address that each came from, as `Admission` counts it.
+        #: The open connections, each with the host that `Admission` counts it under.
         self.connections: dict[Connection, str | None] = {}
         self.handshakes = HandshakeQueue()
-        #: Plain counter for metrics: accepted since the start.
+        #: The number of connections accepted since start-up, for the metrics.
         self.accepted = 0
         self._listeners = listeners
         self._accepting = trio.CancelScope()
         self._tasks = TaskOwner()
-        #: Of all tasks, once there are any.
+        #: The scope of all tasks, once `run` has started.
         self._scope: trio.CancelScope | None = None
-        #: A connection is over.
+        #: Set when a connection closes.
         self._one_less = Signal()
 
     @property
@@ -88,7 +88,7 @@ class Server:
         return self.options.tls
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serves until `close` has done its work. Raises OSError when a listener fails."""
+        """Serve until `close` has finished. Raises OSError if a listener fails."""
         async with trio.open_nursery() as nursery:
             self._scope = nursery.cancel_scope
             await nursery.start(self._tasks.run, nursery)
@@ -100,7 +100,7 @@ class Server:
             task_status.started()
 
     async def close(self, drain_seconds: float = limits.DRAIN_TIMEOUT_SECONDS) -> None:
-        """Stops accepting, lets calls in flight finish for so long, then cuts what is left; `run` returns."""
+        """Stop accepting, give calls in flight `drain_seconds` to finish, and abort the rest. `run` then returns."""
         self._accepting.cancel()
         with self.flusher:
             for connection in list(self.connections):
@@ -120,7 +120,7 @@ class Server:
             self._scope.cancel()
 
     async def _poll(self) -> None:
-        """Connections live no longer than the task that calls them."""
+        """Run the poller, and abort all connections when it stops."""
         try:
             await self.polling.run()
         finally:
@@ -128,11 +128,11 @@ class Server:
                 connection.cut()
 
     def start_task(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """Starts a task that lives no longer than the server."""
+        """Start a task that is cancelled when the server stops."""
         self._tasks.start(function, *args)
 
     def forget(self, connection: Connection) -> None:
-        """A connection is over."""
+        """Remove a connection that has closed."""
         self.options.admission.leave(self.connections.pop(connection))
         self._one_less.set()
 
@@ -152,10 +152,10 @@ class Server:
                 if not self._accept_some(listener):
                     await trio.sleep(self.options.accept_pause_seconds)
         finally:
-            listener.close()  # only now: a socket must not be closed under a task that waits for it
+            listener.close()  # not earlier: a socket must not be closed while a task waits for it
 
     def _accept_some(self, listener: Listener) -> bool:
-        """Takes what is waiting, as far as there is room. False when descriptors have run out."""
+        """Accept waiting connections, up to the limits. Return False if descriptors or memory have run out."""
         for _ in range(min(ACCEPTS_PER_TURN, self.options.connections - len(self.connections))):
             try:
                 sock, address = listener.sock.accept()
@@ -239,7 +239,7 @@ async def serve(
     *,
     task_status: trio.TaskStatus[Server] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """`nursery.start(serve, listeners, mux, options)` gives the running Server."""
+    """Run a server. `nursery.start(serve, listeners, mux, options)` returns it once it is running."""
     server = Server(listeners, mux, options)
     async with trio.open_nursery() as nursery:
         await nursery.start(server.run)
@@ -247,7 +247,7 @@ async def serve(
 
 
 def _address_text(address: Any) -> str:
-    """`host:port`; a unix socket's client has no name."""
+    """Format a socket address as `host:port`, or as `@` for the unnamed client of a Unix socket."""
     if not isinstance(address, tuple):
         return "@"
     host, port = address[:2]

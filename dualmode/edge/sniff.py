@@ -1,13 +1,12 @@
-"""Decides: what a client speaks, from the first bytes it sends.
+"""Detection of a client's protocol from the first bytes that it sends.
 
-Four things can arrive on one port: TLS, HTTP/2 with prior knowledge, HTTP/1.1, and noise. They differ in the first few
-bytes, so no byte is spent on asking:
+One port can receive TLS, HTTP/2 with prior knowledge, HTTP/1.1 or garbage. They differ within the first few bytes:
 
-* a TLS connection opens with a handshake record: 0x16, then major version 3 (RFC 8446 section 5.1);
-* HTTP/2 opens with a fixed preface of 24 bytes that no HTTP/1 server would understand (RFC 9113 section 3.4);
-* HTTP/1 opens with a method: token characters (RFC 9110 section 5.6.2), perhaps after an empty line (RFC 9112 2.2).
+    TLS     a handshake record: 0x16, then the major version 3 (RFC 8446 section 5.1)
+    HTTP/2  a fixed preface of 24 bytes (RFC 9113 section 3.4)
+    HTTP/1  a method token (RFC 9110 section 5.6.2), possibly after an empty line (RFC 9112 section 2.2)
 
-The same function looks at decrypted bytes when a TLS client did not say by ALPN what it speaks.
+The same function examines the decrypted bytes of a TLS client that did not use ALPN.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ _EMPTY_LINE: Final = frozenset(b"\r\n")
 
 
 class WireProtocol(Enum):
-    """What the first bytes turned out to be."""
+    """The protocol that a connection's first bytes indicate."""
 
     UNDECIDED = "needs more bytes"
     TLS = "TLS"
@@ -31,7 +30,7 @@ class WireProtocol(Enum):
 
 
 def sniff(data: bytes) -> WireProtocol:
-    """Looks at all bytes received so far (24 always suffice) and decides, or asks for more."""
+    """Return the protocol of the bytes received so far, or UNDECIDED. 24 bytes always suffice."""
     if not data:
         return WireProtocol.UNDECIDED
     if data[0] == 0x16:
@@ -41,11 +40,11 @@ def sniff(data: bytes) -> WireProtocol:
     if PREFACE.startswith(data):
         return WireProtocol.UNDECIDED
     if data.startswith(b"PRI "):
-        return WireProtocol.UNKNOWN  # the method is reserved for the preface (RFC 9113 section 11.6)
+        return WireProtocol.UNKNOWN  # reserved for the preface (RFC 9113 section 11.6)
     if data[0] in _EMPTY_LINE:
         return WireProtocol.HTTP1
     method, space, _ = data[: len(PREFACE)].partition(b" ")
     if not method or not _TOKEN.issuperset(method):
         return WireProtocol.UNKNOWN
-    # A method that fills the whole window without a space is no method anybody uses.
+    # No real method is long enough to fill the whole window.
     return WireProtocol.HTTP1 if space or len(data) < len(PREFACE) else WireProtocol.UNKNOWN

@@ -1,11 +1,11 @@
-"""Does: the bytes of one connected socket, in and out, with TLS or without.
+"""Byte I/O on one connected socket, with or without TLS.
 
-Sending never waits: what the kernel does not take is kept, and a task is started that waits until it does. It ends when
-all is sent, so a connection whose peer reads has no such task. Receiving belongs to one task, the connection's own.
+Sending never waits. Data that the kernel does not accept is queued, and a task writes it as the peer makes room. The
+task exits when the queue is empty, so a connection whose peer keeps up has none. Only one task or callback may receive.
 
-The end has two ways. `finish` is the polite one: after the last byte our half is shut, and the reader goes on until
-the peer has shut its own; closing at once with unread input would make the kernel send a reset that can overtake our
-answer. `abort` closes now; a reader that waits gets `trio.ClosedResourceError`.
+`finish` closes gracefully: it shuts down the write side after the last byte, and the reader continues until the peer
+closes. Closing with unread input would make the kernel send a reset, which can overtake the response. `abort` closes
+immediately, and a waiting reader gets `trio.ClosedResourceError`.
 """
 
 from __future__ import annotations
@@ -25,17 +25,17 @@ from dualmode.errors import PeerError
 from dualmode.runtime import platform
 from dualmode.runtime.waking import Signal
 
-#: Pieces of it handed to the kernel in one call: below every system's IOV_MAX.
+#: Buffers passed to one sendmsg call. This is below IOV_MAX on every system.
 PIECES_PER_SEND: Final = 64
-#: Pieces that together are no longer than this are joined: copying them costs less than keeping them apart.
+#: Queued buffers are joined up to this size, because copying them costs less than keeping them apart.
 SMALL_PIECE_BYTES: Final = 4 * 1024
 
 
 class SocketStream:
-    """One socket, owned from here on. TCP_NODELAY is on already: trio sets it, and so do our listeners.
+    """The owner of a connected socket. TCP_NODELAY must already be set, as trio and the listeners do.
 
-    `start_task` starts a task that outlives no server: a nursery's `start_soon`. `on_sent` is called when a queue that
-    had built up is sent.
+    `start_task` starts a task that does not outlive the owner, like a nursery's `start_soon`. `on_sent` is called when
+    a send queue has been written completely.
     """
 
     __slots__ = (
@@ -64,31 +64,30 @@ class SocketStream:
         self.tls: TlsSession | None = None
         self._start_task = start_task
         self._on_sent: Callable[[], None] | None = on_sent
-        #: What the kernel has not taken, in the pieces it came in: a long answer is not copied again while it waits.
-        #: None while the kernel takes everything.
+        #: Data that the kernel has not accepted, kept as views to avoid copying. None if there is no backlog.
         self._unsent: deque[memoryview] | None = None
-        #: Bytes in there.
+        #: The size of `_unsent`.
         self.unsent_bytes = 0
         self._room = Signal()
-        #: Sending has failed: the peer is gone. The reader hears of it by itself.
+        #: Whether sending has failed because the peer is gone. The reader finds that out separately.
         self.is_broken = False
         self.is_finishing = False
         self.is_closed = False
         self._has_peer_ended = False
-        #: A task has waited for the socket: trio has to hear of its end.
+        #: Whether a task has waited on the socket, in which case trio must be notified before it is closed.
         self._is_known_to_trio = False
 
     # --- Receiving -------------------------------------------------------------------------------------------
 
     async def receive(self) -> bytes | None:
-        """Waits for bytes; None at the end of the peer's half. With TLS it may give b"": nothing complete yet.
+        """Wait for data and return it, or None at end of file. With TLS, b"" means that no record is complete yet.
 
-        Raises PeerError (TLS), OSError (reset), trio.ClosedResourceError (aborted).
+        Raises PeerError for a TLS error, OSError after a reset, and trio.ClosedResourceError after `abort`.
         """
         return self._opened(await self._receive_raw())
 
     def receive_now(self) -> bytes | None:
-        """The same for whoever knows that there are bytes; b"" when there are none after all."""
+        """Return data like `receive`, without waiting. Returns b"" if there is none."""
         try:
             data = self.sock.recv(limits.RECEIVE_BYTES)
         except BlockingIOError:
@@ -99,13 +98,16 @@ class SocketStream:
         return data or None if self.tls is None else self.decrypt(data)
 
     def has_been_left(self, patience_seconds: float) -> bool:
-        """Whether the peer has closed its half, read or not, and has sent nothing for so long. It may still read, but
-        most who did that are gone. The kernel knows, also where this process was held up meanwhile."""
+        """Return whether the peer has half-closed and has sent nothing for `patience_seconds`.
+
+        Such a peer could still be reading, but is usually gone. The kernel is asked, so the result is right even if
+        this process was stalled or has not read the end of file.
+        """
         idle_seconds = platform.half_closed_idle_seconds(self.sock)
         return idle_seconds is not None and idle_seconds >= patience_seconds
 
     def discard(self) -> bool:
-        """Throws away what has come. False at the end of the peer's half, however it came."""
+        """Read and drop available input. Return False at end of file or after a reset."""
         if self._has_peer_ended:
             return False
         try:
@@ -119,7 +121,7 @@ class SocketStream:
         return False
 
     async def _receive_raw(self) -> bytes:
-        """What came over the socket, once something has; b"" at its end."""
+        """Wait for bytes from the socket and return them, or b"" at end of file."""
         self._is_known_to_trio = True
         while True:
             if self.is_closed:
@@ -128,17 +130,17 @@ class SocketStream:
             try:
                 return self.sock.recv(limits.RECEIVE_BYTES)
             except BlockingIOError:
-                continue  # woken for nothing
+                continue  # a spurious wake-up
 
     def start_tls(self, session: TlsSession, is_client: bool = False) -> None:
-        """From here on all bytes go through the session. A client opens the handshake at once."""
+        """Pass all further data through `session`. A client sends its first handshake message immediately."""
         self.tls = session
         if is_client:
             session.start()
             self._send_raw(session.take_output())
 
     def decrypt(self, data: bytes) -> bytes | None:
-        """Feeds ciphertext to the TLS session and sends what it answers (handshake, alerts)."""
+        """Feed ciphertext to the TLS session, send its handshake messages or alerts, and return the plaintext."""
         tls = self.tls
         assert tls is not None
         try:
@@ -150,7 +152,7 @@ class SocketStream:
     # --- Sending ---------------------------------------------------------------------------------------------
 
     def send(self, data: bytes) -> None:
-        """Sends now what the kernel takes, and the rest as soon as it can. After an end it does nothing."""
+        """Send as much as the kernel accepts and queue the rest. Does nothing after `finish` or a failure."""
         if self.is_finishing or self.is_broken:
             return
         if self.tls is not None:
@@ -163,11 +165,11 @@ class SocketStream:
         self._send_raw(data)
 
     async def wait_for_room(self) -> None:
-        """Waits until less than half of CONNECTION_UNSENT_BYTES is unsent, or there is no use in waiting."""
+        """Wait until at most half of CONNECTION_UNSENT_BYTES is unsent, or the connection has failed."""
         await self._wait_until_unsent(limits.CONNECTION_UNSENT_BYTES // 2)
 
     async def wait_until_sent(self) -> None:
-        """Waits until nothing is unsent, or there is no use in waiting."""
+        """Wait until everything has been sent, or the connection has failed."""
         await self._wait_until_unsent(0)
 
     async def _wait_until_unsent(self, at_most_bytes: int) -> None:
@@ -195,13 +197,13 @@ class SocketStream:
     def _queue(self, unsent: deque[memoryview], piece: memoryview) -> None:
         self.unsent_bytes += len(piece)
         if unsent and len(unsent[-1]) + len(piece) <= SMALL_PIECE_BYTES:
-            # Thousands of small answers to a peer that does not read must not cost an object each.
+            # Thousands of small responses to a peer that is not reading should not cost an object each.
             unsent[-1] = memoryview(b"".join((unsent[-1], piece)))
         else:
             unsent.append(piece)
 
     async def _write(self) -> None:
-        """Sends the rest as the peer makes room."""
+        """Write the queue as the peer makes room."""
         unsent = self._unsent
         self._is_known_to_trio = True
         try:
@@ -220,7 +222,7 @@ class SocketStream:
             self._on_sent()
 
     def _send_some(self, unsent: deque[memoryview]) -> None:
-        """Many small pieces leave in one call. Raises BlockingIOError when the kernel takes nothing."""
+        """Write several queued buffers in one call. Raises BlockingIOError if the kernel accepts nothing."""
         sent = self.sock.sendmsg(list(islice(unsent, PIECES_PER_SEND)))
         self.unsent_bytes -= sent
         while sent:
@@ -233,7 +235,7 @@ class SocketStream:
     # --- Ending ----------------------------------------------------------------------------------------------
 
     def finish(self) -> None:
-        """Sends what is queued, then shuts our half. The reader should go on to the peer's end, within a deadline."""
+        """Send what is queued, then shut down the write side. Keep reading until end of file, with a deadline."""
         if self.is_finishing:
             return
         if self.tls is not None:
@@ -244,11 +246,11 @@ class SocketStream:
             self._shut()
 
     def abort(self) -> None:
-        """Closes the socket now."""
+        """Close the socket immediately."""
         if self.is_closed:
             return
         self._break()
-        self._on_sent = None  # mostly the owner's: a circle, which would be left to the garbage collector
+        self._on_sent = None  # break the reference cycle with the owner
         self.is_closed = True
         if self._is_known_to_trio:
             trio.lowlevel.notify_closing(self.sock)
@@ -256,7 +258,7 @@ class SocketStream:
 
     def _shut(self) -> None:
         if self._has_peer_ended:
-            return  # whoever reads will close at once
+            return  # the reader is about to close the socket
         with contextlib.suppress(OSError):  # the peer may be gone already
             self.sock.shutdown(socket.SHUT_WR)
 

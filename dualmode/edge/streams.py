@@ -1,7 +1,7 @@
-"""Does: gives what has come on a connection's streams to those who serve them, and looks after their tasks.
+"""Dispatch of a connection's HTTP events to routes and sinks, and ownership of the streams' tasks.
 
-A route answers a call at once, or leaves a `Sink` that hears what else comes on its stream, or has a task. Whatever one
-of these raises is a fault of ours: it ends that one stream and nothing else.
+A route responds immediately, returns a `Sink` for the rest of the stream, or spawns a task. An exception from any of
+them is a bug, and resets only that stream.
 """
 
 from __future__ import annotations
@@ -30,25 +30,25 @@ _log = log.get("edge")
 
 
 class Streams:
-    """Those of one connection, which drives it, and hands itself in as the `link` of every call."""
+    """The streams of one connection. The connection passes itself as the `link` of every call."""
 
     __slots__ = ("_on_reset", "_scopes", "_serving", "are_over", "sinks")
 
     def __init__(self, on_reset: Callable[[], None]) -> None:
-        """`on_reset` hears of every stream that is reset, also where there is no sink."""
+        """Create an empty table. `on_reset` is called for every stream that is reset, even one without a sink."""
         self._on_reset = on_reset
-        #: Who listens to a stream. Whoever ends an answer takes its sink out: it hears no more.
+        #: The sink of each stream. Ending a response removes its sink, which then receives nothing more.
         self.sinks: dict[int, Sink] = {}
-        #: The engine has said that nothing more will come.
+        #: Whether the engine has reported the end of the connection.
         self.are_over = False
         self._serving = 0
         self._scopes: set[trio.CancelScope] = set()
 
     def handle(self, link: Link, events: Sequence[Event]) -> None:
-        """Serves all that a read, or the time, has brought. Never raises."""
+        """Dispatch the events from one read or one tick. Never raises."""
         for event in events:
             try:
-                if type(event) is RequestReceived:  # the hot path: a whole call
+                if type(event) is RequestReceived:  # the hot path: a complete request
                     self._serving = stream_id = event.stream_id
                     head = event.head
                     sink = head.route.serve(link, stream_id, head, event.body)
@@ -66,7 +66,7 @@ class Streams:
     def _handle_rarer(self, link: Link, event: Event) -> None:
         match event:
             case DataReceived(stream_id, _, flow_bytes):
-                link.acknowledge(stream_id, flow_bytes)  # nobody wants it, but it counts against the window
+                link.acknowledge(stream_id, flow_bytes)  # unwanted data still counts against the window
             case RequestStarted(stream_id, head):
                 sink = head.route.serve(link, stream_id, head, b"")
                 if sink is not None:
@@ -92,7 +92,7 @@ class Streams:
                 self.are_over = True
 
     def drained(self, link: Link) -> None:
-        """The peer reads again: whoever held back may go on."""
+        """Notify all sinks that the peer is reading again."""
         for stream_id, sink in list(self.sinks.items()):
             try:
                 sink.on_drained()
@@ -102,7 +102,7 @@ class Streams:
     def spawn(
         self, link: Link, start_task: Callable[..., None], function: Callable[..., Awaitable[Any]], args: Any
     ) -> None:
-        """Has `start_task` run a task of the stream that is served just now. What the task raises ends that stream."""
+        """Start a task for the stream that is being served. An exception in the task resets that stream."""
         scope = trio.CancelScope()
         self._scopes.add(scope)
         start_task(self._run_task, link, scope, self._serving, function, args)
@@ -119,7 +119,7 @@ class Streams:
             self._scopes.discard(scope)
 
     def cut(self, link: Link) -> None:
-        """The connection is gone: every sink hears of it, and every task ends."""
+        """Reset every sink and cancel every task, because the connection has closed."""
         for stream_id in list(self.sinks):
             self._reset(link, stream_id, ErrorCode.CANCEL)
         for scope in self._scopes:
@@ -133,7 +133,7 @@ class Streams:
         link.reset_stream(stream_id, ErrorCode.INTERNAL_ERROR)
 
     def _reset(self, link: Link, stream_id: int, error_code: int) -> None:
-        """The last call a sink hears, whatever it makes of it."""
+        """Remove a stream's sink and notify it of the reset, logging any exception that it raises."""
         sink = self.sinks.pop(stream_id, None)
         if sink is None:
             return

@@ -1,7 +1,6 @@
-"""Decides: what certificates and revocation lists say.
+"""Reading of certificates and revocation lists.
 
-Imported by those who ask, when they ask: the library behind it takes longer to load than all of the edge, and most
-listeners never read a certificate themselves.
+Import this module only when it is needed: `cryptography` is slow to import, and a server without TLS never uses it.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ def read_certificates(pem: bytes) -> list[x509.Certificate]:
 
 
 def is_for_any(der: bytes, hosts: Iterable[str]) -> bool:
-    """Whether a certificate is for one of these names and addresses, as a client that connects there would judge."""
+    """Return whether a DER certificate is valid for any of the host names or addresses, as a client would check."""
     try:
         names = x509.load_der_x509_certificate(der).extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
@@ -47,7 +46,7 @@ def _as_address(host: str) -> str:
 
 
 def _matches(pattern: str, host: str) -> bool:
-    """Letter case says nothing, and `*` stands for the first label whole (RFC 6125 section 6.4.3)."""
+    """Match a host name case-insensitively. `*` matches the whole first label (RFC 6125 section 6.4.3)."""
     wanted, given = (name.lower().removesuffix(".").split(".") for name in (pattern, host))
     if wanted[0] == "*" and len(wanted) > 1 and given[0]:
         wanted[0] = given[0]
@@ -55,15 +54,16 @@ def _matches(pattern: str, host: str) -> bool:
 
 
 def common_name(pem: bytes) -> str:
-    """Of a certificate; empty when it has none."""
+    """Return the common name of a PEM certificate, or "" if it has none."""
     names = x509.load_pem_x509_certificate(pem).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
     return str(names[0].value) if names else ""
 
 
 def revoked_numbers(revocation_list: bytes) -> frozenset[int]:
-    """Serial numbers on a list, PEM or DER. Like etcd we look at the numbers, not at the list's dates.
+    """Return the serial numbers in a PEM or DER revocation list. As in etcd, the list's dates are ignored.
 
-    A PEM file may hold several, one for each authority. Raises ValueError for what is no list."""
+    A PEM file may contain one list per CA. Raises ValueError if the data is not a revocation list.
+    """
     blocks = _PEM_LIST.findall(revocation_list)
     lists = [x509.load_pem_x509_crl(block) for block in blocks] or [x509.load_der_x509_crl(revocation_list)]
     return frozenset(entry.serial_number for one in lists for entry in one)

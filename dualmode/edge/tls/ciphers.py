@@ -1,7 +1,7 @@
-"""Decides: cipher suite and TLS version names, as etcd's flags spell them, in OpenSSL's words.
+"""Translation of etcd's cipher suite and TLS version names to OpenSSL's.
 
-etcd takes Go's names (those of the IANA registry). TLS 1.3 suites are accepted and ignored: neither Go nor OpenSSL's
-cipher list lets anyone choose among them.
+etcd uses Go's names, which are those of the IANA registry. TLS 1.3 suites are accepted and ignored, because neither Go
+nor Python's `ssl` module can select among them.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.runtime.lazy_imports import lazily
 
 if TYPE_CHECKING:
     import ssl
-else:  # who speaks without TLS never loads it
+else:  # not loaded unless TLS is used
     ssl = lazily("ssl")
 
 OPENSSL_NAMES: Final = {
@@ -50,12 +50,12 @@ OBSOLETE_NAMES: Final = frozenset(
     }
 )
 
-#: Our names -> those of `ssl.TLSVersion`.
+#: Maps option values to the names in `ssl.TLSVersion`.
 VERSIONS: Final = {"TLS1.2": "TLSv1_2", "TLS1.3": "TLSv1_3"}
 
 
 def openssl_ciphers(names: Iterable[str]) -> str:
-    """The names as one OpenSSL cipher list, TLS 1.3 suites left out; "" keeps OpenSSL's choice. Raises StartError."""
+    """Return an OpenSSL cipher list without TLS 1.3 and obsolete suites. Raises StartError for an unknown name."""
     chosen = []
     for name in names:
         if name in OPENSSL_NAMES:
@@ -66,7 +66,7 @@ def openssl_ciphers(names: Iterable[str]) -> str:
 
 
 def tls_version(name: str) -> ssl.TLSVersion | None:
-    """ "TLS1.2" or "TLS1.3"; "" is None, which leaves the bound open. Raises StartError."""
+    """Return the version for "TLS1.2" or "TLS1.3", or None for "". Raises StartError for any other name."""
     if not name:
         return None
     if name not in VERSIONS:

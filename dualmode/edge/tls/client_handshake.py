@@ -1,4 +1,4 @@
-"""Does: the TLS handshake on a connection that we have made, the client's side."""
+"""The client's side of the TLS handshake on an outgoing connection."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.urls import Url
 
 
 async def client_handshake(socket_stream: SocketStream, tls: ClientTls | None, target: Url, wants_http2: bool) -> bytes:
-    """Gives the plaintext that came along with the end of the handshake. Raises PeerError, which names the server."""
+    """Perform the handshake and return any plaintext that arrived with it. Raises PeerError naming the server."""
     if tls is None:
         raise PeerError(f"{target}: https needs TLS settings")
     session = tls.session(trio.current_time(), "localhost" if target.is_unix else target.host)

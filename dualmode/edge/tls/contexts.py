@@ -1,9 +1,9 @@
-"""Does: TLS settings become ssl contexts, read again when their files change.
+"""SSL contexts built from TLS options, and reloaded when their files change.
 
-Certificates are rotated under a running server (cert-manager, certbot, a cron job), the CA bundle too. So every file
-that went into a context is compared with what is on the disk, at a handshake, at most once in TLS_RELOAD_SECONDS. The
-contents are compared, not the times: a symlink swapped to a file of the same age and size counts. If the new files do
-not load (half written, key of another certificate), the old context stays and the reason is reported once.
+Certificates and CA bundles are rotated while the server runs. At most once per TLS_RELOAD_SECONDS, a handshake or a
+revocation check compares the files with those that the context was built from. It compares contents rather than times,
+so it notices a symlink that is switched to a file of the same age and size. If the new files cannot be loaded, for
+example because they are half written, the old context stays in use and the error is reported once.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     import ssl
 
     from dualmode.edge.tls.peer_address import PeerNameVerifier
-else:  # who speaks without TLS never loads it
+else:  # not loaded unless TLS is used
     ssl = lazily("ssl")
 
-#: Certificate files are looked at this often at most, and only when somebody shakes hands.
+#: The minimum time between checks of the files. There is no check while the context is unused.
 TLS_RELOAD_SECONDS: Final = 1.0
 
 ALPN = ["h2", "http/1.1"]
@@ -35,18 +35,18 @@ ALPN = ["h2", "http/1.1"]
 
 @dataclass(frozen=True, slots=True)
 class TlsOptions:
-    """What a server needs to speak TLS; empty strings are "not given". Names follow etcd's flags."""
+    """The TLS options of a server, named after etcd's flags. An empty string means that an option is not set."""
 
     cert_file: str
     key_file: str
-    #: CA bundle that client certificates must come from. Giving it requires a client certificate, as in etcd.
+    #: The CA bundle for client certificates. As in etcd, setting it makes a client certificate mandatory.
     trusted_ca_file: str = ""
     client_cert_auth: bool = False
     crl_file: str = ""
-    #: Of the client's certificate; empty allows all.
+    #: The names that a client certificate may have. An empty tuple allows all.
     allowed_common_names: tuple[str, ...] = ()
     allowed_hostnames: tuple[str, ...] = ()
-    #: A certificate counts only where its holder may call from, as etcd has it for other members.
+    #: Whether a certificate must match the address that it is presented from, as etcd requires of peers.
     checks_caller_address: bool = False
     min_version: str = "TLS1.2"
     max_version: str = ""
@@ -59,16 +59,16 @@ class TlsOptions:
 
 @dataclass(frozen=True, slots=True)
 class ClientTlsOptions:
-    """What a client needs; empty strings are "not given"."""
+    """The TLS options of a client. An empty string means that an option is not set."""
 
-    trusted_ca_file: str = ""  #: empty: the system's
+    trusted_ca_file: str = ""  # if empty, the system's CAs
     cert_file: str = ""
     key_file: str = ""
-    server_name: str = ""  #: name to verify when it is not the host of the URL
+    server_name: str = ""  # the name to verify, if it is not the URL's host
     insecure_skip_verify: bool = False
-    #: A certificate of ours may name nobody: what we send for others must not be taken for that user's.
+    #: Whether the certificate must have no common name, so that forwarded calls are not attributed to that user.
     is_nameless: bool = False
-    protocols: tuple[str, ...] = tuple(ALPN)  #: offered (ALPN), the preferred one first
+    protocols: tuple[str, ...] = tuple(ALPN)  # offered by ALPN, in order of preference
     min_version: str = "TLS1.2"
     max_version: str = ""
     cipher_suites: tuple[str, ...] = ()
@@ -81,7 +81,7 @@ class _Loaded:
 
 
 class _Reloading:
-    """Keeps what was made from files, and makes it again when their contents change."""
+    """A context that is rebuilt when the contents of its files change."""
 
     def __init__(
         self,
@@ -90,18 +90,20 @@ class _Reloading:
         report: Callable[[str], None],
         can_fail: bool = True,
     ) -> None:
-        """What cannot fail is made when it is first needed: the system's authorities are a tenth of a member's start,
-        and a member without TLS never asks for them."""
+        """Load the context now if that can fail, and otherwise on first use.
+
+        Loading the system's CAs takes a tenth of a member's start-up time, and a member without TLS never needs them.
+        """
         self._files = [file for file in files if file]
         self._load = load
         self._report = report
         self._contents = self._read()
         self._loaded: _Loaded | None = load() if can_fail else None
         self._checked_at = float("-inf")
-        self._fault = ""
+        self._error = ""
 
     def current(self, now: float) -> _Loaded:
-        """What to use for a handshake at `now` (monotonic seconds)."""
+        """Return the context to use at `now`, in monotonic seconds, reloading it if necessary."""
         if now - self._checked_at >= TLS_RELOAD_SECONDS:
             self._checked_at = now
             self._check()
@@ -116,12 +118,12 @@ class _Reloading:
                 return
             self._loaded = self._load()
         except StartError as error:
-            # The old context stays. Said once, not at every handshake until somebody mends the files.
-            if str(error) != self._fault:
-                self._fault = str(error)
+            # Keep the old context. Report the error once rather than at every check.
+            if str(error) != self._error:
+                self._error = str(error)
                 self._report(f"TLS files changed but cannot be loaded; still using the previous ones: {error}")
             return
-        self._contents, self._fault = contents, ""
+        self._contents, self._error = contents, ""
         self._report(f"TLS files changed and were loaded: {', '.join(self._files)}")
 
     def _read(self) -> list[bytes]:
@@ -129,7 +131,7 @@ class _Reloading:
 
 
 class ServerTls:
-    """Makes a TlsSession for each accepted connection, and judges the client's certificate."""
+    """The TLS configuration of a server, which creates sessions and checks client certificates."""
 
     def __init__(
         self,
@@ -148,12 +150,12 @@ class ServerTls:
             report(f"ignoring obsolete cipher suites; remove them from --cipher-suites: {', '.join(obsolete)}")
         files = (settings.cert_file, settings.key_file, settings.trusted_ca_file, settings.crl_file)
         self._reloading = _Reloading(files, lambda: _load_server(settings), report)
-        #: Of clients that the handshake has turned away.
+        #: Limits the log lines about rejected clients.
         self.refusals = LogLimiter()
         self._callers = callers
 
     def session(self, now: float) -> TlsSession:
-        """For one accepted connection."""
+        """Create the session for an accepted connection."""
         return TlsSession(self._reloading.current(now).context, server_side=True)
 
     def check_validity(self, chain: PeerChain, now: float) -> None:
@@ -185,8 +187,10 @@ class ServerTls:
             raise PeerError("TLS: the client's certificate has none of the allowed hostnames")
 
     def names_to_verify(self, session: TlsSession, host: str) -> tuple[str, ...]:
-        """After `check_client`: the host names that DNS has to know the client's address by, for `check_names`. Raises
-        PeerError when its certificate is for other addresses. A client of a unix socket has no `host`."""
+        """Return the host names to pass to `check_names`, or none if the client's address needs no DNS check.
+
+        Raises PeerError if the certificate is only for other addresses. `host` is empty for a Unix socket.
+        """
         if not (self.settings.checks_caller_address and host):
             return ()
         from dualmode.edge.tls.peer_address import names_to_verify
@@ -194,7 +198,7 @@ class ServerTls:
         return names_to_verify(session.certificate, host)
 
     async def check_names(self, host: str, names: Sequence[str]) -> None:
-        """Raises PeerError when the address belongs to none of them."""
+        """Raise PeerError unless DNS associates the address `host` with one of `names`."""
         if self._callers is None:
             from dualmode.edge.tls.peer_address import PeerNameVerifier
 
@@ -203,21 +207,21 @@ class ServerTls:
 
 
 class ClientTls:
-    """Makes a TlsSession for each connection of ours to a server."""
+    """The TLS configuration of a client, which creates a session for each outgoing connection."""
 
     def __init__(self, settings: ClientTlsOptions, report: Callable[[str], None] = lambda text: None) -> None:
-        """Raises StartError naming the file that cannot be used."""
+        """Load the files, or raise StartError naming the file that cannot be used."""
         self.settings = settings
         files = (settings.cert_file, settings.key_file, settings.trusted_ca_file)
         can_fail = any((*files, settings.cipher_suites, settings.min_version != "TLS1.2", settings.max_version))
         self._reloading = _Reloading(files, lambda: _load_client(settings), report, can_fail)
 
     def context(self, now: float) -> ssl.SSLContext:
-        """For libraries that speak TLS themselves (httpx)."""
+        """Return the current context, for libraries such as httpx that perform TLS themselves."""
         return self._reloading.current(now).context
 
     def session(self, now: float, host: str) -> TlsSession:
-        """For one connection to `host` (an IP address or a name, verified unless told otherwise)."""
+        """Create the session for a connection to `host`, which is the name to verify unless `server_name` is set."""
         hostname = self.settings.server_name or host
         return TlsSession(self.context(now), server_side=False, server_hostname=hostname)
 
@@ -233,7 +237,7 @@ def _load_server(settings: TlsOptions) -> _Loaded:
         context.load_default_certs(ssl.Purpose.CLIENT_AUTH)
     if settings.wants_client_certificate:
         context.verify_mode = ssl.CERT_REQUIRED
-    # HTTP/2 forbids it (RFC 9113 section 9.2.1), and it was a way to burn a server's time.
+    # HTTP/2 forbids renegotiation (RFC 9113 section 9.2.1), and clients could use it to waste CPU time.
     context.options |= ssl.OP_NO_RENEGOTIATION
     if settings.wants_client_certificate:
         # A ticket does not carry the client's CA certificates, so they could not be checked for expiry or revocation on
@@ -264,12 +268,12 @@ def _load_client(settings: ClientTlsOptions) -> _Loaded:
 
 
 def _apply_common(context: ssl.SSLContext, settings: TlsOptions | ClientTlsOptions) -> None:
-    # An authority that is trusted is trusted without the one above it, as in Go.
+    # As in Go, a trusted intermediate CA does not need its root.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
     lowest = tls_version(settings.min_version) or ssl.TLSVersion.TLSv1_2
     ciphers = openssl_ciphers(settings.cipher_suites)
     if settings.cipher_suites and not ciphers:
-        lowest = ssl.TLSVersion.TLSv1_3  # the list has no suite that TLS 1.2 could use
+        lowest = ssl.TLSVersion.TLSv1_3  # the list has no TLS 1.2 suite
     context.minimum_version = lowest
     highest = tls_version(settings.max_version)
     if highest is not None:
@@ -291,7 +295,7 @@ def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     certificate, key = _read(cert_file), _read(key_file)
 
     def refuse() -> str:
-        # An encrypted key would make OpenSSL ask at the terminal, and a server would hang there.
+        # OpenSSL would prompt for the passphrase on the terminal, and the server would hang.
         raise StartError(
             f"{key_file}: the key is encrypted; decrypt it, because dualmode and etcd read only unencrypted keys"
         )
@@ -301,8 +305,8 @@ def _load_pair(context: ssl.SSLContext, cert_file: str, key_file: str) -> None:
     except ssl.SSLError as error:
         from dualmode.edge.tls import file_errors
 
-        fault = file_errors.of_pair(cert_file, certificate, key_file, key, error.reason or "")
-        raise StartError(fault) from error
+        message = file_errors.of_pair(cert_file, certificate, key_file, key, error.reason or "")
+        raise StartError(message) from error
 
 
 def _load_authorities(context: ssl.SSLContext, file: str) -> None:
@@ -328,7 +332,7 @@ def _load_revoked(file: str) -> frozenset[int]:
 
 
 def _refuse_common_name(file: str) -> None:
-    """As etcd's gRPC proxy does."""
+    """Raise StartError if the certificate has a common name, as etcd's gRPC proxy does."""
     from dualmode.edge.tls import certificates
 
     name = certificates.common_name(_read(file))

@@ -1,6 +1,6 @@
-"""Decides: what is wrong with the files of a certificate and its key, in words that name the file and the way out.
+"""Error messages for certificate and key files that OpenSSL cannot load.
 
-Asked when OpenSSL has refused them: it says the same of most of these.
+OpenSSL reports most mistakes with the same text. These messages name the file, the mistake and the remedy.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ _TOO_WEAK: Final = ("_TOO_SMALL", "_TOO_WEAK")
 
 
 def of_pair(cert_file: str, certificate: bytes, key_file: str, key: bytes, reason: str) -> str:
-    """`reason` is OpenSSL's name of the fault."""
+    """Return the message for a certificate and key that failed to load. `reason` is OpenSSL's name for the error."""
     in_cert, in_key = _labels(certificate), _labels(key)
     if _is_key(in_cert) and _CERTIFICATES & in_key and not _CERTIFICATES & in_cert and not _is_key(in_key):
         return f"{cert_file} contains a key and {key_file} a certificate; swap them"
-    if fault := of_certificates(certificate):
-        return f"{cert_file}: {fault}"
-    if fault := _of_key(key):
-        return f"{key_file}: {fault}"
+    if message := of_certificates(certificate):
+        return f"{cert_file}: {message}"
+    if message := _of_key(key):
+        return f"{key_file}: {message}"
     if reason == "KEY_VALUES_MISMATCH":
         if _has_later_match(certificate, key):
             return f"{cert_file}: a CA certificate comes first; move the certificate that matches {key_file} to the top"
@@ -44,10 +44,10 @@ def of_pair(cert_file: str, certificate: bytes, key_file: str, key: bytes, reaso
 
 
 def of_certificates(data: bytes) -> str:
-    """Why no certificate, or not every one, is read from this; empty when nothing is known."""
+    """Return why certificates cannot be read from `data`, or "" if no cause is apparent."""
     labels = _labels(data)
-    if fault := _of_form(data, labels):
-        return fault
+    if message := _of_form(data, labels):
+        return message
     if not labels & _CERTIFICATES:
         return "contains a key, not a certificate" if _is_key(labels) else _other(labels, "certificate")
     return ""
@@ -55,15 +55,15 @@ def of_certificates(data: bytes) -> str:
 
 def _of_key(data: bytes) -> str:
     labels = _labels(data)
-    if fault := _of_form(data, labels):
-        return fault
+    if message := _of_form(data, labels):
+        return message
     if not _is_key(labels):
         return "contains a certificate, not a key" if labels & _CERTIFICATES else _other(labels, "key")
     return ""
 
 
 def _of_form(data: bytes, labels: frozenset[bytes]) -> str:
-    """Whether it is PEM at all, and nothing stands before its first line."""
+    """Return why `data` is not PEM text, or "" if it may be."""
     if not data.strip():
         return "is empty"
     if data.startswith((b"\xff\xfe", b"\xfe\xff")):

@@ -1,8 +1,8 @@
-"""Decides: whether a certificate is for the address from which it is shown, as etcd has it for other members.
+"""The check that a peer's certificate matches the address that it connects from, following etcd's rules.
 
-One that names neither a host nor an address is good anywhere. An address in it settles the matter. Else it hangs on its
-host names: one of them has to be a name of the caller's address, or lead there, by the word of DNS. `*.example.org`
-stands for every name that ends so, however many labels are in front, and leads nowhere itself.
+A certificate without host names or addresses is valid from anywhere, and one that lists the peer's address is valid.
+Otherwise one of its host names must be a reverse DNS name of the address, or must resolve to it. `*.example.org`
+matches reverse names with any number of leading labels, and is never resolved.
 """
 
 from __future__ import annotations
@@ -16,16 +16,18 @@ import trio
 
 from dualmode.errors import PeerError
 
-#: Threads that may wait for DNS: where it does not answer, callers try again and again, and others need threads too.
+#: Threads for DNS lookups. Peers keep retrying while DNS is down, and must not exhaust trio's shared threads.
 _THREADS: Final = 4
 
-#: From an address to its names, from a name to its addresses. Both block; nothing is found where there is none.
+#: A blocking lookup from an address to its names, or from a name to its addresses. The result may be empty.
 Lookup = Callable[[str], Sequence[str]]
 
 
 def names_to_verify(certificate: Mapping[str, Any], host: str) -> tuple[str, ...]:
-    """The host names on which it hangs whether a caller from `host` may show this certificate (`getpeercert()` of it);
-    none when nothing has to be asked. Raises PeerError when it may not."""
+    """Return the host names that DNS must confirm for a peer at `host`, or none if it is accepted without DNS.
+
+    `certificate` is in the form of `getpeercert()`. Raises PeerError if it is only for other addresses.
+    """
     named: Sequence[tuple[str, str]] = certificate.get("subjectAltName", ())
     names = tuple(value for kind, value in named if kind == "DNS")
     addresses = [value.strip() for kind, value in named if kind == "IP Address"]
@@ -37,7 +39,7 @@ def names_to_verify(certificate: Mapping[str, Any], host: str) -> tuple[str, ...
 
 
 def is_one_of(names: Iterable[str], found: Iterable[str]) -> bool:
-    """Whether one of the names that an address has is among those of its certificate."""
+    """Return whether any of an address's reverse names, `found`, matches one of a certificate's `names`."""
     patterns = [name.lower().removesuffix(".") for name in names]
     for name in (one.lower().removesuffix(".") for one in found):
         if name in patterns or any(one.startswith("*.") and name.endswith(one[1:]) for one in patterns):
@@ -46,12 +48,12 @@ def is_one_of(names: Iterable[str], found: Iterable[str]) -> bool:
 
 
 def leads_to(host: str, addresses: Iterable[str]) -> bool:
-    """Whether the addresses of a name include the caller's."""
+    """Return whether `addresses` include the peer's address `host`."""
     return _plain(host) in map(_plain, addresses)
 
 
 def refusal(host: str, owners: Iterable[str]) -> str:
-    """What the log says of a caller from elsewhere."""
+    """Return the error message for a peer whose certificate is for `owners` rather than for `host`."""
     return (
         f"TLS: the certificate is for {', '.join(owners)}, but the peer connects from {host}; issue one for that "
         "address, or set --peer-skip-client-san-verification here"
@@ -59,7 +61,7 @@ def refusal(host: str, owners: Iterable[str]) -> str:
 
 
 def _plain(address: str) -> str:
-    """One text for each address: a socket for both versions of IP writes those of the older one as ::ffff:10.0.0.1."""
+    """Normalize an address. A dual-stack socket reports IPv4 addresses in the form ::ffff:10.0.0.1."""
     try:
         found = ipaddress.ip_address(address)
     except ValueError:
@@ -68,7 +70,7 @@ def _plain(address: str) -> str:
 
 
 def names_of(address: str) -> Sequence[str]:
-    """As the system's resolver has them, /etc/hosts included."""
+    """Return the names of an address according to the system resolver, including /etc/hosts."""
     try:
         name, others, _ = socket.gethostbyaddr(address)
     except OSError:
@@ -77,7 +79,7 @@ def names_of(address: str) -> Sequence[str]:
 
 
 def addresses_of(name: str) -> Sequence[str]:
-    """The same the other way round."""
+    """Return the addresses of a name according to the system resolver, including /etc/hosts."""
     try:
         return [str(found[4][0]) for found in socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)]
     except (OSError, UnicodeError):
@@ -85,7 +87,7 @@ def addresses_of(name: str) -> Sequence[str]:
 
 
 class PeerNameVerifier:
-    """Of one kind of listener."""
+    """A checker of peer addresses against host names, which runs DNS lookups in threads."""
 
     def __init__(self, names: Lookup = names_of, addresses: Lookup = addresses_of) -> None:
         self._names = names
@@ -93,7 +95,7 @@ class PeerNameVerifier:
         self._threads = trio.CapacityLimiter(_THREADS)
 
     async def check(self, host: str, names: Sequence[str]) -> None:
-        """Raises PeerError when none of the names belongs to the address `host`."""
+        """Raise PeerError unless one of `names` belongs to the address `host`."""
         is_theirs = await trio.to_thread.run_sync(
             self._is_any_of, host, names, limiter=self._threads, abandon_on_cancel=True
         )

@@ -1,7 +1,7 @@
-"""Does: the certificate of `--auto-tls`: made once, kept in the data dir, reused while both files are there.
+"""The self-signed certificate of `--auto-tls`, generated once and stored in the data directory.
 
-Like etcd's: a self-signed ECDSA certificate for the listen hosts in `<data-dir>/fixtures/client`. P-256 rather than
-etcd's P-521: every client takes it, and a handshake costs a fifth.
+As in etcd, it is an ECDSA certificate for the listen hosts, under `<data-dir>/fixtures`. It uses P-256 rather than
+etcd's P-521, because every client supports it and a handshake costs a fifth as much.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _YEAR = datetime.timedelta(days=365)
 def self_signed_pair(
     directory: Path, hosts: Iterable[str], now: datetime.datetime, validity_years: int = 1
 ) -> tuple[str, str]:
-    """Paths of `cert.pem` and `key.pem` in the directory, made there unless both exist. Raises StartError."""
+    """Return the paths of `cert.pem` and `key.pem`, generating them unless both exist. Raises StartError."""
     cert_file, key_file = directory / "cert.pem", directory / "key.pem"
     if cert_file.exists() and key_file.exists():
         return str(cert_file), str(key_file)
@@ -59,7 +59,7 @@ def _certificate(
         .issuer_name(name)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(now - datetime.timedelta(minutes=5))  # clocks of neighbours differ
+        .not_valid_before(now - datetime.timedelta(minutes=5))  # allow for clock skew
         .not_valid_after(now + validity_years * _YEAR)
         .add_extension(
             x509.SubjectAlternativeName([_general_name(host) for host in dict.fromkeys(hosts)]), critical=False
@@ -80,7 +80,7 @@ def _general_name(host: str) -> x509.GeneralName:
 
 
 def _write(file: Path, data: bytes, mode: int) -> None:
-    """Whole or not at all: a crash must not leave half a key that is then "reused"."""
+    """Write a file atomically, so that a crash cannot leave a partial key to be reused."""
     temporary = file.with_suffix(".tmp")
     with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, mode), "wb") as stream:
         stream.write(data)

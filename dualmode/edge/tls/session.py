@@ -1,7 +1,8 @@
-"""Decides: one TLS connection, sans-I/O: ciphertext in, plaintext out, and the other way round.
+"""One TLS connection without I/O: it converts between ciphertext and plaintext in memory.
 
-The driver owns the socket: it feeds what it received to `receive` and sends what `take_output` gives, so a reply can
-be encrypted and written without awaiting. The handshake runs inside `receive`; until it is done plaintext waits.
+The driver owns the socket. It passes received bytes to `receive` and sends what `take_output` returns, so a response
+can be encrypted and written without awaiting. The handshake runs inside `receive`, and plaintext is queued until it is
+complete.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from typing import Any, Final
 from dualmode.edge.tls.errors import describe_error
 from dualmode.errors import PeerError
 
-#: The most plaintext one TLS record carries (RFC 8446 section 5.1): more per read call buys nothing.
+#: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
 _RECORD_BYTES: Final = 16 * 1024
 
 
@@ -30,7 +31,7 @@ class PeerChain:
 
 
 class TlsSession:
-    """One end of a TLS connection over memory buffers, either side. A client begins with `start`, a server waits."""
+    """Either end of a TLS connection over memory buffers. A client begins by calling `start`."""
 
     __slots__ = ("_incoming", "_outgoing", "_peer_chain", "_pending", "_tls", "is_closed_by_peer", "is_established")
 
@@ -41,18 +42,18 @@ class TlsSession:
         self._pending: list[bytes] = []
         self._peer_chain: PeerChain | None = None
         self.is_established = False
-        #: The peer has sent close_notify (or its half of the connection has ended).
+        #: Whether the peer has sent close_notify or closed its half of the connection.
         self.is_closed_by_peer = False
 
     def start(self) -> None:
-        """Client: queues the first handshake message."""
+        """Queue a client's first handshake message."""
         self._handshake()
 
     def receive(self, data: bytes) -> bytes:
-        """Ciphertext from the peer; gives the plaintext that is complete. b"" says the peer closed its half.
+        """Process ciphertext from the peer and return the plaintext of the complete records. b"" means end of file.
 
-        Raises PeerError when the peer breaks the protocol or is not trusted; what `take_output` then holds is the alert
-        that tells it so.
+        Raises PeerError if the peer violates the protocol or is not trusted. `take_output` then returns the alert for
+        it.
         """
         if data:
             self._incoming.write(data)
@@ -71,7 +72,7 @@ class TlsSession:
         return b"".join(records)
 
     def send(self, plaintext: bytes) -> None:
-        """Queues plaintext; before the handshake is done it waits for it."""
+        """Encrypt plaintext for `take_output`, or queue it until the handshake is complete."""
         if not plaintext:
             return
         if not self.is_established:
@@ -83,36 +84,36 @@ class TlsSession:
             raise PeerError(f"TLS: {describe_error(error)}") from error
 
     def take_output(self) -> bytes:
-        """Ciphertext to send now."""
+        """Return the ciphertext that is ready to be sent."""
         return self._outgoing.read() if self._outgoing.pending else b""
 
     def close(self) -> None:
-        """Queues close_notify; nothing can be sent after it."""
+        """Queue close_notify. Nothing can be sent after it."""
         if not self.is_established:
             return
-        # It complains that the peer's own close_notify is not here yet, for which we do not wait.
+        # unwrap() raises because the peer's close_notify has not arrived, and there is no need to wait for it.
         with contextlib.suppress(ssl.SSLError):
             self._tls.unwrap()
 
     @property
     def alpn(self) -> str | None:
-        """The protocol both agreed on ("h2", "http/1.1"), None when the client offered none of ours."""
+        """The negotiated protocol, "h2" or "http/1.1", or None if the client offered neither."""
         return self._tls.selected_alpn_protocol()
 
     @property
     def common_name(self) -> str | None:
-        """Subject CN of the peer's certificate, if it gave one and it was verified."""
+        """The subject CN of the peer's verified certificate, or None."""
         subject: Any = self.certificate.get("subject", ())
         names = [value for part in subject for name, value in part if name == "commonName"]
         return names[-1] if names else None
 
     @property
     def certificate(self) -> dict[str, Any]:
-        """What the peer's certificate says, as Python's `getpeercert` has it; empty when none was verified."""
+        """The peer's verified certificate in the form of `getpeercert()`. It is empty if none was verified."""
         return dict(self._tls.getpeercert() or {})
 
     def peer_certificate(self) -> bytes | None:
-        """The peer's certificate in DER form, None when it gave none."""
+        """Return the peer's certificate in DER form, or None if it sent none."""
         return self._tls.getpeercert(binary_form=True)
 
     @property

@@ -1,1 +1,1 @@
-"""Users, roles and tokens: who may do what (etcd's Auth service)."""
+"""etcd's Auth service: logins, tokens and per-call permission checks."""

@@ -1,4 +1,4 @@
-"""Does: puts the parts of authentication together that the applier needs, from the member's settings."""
+"""Construction of the authentication state that the applier needs, from a member's settings."""
 
 from __future__ import annotations
 
@@ -21,8 +21,11 @@ def make_management(
     now: Callable[[], float],
     has_early_members: Callable[[], bool] = lambda: False,
 ) -> Management:
-    """`now` is the loop's clock in seconds; for `has_early_members` see `SimpleTokens`. Raises `StartError` for JWT
-    settings or keys that cannot be."""
+    """Create the user and role management, with the configured kind of token.
+
+    `now` is the event loop's clock in seconds. See `SimpleTokens` for `has_early_members`. Raises `StartError` for
+    invalid JWT settings or keys.
+    """
     tokens = _tokens(settings, now, has_early_members)
     return Management(Accounts(rows), tokens, lambda password: hash_now(password, settings.bcrypt_cost))
 
@@ -30,7 +33,7 @@ def make_management(
 def _tokens(settings: AuthSettings, now: Callable[[], float], has_early_members: Callable[[], bool]) -> Tokens:
     kind, _, rest = settings.token.partition(",")
     if kind == _JWT:
-        from dualmode.member.auth.jwt_tokens import JwtTokens, read_keys  # what signs them is long to import
+        from dualmode.member.auth.jwt_tokens import JwtTokens, read_keys  # slow to import
 
         return JwtTokens(read_keys(rest), time.time)
     return SimpleTokens(settings.token_ttl_seconds, now, has_early_members)

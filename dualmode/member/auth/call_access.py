@@ -1,7 +1,7 @@
-"""Decides: who brings a call, and whether they may; what services ask before they answer or propose.
+"""Identification of a call's user, and the permission checks that services make before they respond or propose.
 
-A caller is the user of a token, else the common name of a verified client certificate when clients need one. While
-authentication is off, nobody is asked and services look at nothing but `is_on`.
+The user is that of the call's token. Without a token, it is the common name of the client certificate, if client
+certificates are required. While authentication is disabled, every check passes.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall
 from dualmode.rpc.fair_queue import Party
 
-#: Set by etcd's own JSON gateway, which stands in front of its members with a certificate of its own.
+#: Set by etcd's JSON gateway, which connects to members with a certificate of its own.
 _FOREIGN_GATEWAY = "grpcgateway-accept"
 
 
 class Access:
-    """The rules for calls of one member; `lease.interface.Guard` and `watch.service.Authorize` are among them."""
+    """The access checks of one member. They implement `lease.interface.Guard` and `watch.service.Authorize`."""
 
     def __init__(
         self, accounts: Accounts, tokens: Tokens, attached: AttachedKeys, *, trusts_certificates: bool
@@ -38,7 +38,7 @@ class Access:
 
     @property
     def is_on(self) -> bool:
-        """Whether anybody is asked at all."""
+        """Whether authentication is enabled."""
         return self._accounts.is_enabled
 
     @property
@@ -46,10 +46,10 @@ class Access:
         """The auth revision, or 0 while authentication is disabled. It changes whenever permissions may have."""
         return self._accounts.revision if self._accounts.is_enabled else 0
 
-    # --- Who -------------------------------------------------------------------------------------------------
+    # --- Identity --------------------------------------------------------------------------------------------
 
     def caller_of(self, call: ClientCall) -> Caller:
-        """Who brings this call, NOBODY if they do not say. Raises INVALID_AUTH_TOKEN."""
+        """Return the user of a call, or NOBODY if it is anonymous. Raises INVALID_AUTH_TOKEN."""
         if not self._accounts.is_enabled:
             return NOBODY
         metadata = call.metadata
@@ -59,23 +59,25 @@ class Access:
                 raise errors.INVALID_AUTH_TOKEN
             return caller
         name = call.peer.common_name
-        # Behind a gateway of etcd's the certificate is the gateway's, not that of who asks. Our own JSON gateway is the
-        # listener itself, so there it is the caller's, and counts.
+        # Behind etcd's gateway, the certificate is the gateway's and does not identify the client. dualmode's JSON
+        # gateway is part of the listener, so it sees the client's own certificate.
         is_relayed = metadata.is_gateway and metadata.get(_FOREIGN_GATEWAY) is not None
         if name is None or not self._trusts_certificates or is_relayed:
             return NOBODY
         return Caller(name, self._accounts.revision)
 
     def named_caller_of(self, call: ClientCall) -> Caller:
-        """The same for calls that go through the log; raises USER_EMPTY for who does not say, so that strangers cannot
-        fill it."""
+        """Return the user of a call that will be proposed.
+
+        Raises USER_EMPTY, so anonymous clients cannot fill the log.
+        """
         caller = self.caller_of(call)
         if caller is NOBODY and self._accounts.is_enabled:
             raise errors.USER_EMPTY
         return caller
 
     def name_of(self, call: ClientCall) -> str:
-        """Who brings this call, for people who read it; empty where they do not say, or cannot prove it any more."""
+        """Return the name of a call's user, or "" if the call is anonymous or its token is invalid."""
         try:
             return self.caller_of(call).username
         except RpcError as error:
@@ -83,36 +85,36 @@ class Access:
             return ""
 
     def is_root(self, call: ClientCall) -> bool:
-        """Whether one with the role root brings it; nobody has it while authentication is off."""
+        """Return whether the call's user has the root role. Always False while authentication is disabled."""
         return self._accounts.is_enabled and self._permissions.is_root(self.caller_of(call))
 
     def party_of(self, call: ClientCall) -> Party:
-        """Whose turn it is when they ask for much: the user's, or that of the host they call from."""
+        """Return the party that a call's large requests are queued under: its user, or else its host."""
         address = call.peer.address
         return Party(self.name_of(call) or address.rpartition(":")[0], address)
 
     def root(self) -> Caller:
-        """Who the member's own proposals are made for (leases that expired)."""
+        """Return the caller for the member's own proposals, such as the revocation of expired leases."""
         return Caller(ROOT, self._accounts.revision) if self._accounts.is_enabled else NOBODY
 
-    # --- Whether ---------------------------------------------------------------------------------------------
+    # --- Permissions -----------------------------------------------------------------------------------------
 
     def check_user(self, call: ClientCall) -> Caller:
-        """Any user that exists; gives them."""
+        """Require an existing user, and return it."""
         caller = self.caller_of(call)
         if self._accounts.is_enabled:
             self._permissions.check_user(caller)
         return caller
 
     def check_root(self, call: ClientCall) -> Caller:
-        """Users with the role root; gives them."""
+        """Require a user with the root role, and return it."""
         caller = self.caller_of(call)
         if self._accounts.is_enabled:
             self._permissions.check_root(caller)
         return caller
 
     def check_read(self, call: ClientCall, key: bytes, range_end: bytes) -> None:
-        """Who may read all that (key, range_end) means, now: to be asked when the answer is made."""
+        """Require permission to read the whole range. Call this at the moment when the range is read."""
         if self._accounts.is_enabled:
             caller = self.caller_of(call)
             self._permissions.check_read(caller, key, range_end)
@@ -130,7 +132,7 @@ class Access:
         return True
 
     def check_txn(self, call: ClientCall, transaction: Transaction) -> None:
-        """The same for a transaction that only reads."""
+        """Require permission for every part of a read-only transaction."""
         if self._accounts.is_enabled:
             caller = self.named_caller_of(call)
             self._authorizer.check_txn(transaction, caller)
@@ -139,7 +141,7 @@ class Access:
     # --- lease.interface.Guard ----------------------------------------------------------------------------------
 
     def check_readable(self, call: ClientCall, keys: Iterable[bytes]) -> None:
-        """Who may read all these keys."""
+        """Require permission to read all of `keys`."""
         if self._accounts.is_enabled:
             caller = self.caller_of(call)
             if not self._permissions.is_root(caller):
@@ -152,22 +154,22 @@ class Access:
         return self._accounts.revision
 
     def check_renewal(self, call: ClientCall, lease_id: int) -> None:
-        """Who may write all keys on a lease: keeping it alive keeps them."""
+        """Require permission to write every key attached to a lease, because renewing it keeps those keys alive."""
         if self._accounts.is_enabled:
             self._authorizer.check_lease(lease_id, self.check_user(call))
 
     def sees_every_lease(self, call: ClientCall) -> bool:
-        """Root does."""
+        """Return whether the call may see all leases, which requires root if authentication is enabled."""
         return not self._accounts.is_enabled or self._permissions.is_root(self.caller_of(call))
 
-    # --- Questions about users and roles ---------------------------------------------------------------------
+    # --- Queries about users and roles -----------------------------------------------------------------------
 
     def check_user_get(self, call: ClientCall, name: str) -> None:
-        """Root, and users about themselves."""
+        """Require root, unless the user is querying itself."""
         self._check_root_unless(call, lambda caller: caller.username == name)
 
     def check_role_get(self, call: ClientCall, role: str) -> None:
-        """Root, and users about the roles they have."""
+        """Require root, unless the user has the role that it queries."""
         self._check_root_unless(call, lambda caller: self._permissions.has_role(caller, role))
 
     def _check_root_unless(self, call: ClientCall, is_own: Any) -> None:

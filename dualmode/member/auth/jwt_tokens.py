@@ -1,7 +1,7 @@
-"""Does: JWTs: signs them, checks them, and reads the keys they are signed with.
+"""Signing and verification of JWTs, and the loading of their keys.
 
-The log has no part in them: every member that has the key believes what they say, until they expire or the users and
-roles have changed since (their revision is then old). `--auth-token jwt,sign-method=RS256,pub-key=F,priv-key=F,ttl=5m`.
+JWTs do not go through the Raft log. Every member with the key accepts one until it expires or the auth revision
+changes. They are configured as `--auth-token jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m`.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ from dualmode.config.durations import SECOND, parse_duration
 from dualmode.errors import StartError
 from dualmode.member.state.auth.caller import Caller
 
-#: JWTs whose signature has been checked, which costs from 10 to 500 microseconds.
+#: The number of verified tokens to cache. Verifying a signature takes 10 to 500 microseconds.
 VERIFIED_JWTS: Final = 4096
-#: A longer JWT is no token of ours: one carries a name and two numbers.
+#: Longer tokens are rejected unread. A real one holds only a name and two numbers.
 JWT_CHARACTERS: Final = 16 * 1024
 
 _SHARED_KEY_METHODS: Final = frozenset(("HS256", "HS384", "HS512"))
 _KEY_PAIR_METHODS: Final = frozenset(
     ("RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "EdDSA")
 )
-#: The curve each method signs on: the library would sign with any, other verifiers would not take it.
+#: The curve for each ECDSA method. PyJWT would sign on any curve, but other verifiers reject the result.
 _CURVES: Final = {"ES256": "secp256r1", "ES384": "secp384r1", "ES512": "secp521r1"}
-#: What the other methods take, by the first letters of their names.
+#: The key type for the other methods, by the first two letters of their names.
 _KEYS: Final = {"RS": "an RSA key", "PS": "an RSA key", "Ed": "an Ed25519 key"}
 _DEFAULT_TTL: Final = "5m"
-#: What etcd looks at: the signature and the time. Whatever else a token of somebody else's making says is its own.
+#: Like etcd, check only the signature and the validity period, and ignore other registered claims.
 _CHECKS: Final[Any] = {
     "verify_exp": True,
     "verify_nbf": True,
@@ -52,7 +52,7 @@ _CHECKS: Final[Any] = {
 
 @dataclass(frozen=True, slots=True)
 class JwtKeys:
-    """What signs and what checks. `signing` is None on a member that may check tokens only."""
+    """The keys that sign and verify tokens. `signing` is None on a member that can only verify."""
 
     method: str
     signing: Any
@@ -61,7 +61,7 @@ class JwtKeys:
 
 
 def read_keys(options: str) -> JwtKeys:
-    """From the text of `--auth-token` behind "jwt,". Raises `StartError` naming the option or file."""
+    """Load the keys from the part of `--auth-token` after "jwt,". Raises `StartError` naming the option or file."""
     given = _options(options)
     method = given.get("sign-method", "")
     try:
@@ -117,7 +117,7 @@ def _key_pair(method: str, private: bytes, public: bytes) -> tuple[Any, Any]:
 
 
 def _prepared(method: str, name: str, key: Any) -> Any:
-    """A key as the library wants it; None when there is none."""
+    """Return a key in the form that PyJWT uses, or None if `key` is empty."""
     if not key:
         return None
     try:
@@ -128,7 +128,7 @@ def _prepared(method: str, name: str, key: Any) -> Any:
 
 
 def _kind(key: Any) -> str:
-    """What it is, in words: the library's own are of its inside."""
+    """Describe the type of a key for an error message. PyJWT's own errors refer to its internals."""
     for load in (lambda pem: load_pem_private_key(pem, None), load_pem_public_key):
         try:
             found = load(key) if isinstance(key, bytes) else key
@@ -143,7 +143,7 @@ def _kind(key: Any) -> str:
 
 
 def _public_key(pem: bytes) -> Any:
-    """What the library takes: also the key in a certificate, as Go's does."""
+    """Return the public key in `pem`, which may also be a certificate, as in etcd."""
     return load_pem_x509_certificate(pem).public_key() if b"BEGIN CERTIFICATE" in pem else pem
 
 
@@ -155,20 +155,20 @@ def _check_curve(method: str, key: Any) -> None:
 
 
 class JwtTokens:
-    """JWTs of one key. `now` gives Unix seconds: what they say of time is for other machines too."""
+    """The JWTs of one key. `now` returns Unix seconds, because other machines check the expiry times too."""
 
     def __init__(self, keys: JwtKeys, now: Callable[[], float], most_checked: int = VERIFIED_JWTS) -> None:
         self._most_checked = most_checked
         self._keys = keys
         self._now = now
         self._engine = jwt.PyJWT()
-        # How long a shared secret is has been the operator's choice; saying so for every token helps nobody.
+        # The length of the shared secret is the operator's choice, so do not warn about it for every token.
         warnings.filterwarnings("ignore", category=InsecureKeyLengthWarning)
-        #: Token -> its user and when it expires, the longest unused first.
+        #: Maps a verified token to its user and expiry time, least recently used first.
         self._checked: dict[str, tuple[Caller, float]] = {}
 
     def sign(self, username: str, auth_revision: int) -> str:
-        """See management.Tokens. Raises TOKENS_NOT_SIGNED_HERE."""
+        """Return a new token for a user. Raises TOKENS_NOT_SIGNED_HERE if this member has no private key."""
         keys = self._keys
         if keys.signing is None:
             raise errors.TOKENS_NOT_SIGNED_HERE
@@ -176,11 +176,11 @@ class JwtTokens:
         return self._engine.encode(claims, keys.signing, algorithm=keys.method)
 
     def assign(self, username: str, auth_revision: int, prefix: str, index: int) -> str:
-        """See management.Tokens: who proposed the login signs by itself, outside the log."""
+        """Return "": a JWT is signed by the member that serves the login, not created by a log entry."""
         return ""
 
     def caller_of(self, token: str, auth_revision: int) -> Caller | None:
-        """See management.Tokens. The revision is the token's own, not the present one."""
+        """Return a token's user with the auth revision that the token names, or None if the token is invalid."""
         known = self._checked.get(token)
         if known is None:
             return self._check(token)
@@ -207,14 +207,14 @@ class JwtTokens:
         return caller
 
     def forget_user(self, username: str) -> None:
-        """The auth revision has moved, and with it every token is old."""
+        """Do nothing: the change has advanced the auth revision, which makes all tokens outdated."""
 
     def clear(self) -> None:
-        """The same."""
+        """Do nothing: JWTs are not stored."""
 
 
 def _caller_in(claims: dict[str, Any]) -> Caller | None:
-    """The two claims etcd asks for; None when they are not what they should be."""
+    """Return the caller in the `username` and `revision` claims, or None if either is missing or malformed."""
     username, revision = claims.get("username"), claims.get("revision")
     if not isinstance(username, str) or isinstance(revision, bool) or not isinstance(revision, int | float):
         return None

@@ -1,4 +1,4 @@
-"""Decides: under which name a member counts a call toward a limit: its user, or the address where there is none."""
+"""The key under which a member counts a call toward a rate limit: its user, or else its address."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ class _Call:
 
 
 class LimitKeys:
-    """A `throttling.guard.NameOf`."""
+    """The `throttling.guard.NameOf` function of a member."""
 
     def __init__(self, access: Access, clients: Clients) -> None:
         self._access = access
         self._clients = clients
 
     def __call__(self, metadata: Metadata, peer: PeerIdentity) -> str | None:
-        """A token that is not good any more is that of nobody."""
+        """Return the key for a call, or None if it is exempt. A call with an invalid token counts under its address."""
         call = _Call(metadata, peer)
         user = self._access.name_of(call)
         if not user:

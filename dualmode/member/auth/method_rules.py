@@ -1,4 +1,4 @@
-"""Decides: what is asked of a caller before the handler of a method runs. `api/methods.py` says who may call which."""
+"""The permission checks that run before a method's handler. `api/methods.py` lists who may call each method."""
 
 from __future__ import annotations
 
@@ -11,19 +11,22 @@ from dualmode.member.auth.call_access import Access
 from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 
-#: `AlarmRequest.action`.
+#: The value of `AlarmRequest.action` that only lists alarms.
 _GET: Final = 0
 
 
 def caller_of(method: Method) -> Caller:
-    """Who may call a method: root alone when that is written down nowhere."""
+    """Return who may call a method. A method that is not listed requires root."""
     row = METHODS.get(f"{method.service}/{method.name}")
     return Caller.ROOT if row is None else row.caller
 
 
 def guarded(method: Method, access: Access) -> Method:
-    """The method behind its rule. Methods whose handler asks by itself are given back as they are: those are the hot
-    ones."""
+    """Return `method` with its permission check in front of the handler.
+
+    Methods that anyone may call, or whose handler does its own checks, are returned unchanged. They include the hot
+    path.
+    """
     caller = caller_of(method)
     if caller in (Caller.ANYONE, Caller.HANDLER):
         return method

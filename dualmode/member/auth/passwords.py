@@ -1,4 +1,4 @@
-"""Does: bcrypt, in worker threads: it takes 50 ms of a core and gives the interpreter's lock away meanwhile."""
+"""Password hashing with bcrypt, in worker threads. A hash takes about 50 ms of CPU time and releases the GIL."""
 
 from __future__ import annotations
 
@@ -16,30 +16,30 @@ if TYPE_CHECKING:
 else:
     bcrypt = lazily("bcrypt")
 
-#: Threads that compute bcrypt, 50 ms of a core each time: logins must not starve the loop, whose core is one of few.
+#: Threads that compute hashes. There are few, so that logins cannot starve the event loop of CPU time.
 BCRYPT_THREADS: Final = 2
-#: What bcrypt looks at of a password.
+#: bcrypt ignores the rest of a longer password.
 BCRYPT_PASSWORD_BYTES: Final = 72
-#: Logins and new passwords that wait for a thread; further ones are refused. The last one waits some 6 seconds.
+#: Logins and password changes that may wait for a thread; more are rejected. The last one waits about 6 seconds.
 WAITING_PASSWORDS: Final = 256
 
-#: As Go's bcrypt writes it, so that rows look the same whoever wrote them.
+#: The version prefix that Go's bcrypt writes, so that stored hashes look the same as etcd's.
 _PREFIX = b"2a"
 
 Result = TypeVar("Result")
 
 
 def hash_now(password: str, cost: int) -> bytes:
-    """The bcrypt hash, computed where it is called: never on the loop but for entries of etcd 3.4."""
+    """Return a bcrypt hash, blocking the caller. Only log entries from etcd 3.4 are hashed on the event loop."""
     salt = bcrypt.gensalt(cost, prefix=_PREFIX)
     return bcrypt.hashpw(_significant(password), salt)
 
 
 def matches_now(password: bytes, hashed: bytes) -> bool:
-    """Whether bcrypt finds a password right, computed where it is called."""
+    """Return whether a password matches a bcrypt hash, blocking the caller."""
     try:
         return bcrypt.checkpw(password, hashed)
-    except ValueError:  # the row holds no bcrypt hash: an empty password was set, or something else
+    except ValueError:  # not a bcrypt hash, for example after an empty password was set
         return False
 
 
@@ -48,7 +48,7 @@ def _significant(password: str) -> bytes:
 
 
 class Passwords:
-    """Hashes new passwords and checks those of logins. `cost` is bcrypt's; each step doubles the time."""
+    """A hasher and checker of passwords. `cost` is the bcrypt cost; each increment doubles the time."""
 
     def __init__(
         self,
@@ -64,13 +64,13 @@ class Passwords:
         self._threads = trio.CapacityLimiter(BCRYPT_THREADS)
 
     async def hash(self, password: str) -> bytes:
-        """Raises PASSWORD_TOO_LONG, TOO_MANY_REQUESTS."""
+        """Return the hash of a new password. Raises PASSWORD_TOO_LONG or TOO_MANY_REQUESTS."""
         if len(password.encode()) > BCRYPT_PASSWORD_BYTES:
             raise errors.PASSWORD_TOO_LONG
         return await self._in_thread(hash_now, password, self._cost)
 
     async def matches(self, password: str, hashed: bytes) -> bool:
-        """Whether a password is right. Raises TOO_MANY_REQUESTS."""
+        """Return whether a password matches a stored hash. Raises TOO_MANY_REQUESTS."""
         significant = _significant(password)
         if self._verified.knows(significant, hashed):
             return True
@@ -82,5 +82,5 @@ class Passwords:
     async def _in_thread(self, function: Callable[..., Result], *arguments: object) -> Result:
         if self._threads.statistics().tasks_waiting >= self._most_waiting:
             raise errors.TOO_MANY_REQUESTS
-        # A client that goes does not wait for its thread, which ends by itself and holds its place until then.
+        # A cancelled call does not wait for its thread, which keeps its slot until it finishes.
         return await trio.to_thread.run_sync(function, *arguments, limiter=self._threads, abandon_on_cancel=True)

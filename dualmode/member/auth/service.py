@@ -1,7 +1,7 @@
-"""Does: the calls of `etcdserverpb.Auth`: logins, and everything about users and roles.
+"""The handlers of `etcdserverpb.Auth`: logins, and the management of users and roles.
 
-Changes go through the log; questions are answered from the store. Passwords are hashed here, before anything is
-proposed, so that none is ever written to a disk: but for clusters with a member of 3.4, which needs it as it is.
+Changes go through the Raft log, and queries are served from the store. Passwords are hashed before they are proposed,
+so that none is written to disk. The exception is a cluster with an etcd 3.4 member, which needs the plain password.
 """
 
 from __future__ import annotations
@@ -32,9 +32,9 @@ from dualmode.storage.mvcc.interval import FROM_KEY
 _log = log.get("auth")
 
 _SERVICE: Final = "etcdserverpb.Auth"
-#: Of a user or a role: members of etcd end at a longer one, which their store does not take for a key.
+#: The limit for user and role names. A longer name crashes etcd members, because bbolt rejects it as a key.
 _LONGEST_NAME_BYTES: Final = 32_768
-#: Calls that become an entry as they are: name of the method -> kind of the entry.
+#: The methods whose request is proposed unchanged, with the kind of their log entry.
 _CHANGES: Final = {
     "AuthEnable": requests.AUTH_ENABLE,
     "AuthDisable": requests.AUTH_DISABLE,
@@ -47,7 +47,7 @@ _CHANGES: Final = {
 
 
 class AuthService:
-    """`etcdserverpb.Auth` of one member."""
+    """The `etcdserverpb.Auth` service of one member."""
 
     def __init__(
         self,
@@ -58,7 +58,10 @@ class AuthService:
         passwords: Passwords,
         has_old_members: Callable[[], Awaitable[bool]],
     ) -> None:
-        """`has_old_members` tells whether a member is of a release before 3.5; it may have to be heard first."""
+        """Create the service.
+
+        `has_old_members` returns whether any member is older than etcd 3.5; it may have to wait for that member.
+        """
         self._replica = replica
         self._accounts = accounts
         self._access = access
@@ -67,7 +70,7 @@ class AuthService:
         self.has_old_members = has_old_members
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         special = {
             "Authenticate": self.authenticate,
             "AuthStatus": self.status,
@@ -101,19 +104,19 @@ class AuthService:
         self._replica.pending.propose(kind, _for_all(request), request, call, caller)
 
     def role_add(self, call: UnaryCall, message: bytes) -> None:
-        """A role without permissions."""
+        """Add a role without permissions."""
         request = decode(etcdserverpb.AuthRoleAddRequest, message)
         _check_length(request.name)
         self._propose(requests.AUTH_ROLE_ADD, request, call)
 
     def role_grant_permission(self, call: UnaryCall, message: bytes) -> None:
-        """A permission that says nothing is refused before it reaches the log."""
+        """Grant a permission to a role. An invalid permission is rejected before it is proposed."""
         request = decode(etcdserverpb.AuthRoleGrantPermissionRequest, message)
         check_grant(request)
         self._propose(requests.AUTH_ROLE_GRANT_PERMISSION, request, call)
 
     def user_add(self, call: UnaryCall, message: bytes) -> None:
-        """The entry carries the hash; for a user without password nothing."""
+        """Add a user. The log entry carries the password's hash, or nothing for a user without a password."""
         request = decode(etcdserverpb.AuthUserAddRequest, message)
         _check_length(request.name)
         password = request.password
@@ -125,7 +128,7 @@ class AuthService:
             call.spawn(self._with_hash, requests.AUTH_USER_ADD, request, password, call)
 
     def user_change_password(self, call: UnaryCall, message: bytes) -> None:
-        """The same. An empty password is none at all: nobody can log in with it (etcd)."""
+        """Change a user's password. As in etcd, an empty password disables password logins."""
         request = decode(etcdserverpb.AuthUserChangePasswordRequest, message)
         password = request.password
         request.ClearField("password")
@@ -137,12 +140,12 @@ class AuthService:
     async def _with_hash(self, kind: int, request: Any, password: str, call: UnaryCall) -> None:
         request.hashedPassword = base64.b64encode(await self._passwords.hash(password)).decode()
         if await self.has_old_members():
-            # A member of 3.4 does not see the hash and makes one of its own. Where both are seen the hash counts.
+            # An etcd 3.4 member ignores the hash and computes its own. Newer members prefer the hash.
             request.password = password
         await self._propose_and_wait(kind, request, call)
 
     async def _propose_and_wait(self, kind: int, request: Any, call: UnaryCall) -> None:
-        """A task that ends without an answer fails its call, so it waits for the outcome."""
+        """Propose a request and wait for its result, because a task that returns without responding fails its call."""
         outcome = AwaitableReply()
         caller = self._access.named_caller_of(call)
         self._replica.pending.propose(kind, _for_all(request), request, outcome, caller)
@@ -151,7 +154,7 @@ class AuthService:
     # --- Logins ----------------------------------------------------------------------------------------------
 
     def authenticate(self, call: UnaryCall, message: bytes) -> None:
-        """Checks the password, then gives a token."""
+        """Check a password and respond with a token."""
         request = decode(etcdserverpb.AuthenticateRequest, message)
         call.spawn(self._log_in, request.name, request.password, call)
 
@@ -166,7 +169,7 @@ class AuthService:
                     _log.warning("invalid authentication was requested", user=name, error=error.message)
                 raise
             answer = await self._token_for(name, checked)
-            # The password may have changed while it was checked or while the entry was on its way.
+            # The password may have changed during the check, or while the entry was being committed.
             if checked == self._accounts.revision:
                 call.reply(answer)
                 return
@@ -183,7 +186,10 @@ class AuthService:
             raise errors.AUTH_FAILED
 
     async def _token_for(self, name: str, auth_revision: int) -> bytes:
-        """The answer of a login. A JWT is signed here; a simple token is made by every member, through the log."""
+        """Return a serialized AuthenticateResponse.
+
+        A JWT is signed locally. A simple token goes through the log, so that every member knows it.
+        """
         signed = self._tokens.sign(name, auth_revision)
         if signed is not None:
             return self._header_field() + token_field(signed)
@@ -193,7 +199,7 @@ class AuthService:
         self._replica.pending.propose(requests.AUTHENTICATE, names.serialised(request), request, outcome)
         return await outcome.result()
 
-    # --- Questions -------------------------------------------------------------------------------------------
+    # --- Queries ---------------------------------------------------------------------------------------------
 
     def _header_field(self) -> bytes:
         return self._replica.applier.headers.field(self._replica.store.revision)
@@ -202,7 +208,7 @@ class AuthService:
         call.reply(self._header_field() + answer.SerializeToString())
 
     def status(self, call: UnaryCall, message: bytes) -> None:
-        """Whether one has to log in; so it is answered to everyone (etcd 3.7)."""
+        """Report whether authentication is enabled. As in etcd 3.7, this requires no user."""
         decode(etcdserverpb.AuthStatusRequest, message)
         accounts = self._accounts
         self._replica.pending.when_readable(
@@ -214,7 +220,7 @@ class AuthService:
         )
 
     def user_get(self, call: UnaryCall, message: bytes) -> None:
-        """The roles of a user."""
+        """Respond with the roles of a user."""
         request = decode(etcdserverpb.AuthUserGetRequest, message)
         self._replica.pending.when_readable(lambda: self._answer_user(call, request.name), call)
 
@@ -226,7 +232,7 @@ class AuthService:
         self._answer(call, etcdserverpb.AuthUserGetResponse(roles=user.roles))
 
     def role_get(self, call: UnaryCall, message: bytes) -> None:
-        """The permissions of a role."""
+        """Respond with the permissions of a role."""
         request = decode(etcdserverpb.AuthRoleGetRequest, message)
         self._replica.pending.when_readable(lambda: self._answer_role(call, request.role), call)
 
@@ -235,13 +241,13 @@ class AuthService:
         role = self._accounts.role(name)
         if role is None:
             raise errors.ROLE_NOT_FOUND
-        # The role root may do everything, whatever was granted to it (etcd 3.6 says so here).
+        # The root role has every permission, whatever was granted to it. etcd 3.6 reports it this way too.
         everything = [authpb.Permission(permType=READWRITE, range_end=FROM_KEY)]
         permissions = everything if name == ROOT else role.keyPermission
         self._answer(call, etcdserverpb.AuthRoleGetResponse(perm=permissions))
 
     def user_list(self, call: UnaryCall, message: bytes) -> None:
-        """All names."""
+        """Respond with the names of all users."""
         decode(etcdserverpb.AuthUserListRequest, message)
         self._replica.pending.when_readable(
             lambda: self._answer(call, etcdserverpb.AuthUserListResponse(users=_names(self._accounts.users()))),
@@ -249,7 +255,7 @@ class AuthService:
         )
 
     def role_list(self, call: UnaryCall, message: bytes) -> None:
-        """All names."""
+        """Respond with the names of all roles."""
         decode(etcdserverpb.AuthRoleListRequest, message)
         self._replica.pending.when_readable(
             lambda: self._answer(call, etcdserverpb.AuthRoleListResponse(roles=_names(self._accounts.roles()))),
@@ -263,7 +269,7 @@ def _check_length(name: str) -> None:
 
 
 def _for_all(request: Any) -> bytes:
-    """The bytes of a request, without what no member knows: some would keep that in a user or a role, others not."""
+    """Serialize a request without its unknown fields, which only some members would store with a user or role."""
     request.DiscardUnknownFields()
     return names.serialised(request)
 
@@ -273,6 +279,6 @@ def _names(named: list[Any]) -> list[str]:
 
 
 def _messages(method: str) -> tuple[Any, Any]:
-    """The classes of a method; those of users and roles have "Auth" in front."""
+    """Return the request and response classes of a method. Those of user and role methods start with "Auth"."""
     name = f"Auth{method}" if method.startswith(("User", "Role")) else method
     return getattr(etcdserverpb, name + "Request"), getattr(etcdserverpb, name + "Response")

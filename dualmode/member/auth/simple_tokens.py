@@ -1,10 +1,10 @@
-"""Decides: simple tokens: random words that stand for a user until they have not been used for a while.
+"""Simple tokens: random strings that identify a user until they go unused for their TTL.
 
-A token is 16 letters, a dot and an index of the log. Every member makes it while applying a log entry, so a token is
-good everywhere; it is not stored, so a restart forgets it and clients log in again.
+A token is 16 letters, a dot and a log index. Every member creates it when it applies the login's entry, so it is valid
+on all of them. Tokens are not stored, so clients log in again after a restart.
 
-The index is that of the entry; since 3.5.3 etcd writes that of the one before it. A member of etcd knows a token only
-as it would write it itself, so a client is given the form that the others know; here both are good.
+Before 3.5.3, etcd used the index of that entry; since then it uses the previous index. An etcd member accepts only its
+own form, so clients get the form that the other members expect. dualmode accepts both.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from typing import Final
 
 from dualmode.member.state.auth.caller import Caller
 
-#: Simple tokens alive at once, about 250 bytes each; the one unused for longest goes first. etcd has no bound.
+#: The maximum number of tokens, at about 250 bytes each. The least recently used is evicted. etcd has no limit.
 SIMPLE_TOKENS: Final = 100_000
 
 LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
@@ -22,7 +22,7 @@ PREFIX_LETTERS: Final = 16
 
 
 class _Token:
-    """What a token stands for. Plain and slotted: one is looked at for every call."""
+    """The user and the expiry time of a token. It has slots because every authenticated call reads one."""
 
     __slots__ = ("caller", "deadline", "endings")
 
@@ -33,7 +33,7 @@ class _Token:
 
 
 class SimpleTokens:
-    """Tokens by the time of their last use, the longest unused first. `now` is in seconds on any monotonic clock."""
+    """The simple tokens of a member, least recently used first. `now` is a monotonic clock in seconds."""
 
     def __init__(
         self,
@@ -42,11 +42,11 @@ class SimpleTokens:
         has_early_members: Callable[[], bool] = lambda: False,
         most: int = SIMPLE_TOKENS,
     ) -> None:
-        """`has_early_members` tells whether a member of the cluster is of a release before etcd 3.5.3."""
+        """Create an empty set. `has_early_members` returns whether any member is older than etcd 3.5.3."""
         self._most = most
         self._ttl_seconds = ttl_seconds
         self._now = now
-        #: By their letters.
+        #: Keyed by the letters of the token.
         self._tokens: dict[str, _Token] = {}
         self._has_early_members = has_early_members
 
@@ -54,11 +54,11 @@ class SimpleTokens:
         return len(self._tokens)
 
     def sign(self, username: str, auth_revision: int) -> str | None:
-        """See management.Tokens: the log's entry gives it (`assign`)."""
+        """Return None: a simple token is not signed but created by a log entry (see `assign`)."""
         return None
 
     def assign(self, username: str, auth_revision: int, prefix: str, index: int) -> str:
-        """A log entry has given a user a token."""
+        """Create and return the token for a login that is being applied."""
         now = self._now()
         self._drop_expired(now)
         self._tokens.pop(prefix, None)
@@ -68,7 +68,7 @@ class SimpleTokens:
         return f"{prefix}.{index if self._has_early_members() else index - 1}"
 
     def caller_of(self, token: str, auth_revision: int) -> Caller | None:
-        """Who brings this token, recognised at the present revision; None for no token of ours. It lives on."""
+        """Return a token's user at the current auth revision and extend its life, or None if the token is invalid."""
         prefix, _, ending = token.partition(".")
         known = self._tokens.get(prefix)
         if known is None or ending not in known.endings:
@@ -78,7 +78,7 @@ class SimpleTokens:
             self._drop_expired(now)
             return None
         known.deadline = now + self._ttl_seconds
-        # To the end of the order.
+        # Move it to the most recently used end.
         self._tokens[prefix] = self._tokens.pop(prefix)
         caller = known.caller
         if caller.auth_revision != auth_revision:
@@ -86,11 +86,11 @@ class SimpleTokens:
         return caller
 
     def forget_user(self, username: str) -> None:
-        """The user is gone or has another password."""
+        """Invalidate the tokens of a user that was deleted or has a new password."""
         self._tokens = {text: token for text, token in self._tokens.items() if token.caller.username != username}
 
     def clear(self) -> None:
-        """Authentication was turned off."""
+        """Invalidate all tokens, because authentication was disabled."""
         self._tokens = {}
 
     def _drop_expired(self, now: float) -> None:

@@ -1,1 +1,1 @@
-"""Watches: who hears of which change, at once or by catching up."""
+"""Watches: delivery of changes as they are applied, and from history to watchers that are behind."""

@@ -1,21 +1,19 @@
-"""Decides: how watchers that are behind get what they have missed, in slices, from the store.
+"""Delivery of past revisions from the store to watchers that are behind, in bounded slices.
 
-**Groups.** Watchers that are at about the same revision form a group: an index of watchers and a cursor, the next
-revision to read. One slice reads the next revisions of one group from the store, once for all its watchers and
-whatever they watch, delivers them and moves the cursor. A group that has come to the head lets its watchers go among
-the synced.
+**Groups.** Watchers at about the same revision form a group, which has an index of watchers and a cursor: the next
+revision to read. A slice reads the next revisions of one group once for all its watchers, delivers them and advances
+the cursor. When a group reaches the current revision, its watchers become synced.
 
-**Two hands.** Which group is next? Slices go in turn to the lowest group and to the highest. The highest is nearest to
-the head: it is soon done, however far behind others are. The lowest sweeps up: it stops where the next group stands
-and takes its watchers in, so that all of history is read once by it, however many groups there were. As the highest
-never gets more slices than the lowest, the whole costs at most twice the one sweep that etcd does, and no watcher
-waits for it.
+**Scheduling.** Slices alternate between the lowest and the highest group. The highest is closest to the current
+revision, so it finishes quickly however far behind the others are. The lowest merges with each group that it reaches,
+so it reads history only once. The highest never gets more slices than the lowest, so the total work is at most twice
+etcd's single sweep, and recent watchers do not wait for that sweep.
 
-**Long revisions.** One with very many changes stops its group: its watchers get it by themselves (`long_revision.py`),
-slice by slice, and go on behind it.
+**Large revisions.** A revision with very many changes stops its group. The watchers receive it through
+`large_revision.py` and then continue with the next revision.
 
-**Bounds.** A slice reads a bounded number of revisions, changes and bytes and moves a bounded number of watchers. Who
-is behind costs memory for its watcher only: what it has missed stays in the store.
+**Limits.** A slice reads a bounded number of revisions, changes and bytes, and moves a bounded number of watchers. A
+watcher that is behind buffers nothing, because the events that it missed stay in the store.
 """
 
 from __future__ import annotations
@@ -35,20 +33,20 @@ from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.storage.mvcc.changes import LongCommit
 
-#: The interval of all keys, as requests write it.
+#: The range of all keys, in the form that requests use.
 _FIRST_KEY: Final = b"\0"
 _TO_THE_END: Final = b"\0"
 
 
 class History(Protocol):
-    """What watches need of the store (`storage.mvcc.Store`)."""
+    """The part of `storage.mvcc.Store` that watches use."""
 
     @property
     def revision(self) -> int: ...
 
     @property
     def compacted(self) -> int:
-        """What came before this revision is gone; -1 when nothing is."""
+        """The revision before which history has been compacted, or -1 if there was no compaction."""
 
     def changes(
         self,
@@ -59,18 +57,20 @@ class History(Protocol):
         with_previous: bool = False,
         most_changes: int = sys.maxsize,
     ) -> Iterator[Commit]:
-        """The commits of these revisions (both inclusive) as far as they touch the interval. One with more than
-        `most_changes` is a `LongCommit`, and the last."""
+        """Yield the commits from `low_revision` to `high_revision` inclusive, restricted to the range.
+
+        A commit with more than `most_changes` changes is yielded as a `LongCommit` and ends the iteration.
+        """
 
     def some_changes(self, revision: int, start: int, count: int) -> Sequence[Change]:
-        """See `long_revision.RevisionReader`."""
+        """Return up to `count` changes of a revision, from position `start`."""
 
     def select(self, key: bytes, range_end: bytes, revision: int) -> list[bytes]:
-        """The records of an interval as they were at a revision that is not below the compacted one."""
+        """Return the records of a range at a revision that has not been compacted."""
 
 
 class CatchUpGroup:
-    """Watchers that have had everything below `cursor` (or below their own `from_revision`, if that is higher)."""
+    """Watchers that have received everything below `cursor`, or below their own `from_revision` if that is higher."""
 
     __slots__ = ("cursor", "index")
 
@@ -82,7 +82,8 @@ class CatchUpGroup:
 class CatchUp:
     """All watchers that are catching up.
 
-    `on_caught_up(watcher)` takes one that has caught up; `end_compacted(watcher)` one whose next revision is gone.
+    `on_caught_up` receives a watcher that has caught up, and `end_compacted` one whose next revision has been
+    compacted.
     """
 
     def __init__(
@@ -98,21 +99,21 @@ class CatchUp:
         self._bounds = bounds
         self._on_caught_up = on_caught_up
         self._end_compacted = end_compacted
-        #: In the order of cursors.
+        #: Sorted by cursor.
         self._groups: list[CatchUpGroup] = []
-        #: Streams whose paused watchers come back.
+        #: Streams whose paused watchers are being resumed.
         self._draining: deque[WatchStream] = deque()
         self._is_turn_of_lowest = False
-        #: Revisions with very many changes, for those who have come to them. One is worked on at a time.
+        #: Large revisions that watchers have reached. Only the first is being processed.
         self._long: deque[LargeRevision] = deque()
 
     @property
     def has_work(self) -> bool:
-        """Whether a slice would do anything."""
+        """Whether `slice` has anything to do."""
         return bool(self._groups or self._draining or self._long)
 
     def add(self, watcher: Watcher) -> None:
-        """Takes in a watcher whose next revision, `from_revision`, is not above the head."""
+        """Add a watcher whose `from_revision` is not above the current revision."""
         wanted = watcher.from_revision
         position = bisect_right(self._groups, wanted, key=_cursor)
         if position and wanted - self._groups[position - 1].cursor < self._bounds.slice_revisions:
@@ -123,13 +124,13 @@ class CatchUp:
         group.index.add(watcher)
 
     def add_paused(self, stream: WatchStream) -> None:
-        """A stream has room again: its paused watchers come back, some in each slice."""
+        """Resume the paused watchers of a stream that has drained, a few in each slice."""
         if stream.paused and not stream.is_draining:
             stream.is_draining = True
             self._draining.append(stream)
 
     def slice(self, head: int) -> None:
-        """Does a bounded part of the work; `head` is the last revision published."""
+        """Do a bounded amount of work. `head` is the last published revision."""
         self._delivery.turn += 1
         self._leave_compacted()
         self._bring_back()
@@ -167,8 +168,10 @@ class CatchUp:
             self._groups.remove(group)
 
     def _read(self, low: int, high: int) -> tuple[list[Commit], int]:
-        """The commits from a revision on, and the revision up to which they are complete: `low` - 1 where the first one
-        has too many changes."""
+        """Return the commits from `low` on, and the revision up to which they are complete.
+
+        That revision is `low - 1` if the first commit has too many changes.
+        """
         commits: list[Commit] = []
         changes = size = 0
         most = self._bounds.long_revision_changes
@@ -193,7 +196,7 @@ class CatchUp:
         elif long.step():
             self._long.popleft()
             long.deliver(self._delivery)
-            for watcher in long.index.release():  # those who were paused have left
+            for watcher in long.index.release():  # paused watchers have left the index
                 watcher.from_revision = max(watcher.from_revision, long.revision + 1)
                 self.add(watcher)
 
@@ -204,7 +207,7 @@ class CatchUp:
         return found[0] if found else None
 
     def _join(self, group: CatchUpGroup, following: CatchUpGroup) -> None:
-        """Two groups have met: the watchers of the smaller one change over, some in each slice."""
+        """Move a slice of watchers from the smaller to the larger of two groups with the same cursor."""
         smaller, larger = (group, following) if group.index.size < following.index.size else (following, group)
         for watcher in list(islice(smaller.index.watchers(), self._bounds.slice_watchers)):
             smaller.index.remove(watcher)
@@ -217,7 +220,7 @@ class CatchUp:
             return
         stream = self._draining[0]
         if stream.is_stalled:
-            # It will drain again; to serve its watchers now would only pause them again.
+            # Its watchers would only be paused again. The stream is added again when it drains.
             self._stop_draining(stream)
             return
         for watcher in list(islice(stream.paused, self._bounds.slice_watchers)):
@@ -236,12 +239,12 @@ class CatchUp:
         stream.is_draining = False
 
     def _leave_compacted(self) -> None:
-        """Ends the watchers whose next revision has been compacted."""
+        """Cancel the watchers whose next revision has been compacted."""
         compacted = self.history.compacted
         while self._groups and self._groups[0].cursor < compacted:
             group = self._groups.pop(0)
             for watcher in group.index.release():
-                # Its own start counts: the group's cursor is below what was compacted, too.
+                # The group's cursor has been compacted, but a watcher may start later than that.
                 if watcher.from_revision < compacted:
                     self._end_compacted(watcher)
                 else:

@@ -1,7 +1,7 @@
-"""Decides: which responses go to which watchers when something has changed.
+"""Conversion of commits into responses for the watchers that they match.
 
-Driven by the hub for synced watchers and by each group that catches up for the others; the same rules hold for both.
-Nothing here waits: a message goes into its stream's queue, and a watcher whose stream is full is handed back.
+The hub uses it for synced watchers, and catch-up groups for the others. Nothing here waits: messages are queued on
+their streams, and a watcher whose stream is full is paused.
 """
 
 from __future__ import annotations
@@ -14,12 +14,12 @@ from dualmode.member.watch.index import EqualWatchers, Group, WatchIndex
 from dualmode.member.watch.watcher import Watcher, WatchStream
 from dualmode.rpc.grpc.framing import SharedMessage, frame
 
-#: At most, with the frame around its message.
+#: An upper bound for the watch ID field plus the gRPC prefix of its message.
 _ID_FIELD_BYTES: Final = 16
 
 
 class _Response(SharedMessage):
-    """A batch behind the header it is sent with (field 1 of the response); the watch's id goes between them."""
+    """A batch and its response header. Each watcher's ID field goes between the two."""
 
     __slots__ = ("batch",)
 
@@ -29,11 +29,11 @@ class _Response(SharedMessage):
 
 
 class Delivery:
-    """Sends events to watchers.
+    """The sender of events to watchers.
 
-    `header_field(revision)` gives field 1 of a response; `pause(watcher, revision)` takes a watcher whose stream is
-    full and which has missed everything from a revision on; `fragment_bytes` is the size from which a response is
-    cut for those who asked for it.
+    `header_field(revision)` returns field 1 of a response. `pause(watcher, revision)` receives a watcher whose stream
+    is full and that has missed everything from `revision` on. Responses of `fragment_bytes` or more are split for
+    watchers that requested fragments.
     """
 
     __slots__ = ("_fragment_bytes", "_header_field", "_pause", "_response_bytes", "events", "turn")
@@ -49,9 +49,9 @@ class Delivery:
         self._pause = pause
         self._fragment_bytes = fragment_bytes
         self._response_bytes = response_bytes
-        #: Turn of the loop; whoever drives this counts it up before it delivers.
+        #: Identifies the event-loop iteration. The caller increments it before delivering.
         self.turn = 0
-        #: Events sent so far, for the metrics.
+        #: The number of events sent, for the metrics.
         self.events = 0
 
     def deliver(
@@ -61,10 +61,10 @@ class Delivery:
         covered_revision: int,
         look_back: LookBack | None = None,
     ) -> None:
-        """Sends what these commits have for the watchers of an index.
+        """Send the matching events of `commits` to the watchers in `index`.
 
-        After it each of them has all events up to `covered_revision`, unless it was paused; so that is the revision in
-        the header of its last response, which clients take for the progress made.
+        Afterwards each watcher that was not paused has all events up to `covered_revision`. That revision goes into the
+        header of its last response, which clients treat as their progress.
         """
         addressed: list[WatchStream] = []
         touched: list[Group] = []
@@ -78,7 +78,7 @@ class Delivery:
                         if not group.events:
                             touched.append(group)
                         group.events.append(event)
-        # Only where several groups hear of something is there anything to gather for a stream.
+        # Output is worth gathering per stream only if several groups have events.
         at_once = len(touched) == 1
         for group in touched:
             events, group.events = group.events, []
@@ -87,7 +87,7 @@ class Delivery:
             stream.send_outgoing()
 
     def send_revision(self, revision: int, events: list[bytes], watchers: Iterable[Watcher]) -> None:
-        """Sends all events of one revision, encoded already, to each of these."""
+        """Send all events of one revision, already encoded, to each of `watchers`."""
         response = _Response(self._header_field(revision), Batch(revision, revision, events))
         for watcher in watchers:
             self._send_to_one(watcher, [response])
@@ -96,10 +96,10 @@ class Delivery:
     def _deliver_to_group(
         self, group: Group, events: list[Event], covered_revision: int, addressed: list[WatchStream], at_once: bool
     ) -> None:
-        """Sends what each watcher is to hear, or puts it into its stream's `outgoing`, which is then `addressed`."""
+        """Send events to a group's watchers, or queue them on their streams and add those to `addressed`."""
         first_revision = events[0].revision
         prepared: dict[int, tuple[list[_Response], int]] = {}
-        # A copy: a pause takes watchers out, and so may a stream that ends while it is written to.
+        # Iterate over a copy, because a pause or a stream that closes during a write removes watchers.
         for equal in tuple(group.equal_watchers.values()):
             wants = equal.wants
             if wants not in prepared:
@@ -125,11 +125,11 @@ class Delivery:
                 self._send_to_all(equal, responses, at_once)
 
     def _makes_room(self, stream: WatchStream, needed_bytes: int) -> bool:
-        """Whether nobody can find the stream full on the way, now that it looks again."""
+        """Recompute the stream's capacity, and return whether `needed_bytes` fit."""
         return not stream.is_full(self.turn) and needed_bytes <= stream.room
 
     def _send_to_all(self, equal: EqualWatchers, responses: list[_Response], at_once: bool) -> None:
-        """The hot path: one piece for however many watchers."""
+        """Send responses to equal watchers as one byte string each. This is the hot path."""
         stream, count = equal.stream, len(equal.watchers)
         for response in responses:
             data = response.frames_for(equal.ids)
@@ -144,7 +144,7 @@ class Delivery:
             watcher.is_quiet = False
 
     def _send_to_one(self, watcher: Watcher, responses: list[_Response]) -> None:
-        """Looks at the room before each response; pauses a watcher whose stream has none."""
+        """Queue responses for one watcher, and pause it as soon as its stream is full."""
         stream = watcher.stream
         for response in responses:
             batch = response.batch
@@ -174,5 +174,5 @@ class Delivery:
 
 
 def _size_bytes(responses: list[_Response]) -> int:
-    """What these take at most for one watcher."""
+    """Return an upper bound for the bytes that `responses` take per watcher."""
     return sum(len(response.head) + _ID_FIELD_BYTES + len(response.tail) for response in responses)

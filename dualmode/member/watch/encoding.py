@@ -1,11 +1,11 @@
-"""Decides: the bytes of watch events and watch responses, put together without protobuf.
+"""Serialization of watch events and responses by concatenation, without protobuf.
 
-A change is encoded once, however many hear of it, as element of `WatchResponse.events`. A response is then
+A change is encoded once, as an element of `WatchResponse.events`, however many watchers receive it. A response is
 
     header (field 1) | watch_id (2) | events (11) ...
 
-of which the first is shared by all responses of a revision, the second is kept by each watcher, and the third is shared
-by all watchers of an interval. So one more watcher costs one concatenation.
+The header is shared by all responses of a revision, the ID field is stored in each watcher, and the events are shared
+by all watchers of an interval. Each additional watcher therefore costs one concatenation.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ from dualmode import limits
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
 
-#: What a watcher wants to hear, as bits: they select among the encodings of an event.
+#: The option bits of a watcher, which select the encoding of an event or filter it out.
 WITH_PREVIOUS: Final = 1
 WITHOUT_PUTS: Final = 2
 WITHOUT_DELETES: Final = 4
 
-#: The watch_id of answers that belong to no watcher: refused creations and progress of a whole stream.
+#: The watch_id of responses that belong to no watcher: refused creations and stream-wide progress.
 NO_WATCH: Final = -1
 
 CREATED: Final = b"\x18\x01"
@@ -37,21 +37,21 @@ _PREVIOUS_KV: Final = b"\x1a"
 
 
 class Change(Protocol):
-    """One key at one revision (`storage.mvcc.Change`). Records are serialised `mvccpb.KeyValue`s."""
+    """A change of one key at one revision (`storage.mvcc.Change`). Records are serialized `mvccpb.KeyValue`s."""
 
     @property
     def key(self) -> bytes: ...
 
     @property
     def kv(self) -> bytes:
-        """The new record; of a delete it has only key and mod_revision."""
+        """The new record. For a delete, it has only the key and mod_revision."""
 
     @property
     def is_delete(self) -> bool: ...
 
     @property
     def previous(self) -> bytes | None:
-        """The record before; None if there was none or it has been compacted."""
+        """The previous record, or None if there was none or it has been compacted."""
 
 
 class Commit(Protocol):
@@ -64,15 +64,14 @@ class Commit(Protocol):
     def changes(self) -> Sequence[Change]: ...
 
 
-#: Finds the record of a key as it was before a revision.
+#: Returns the record that a key had before a revision.
 LookBack = Callable[[bytes, int], bytes | None]
 
 
 class Event:
-    """One change on its way to watchers, encoded when the first one needs it.
+    """A change that is being delivered, encoded when the first watcher needs it.
 
-    A change that was read from history does not know the record before it: with `look_back` that is looked up if a
-    watcher asks for it.
+    A change read from history lacks the previous record. `look_back` finds it if a watcher requested it.
     """
 
     __slots__ = ("_change", "_look_back", "_plain", "_with_previous", "revision", "without")
@@ -81,13 +80,13 @@ class Event:
         self.revision = revision
         self._change = change
         self._look_back = look_back
-        #: The filter bit that drops it.
+        #: The filter bit that excludes this event.
         self.without = WITHOUT_DELETES if change.is_delete else WITHOUT_PUTS
         self._plain: bytes | None = None
         self._with_previous: bytes | None = None
 
     def encoded(self, wants: int) -> bytes:
-        """This event as element of `events`, for a watcher with these bits."""
+        """Return the event as an element of `events`, for a watcher with the option bits `wants`."""
         if wants & WITH_PREVIOUS:
             encoded = self._with_previous
             if encoded is None:
@@ -102,7 +101,7 @@ class Event:
         change = self._change
         if self._look_back is None:
             return change.previous
-        # A put that creates its key has nothing before it, even where its transaction has deleted one.
+        # A put that creates its key has no previous record, even if the same transaction deleted the key first.
         if not change.is_delete and keyvalue.fields(change.kv).create_revision == self.revision:
             return None
         return self._look_back(change.key, self.revision)
@@ -119,7 +118,7 @@ def _event(change: Change, previous: bytes | None) -> bytes:
 
 
 class Batch:
-    """Events for one response: of one revision, or of several."""
+    """The events of one response, from one or more revisions."""
 
     __slots__ = ("body", "events", "first_revision", "last_revision")
 
@@ -131,8 +130,10 @@ class Batch:
 
 
 def batches(events: Iterable[Event], wants: int, response_bytes: int = limits.WATCH_RESPONSE_BYTES) -> list[Batch]:
-    """Gathers events, in the order of revisions, into responses: those of one revision are never parted, those of
-    several share a response of up to `response_bytes`. Empty when the filters leave nothing."""
+    """Group events, given in revision order, into batches of up to `response_bytes`.
+
+    The events of one revision always stay together. The result is empty if the filters exclude every event.
+    """
     found: list[Batch] = []
     gathered: list[bytes] = []
     size = first_revision = last_revision = 0
@@ -154,8 +155,11 @@ def batches(events: Iterable[Event], wants: int, response_bytes: int = limits.WA
 
 
 def fragments(head: bytes, events: list[bytes], fragment_bytes: int) -> list[bytes]:
-    """The responses that carry these events to a watcher that asked for fragments: one if it is smaller than
-    `fragment_bytes`, else several of at least one event each, all but the last marked. `head` is header and id."""
+    """Return the responses that carry `events` to a watcher that requested fragments.
+
+    A response of `fragment_bytes` or more is split into parts of at least one event, and all but the last are marked as
+    fragments. `head` is the header and the ID field.
+    """
     if len(events) < 2 or len(head) + sum(map(len, events)) < fragment_bytes:
         return [head + b"".join(events)]
     parts: list[list[bytes]] = []
@@ -171,12 +175,12 @@ def fragments(head: bytes, events: list[bytes], fragment_bytes: int) -> list[byt
 
 
 def watch_id_field(watch_id: int) -> bytes:
-    """Field 2 of a response, which proto3 leaves out for id 0."""
+    """Return field 2 of a response, which proto3 omits for the ID 0."""
     return b"\x10" + varint(watch_id) if watch_id else b""
 
 
 def refused(header_field: bytes, reason: str) -> bytes:
-    """The answer to a creation that fails: created and canceled at once, with the reason."""
+    """Return the response that refuses a creation. It is marked both created and canceled, and has the reason."""
     text = reason.encode()
     return header_field + watch_id_field(NO_WATCH) + CREATED + CANCELED + _CANCEL_REASON + varint(len(text)) + text
 
@@ -188,5 +192,5 @@ def canceled(header_field: bytes, id_field: bytes, reason: str) -> bytes:
 
 
 def compacted(header_field: bytes, id_field: bytes, compact_revision: int) -> bytes:
-    """The end of a watcher whose next revision has been compacted."""
+    """Return the response that cancels a watcher whose next revision has been compacted."""
     return header_field + id_field + CANCELED + _COMPACT_REVISION + varint(compact_revision)

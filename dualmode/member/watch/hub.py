@@ -1,8 +1,8 @@
-"""Decides: what happens to watches: they are created, hear of changes, fall behind, catch up, are canceled.
+"""The life cycle of watches: creation, delivery, falling behind, catching up and cancellation.
 
-One hub serves all watch streams of a member. The replica calls `publish` at the end of every pass of the store, the
-watch service everything else; all of it runs on the loop and waits for nothing, so what is sent on a stream is in
-order without a queue of our own: created before events, events by revision, progress after the events it speaks of.
+One hub serves all watch streams of a member. The replica calls `publish` after each apply batch, and the watch service
+calls the rest. Everything runs on the event loop without waiting, so a stream's messages are in order without a queue:
+the creation precedes events, events are in revision order, and progress follows the events that it covers.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ _FILTERS: Final = {0: encoding.WITHOUT_PUTS, 1: encoding.WITHOUT_DELETES}
 
 
 def interval_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None] | None:
-    """The first key and the key after the last (None: past all keys) that a watch request means; None when it is empty.
+    """Return the interval [low, high) of a watch request, or None if it is empty. A `high` of None is unbounded.
 
-    As for every other request, but that no key at all means the lowest possible one.
+    The rules are those of other requests, except that an empty key means the lowest possible key.
     """
     low = key or b"\0"
     if not range_end:
@@ -41,10 +41,12 @@ def interval_of(key: bytes, range_end: bytes) -> tuple[bytes, bytes | None] | No
 
 
 class WatchHub:
-    """All watches. `header_field(revision)` gives field 1 of a response; `fragment_bytes` is the size from which a
-    response is cut for watchers that asked for fragments; `interval_seconds()` gives the time between two notifications
-    of progress: what is configured and a little chance (etcd: up to a tenth), so that streams opened together do not
-    stay together."""
+    """All watches of a member.
+
+    `header_field(revision)` returns field 1 of a response. Responses of `fragment_bytes` or more are split for watchers
+    that requested fragments. `interval_seconds()` returns the time until the next progress notification, with up to 10%
+    of jitter as in etcd, so that streams opened together do not stay in step.
+    """
 
     def __init__(
         self,
@@ -58,14 +60,14 @@ class WatchHub:
         self._history = history
         self._header_field = header_field
         self._bounds = bounds
-        #: The last revision published: what synced watchers have.
+        #: The last published revision, which all synced watchers have received.
         self.revision = history.revision
         self.synced = WatchIndex()
         self._delivery = Delivery(header_field, self._pause, fragment_bytes, bounds.response_bytes)
         self._catch_up = CatchUp(history, self._delivery, self._on_caught_up, self._end_compacted, bounds)
         self._interval_seconds = interval_seconds
         self._streams: dict[WatchStream, None] = {}
-        #: Called when catching up has something to do.
+        #: Called when `catch_up` has work to do.
         self.wake: Callable[[], None] = lambda: None
         #: Returns the user of a call. Set by `WatchRevoker`.
         self.user_of: Callable[[ClientCall], str] | None = None
@@ -75,22 +77,22 @@ class WatchHub:
 
     @property
     def streams(self) -> int:
-        """Watch streams open."""
+        """The number of open watch streams."""
         return len(self._streams)
 
     @property
     def events(self) -> int:
-        """Events sent since the start."""
+        """The number of events sent since start-up."""
         return self._delivery.events
 
     def open_streams(self) -> list[WatchStream]:
-        """All of them, the oldest first."""
+        """Return the open streams, oldest first."""
         return list(self._streams)
 
     # --- The replica -------------------------------------------------------------------------------------------
 
     def publish(self, commits: Sequence[Commit]) -> None:
-        """A pass of the store has ended with these commits, in order."""
+        """Deliver the commits of an apply batch, given in revision order."""
         if not commits:
             return
         self.revision = commits[-1].revision
@@ -101,7 +103,7 @@ class WatchHub:
             self._delivery.deliver(self.synced, commits, self.revision)
 
     def _publish_long(self, commit: LongCommit) -> None:
-        """Whoever watches one of the keys gets it from the store, little by little."""
+        """Move the watchers that a large commit affects to catch-up, which reads it from the store in slices."""
         low, high, revision = commit.low, commit.high, commit.revision
         for watcher in list(self.synced.watchers()):
             is_touched = (high is None or watcher.low < high) and (watcher.high is None or low < watcher.high)
@@ -112,7 +114,7 @@ class WatchHub:
                 self._start_catching_up(watcher)
 
     def replace_history(self, history: History) -> None:
-        """The store is another one, or has jumped ahead (a snapshot from the leader): synced watchers catch up."""
+        """Switch to a store that has jumped ahead, as after a snapshot from the leader. Synced watchers catch up."""
         self._history = self._catch_up.history = history
         next_revision = self.revision + 1
         self.revision = history.revision
@@ -132,7 +134,7 @@ class WatchHub:
         return watch_stream
 
     def close_stream(self, stream: WatchStream) -> None:
-        """A watch call has ended, and all its watches with it. May be called twice."""
+        """Remove a stream and all its watches. Calling it again has no effect."""
         if stream.is_closed:
             return
         stream.is_closed = True
@@ -141,7 +143,7 @@ class WatchHub:
             self._forget(watcher)
 
     def drained(self, stream: WatchStream) -> None:
-        """What was unsent on a stream has mostly gone out."""
+        """Resume a stream's paused watchers if its client has read enough."""
         if not stream.is_closed and stream.paused and not stream.is_stalled:
             self._catch_up.add_paused(stream)
             self.wake()
@@ -149,7 +151,7 @@ class WatchHub:
     # --- Requests ----------------------------------------------------------------------------------------------
 
     def create(self, stream: WatchStream, request: Any, now: float) -> None:
-        """Does a WatchCreateRequest that is permitted, and answers it."""
+        """Handle an authorized WatchCreateRequest and respond to it."""
         interval = interval_of(request.key, request.range_end)
         if request.start_revision < 0:
             self.refuse(stream, errors.COMPACTED.message)
@@ -163,7 +165,7 @@ class WatchHub:
             self._create(stream, request, *interval, now)
 
     def refuse(self, stream: WatchStream, reason: str) -> None:
-        """Answers a creation that fails; the stream lives on."""
+        """Respond to a creation that failed. The stream stays open."""
         stream.send(encoding.refused(self._header_field(self.revision), reason))
 
     def _create(self, stream: WatchStream, request: Any, low: bytes, high: bytes | None, now: float) -> None:
@@ -181,7 +183,7 @@ class WatchHub:
         stream.send(self._header_field(self.revision) + watcher.id_field + encoding.CREATED)
         if request.progress_notify:
             watcher.has_progress_notify = True
-            # The first watcher that wants it starts the stream's clock.
+            # The first watcher that requests notifications starts the stream's timer.
             stream.progress_due = min(stream.progress_due, now + self._interval_seconds())
         if start_revision > self.revision:
             self.synced.add(watcher)
@@ -201,17 +203,18 @@ class WatchHub:
             self._answer_progress_if_synced(stream)
 
     def request_progress(self, stream: WatchStream) -> None:
-        """Does a WatchProgressRequest: answered when all watchers of the stream have everything up to the revision in
-        the answer; at once if they do. A stream without watchers, or with one whose start is still to come, is not
-        answered."""
+        """Handle a WatchProgressRequest.
+
+        The response is sent as soon as no watcher of the stream is behind. There is none if the stream has no watchers,
+        or has one that starts at a future revision.
+        """
         stream.is_progress_asked = True
         self._answer_progress_if_synced(stream)
 
     # --- Progress ----------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> None:
-        """To be called about twice a second: notifies of progress, and looks after full streams in case one has drained
-        unheard."""
+        """Send due progress notifications and resume streams that drained unnoticed. Call this about twice a second."""
         for stream in list(self._streams):
             if stream.paused:
                 self.drained(stream)
@@ -220,7 +223,7 @@ class WatchHub:
                 self._notify_of_progress(stream)
 
     def _notify_of_progress(self, stream: WatchStream) -> None:
-        """Tells the watchers that asked for it, and have heard of nothing since the last time, how far they are."""
+        """Send the current revision to watchers that requested progress and received nothing since the last time."""
         header_field = self._header_field(self.revision)
         for watcher in stream.watchers.values():
             if watcher.has_progress_notify:
@@ -237,18 +240,18 @@ class WatchHub:
             stream.send(self._header_field(self.revision) + encoding.watch_id_field(encoding.NO_WATCH))
 
     def _is_future(self, watcher: Watcher) -> bool:
-        """Whether telling a client the present revision would let it go on from before its own start."""
+        """Return whether a progress response would make the client resume from before the watcher's start revision."""
         return watcher.from_revision > self.revision + 1
 
     # --- Catching up -------------------------------------------------------------------------------------------
 
     @property
     def has_catching_up(self) -> bool:
-        """Whether `catch_up` has something to do."""
+        """Whether `catch_up` has work to do."""
         return self._catch_up.has_work
 
     def catch_up(self) -> None:
-        """Does a slice of about a millisecond."""
+        """Do about a millisecond of catch-up work."""
         self._catch_up.slice(self.revision)
 
     def _lag(self, watcher: Watcher) -> None:
@@ -264,7 +267,7 @@ class WatchHub:
         self.wake()
 
     def _pause(self, watcher: Watcher, next_revision: int) -> None:
-        """A watcher's stream is full; it has missed everything from a revision on."""
+        """Pause a watcher whose stream is full and that has missed everything from `next_revision` on."""
         stream, index = watcher.stream, watcher.index
         if stream.is_closed or index is None:
             return
@@ -273,18 +276,20 @@ class WatchHub:
         index.remove(watcher)
         watcher.from_revision = max(watcher.from_revision, next_revision)
         stream.paused[watcher] = None
-        # A stream that only had enough for this turn gives no sign later that it has drained.
+        # A stream that only reached its limit for this iteration will not report that it has drained.
         self.drained(stream)
 
     def _on_caught_up(self, watcher: Watcher) -> None:
-        """A watcher has caught up."""
+        """Move a watcher that has caught up to the synced index."""
         self._cease_lagging(watcher)
         self.synced.add(watcher)
         self._answer_progress_if_synced(watcher.stream)
 
     def _end_compacted(self, watcher: Watcher) -> None:
-        """What a watcher should hear next has been compacted: it is canceled with the revision it may start from.
-        The header has revision 0, as etcd sends it."""
+        """Cancel a watcher whose next revision has been compacted, and report the revision that it can restart from.
+
+        As in etcd, the revision in the header is 0.
+        """
         self._cease_lagging(watcher)
         watcher.is_ended = True
         watcher.stream.send(

@@ -1,8 +1,7 @@
-"""Decides: which watchers hear of a key.
+"""The index that finds the watchers of a key.
 
-Watchers of an identical interval form one group. Groups of a single key are found in a dictionary; groups of ranges
-stand in a tree (`member/watch/interval_tree.py`), so that ten thousand watchers of other keys cost a put next to
-nothing.
+Watchers of the same interval form a group. Groups for a single key are in a dictionary, and groups for ranges in an
+interval tree, so a put costs almost nothing extra for thousands of watchers of other keys.
 """
 
 from __future__ import annotations
@@ -18,8 +17,10 @@ _NONE: Sequence[Group] = ()
 
 
 class EqualWatchers:
-    """Watchers of one interval on one stream that want the same of it. They hear the same under different ids, so what
-    they hear is put together for all of them at once."""
+    """Watchers with the same interval, stream and options.
+
+    Their responses differ only in the watch ID, so they are built together.
+    """
 
     __slots__ = ("_ids", "from_revision", "notified", "stream", "wants", "wants_fragments", "watchers")
 
@@ -28,14 +29,14 @@ class EqualWatchers:
         self.wants = watcher.wants
         self.wants_fragments = watcher.wants_fragments
         self.watchers: dict[Watcher, None] = {}
-        #: No watcher begins behind this revision.
+        #: The highest start revision of the watchers that were added.
         self.from_revision = 0
-        #: Those that want notifications of progress: they hear of events that there were some.
+        #: The watchers with progress notifications, which must be marked when they receive events.
         self.notified: list[Watcher] = []
         self._ids: list[list[bytes]] | None = None
 
     def add(self, watcher: Watcher) -> None:
-        """Takes one in."""
+        """Add a watcher."""
         self.watchers[watcher] = None
         self.from_revision = max(self.from_revision, watcher.from_revision)
         if watcher.has_progress_notify:
@@ -43,7 +44,7 @@ class EqualWatchers:
         self._ids = None
 
     def remove(self, watcher: Watcher) -> None:
-        """Lets one go."""
+        """Remove a watcher."""
         del self.watchers[watcher]
         if watcher.has_progress_notify:
             self.notified.remove(watcher)
@@ -51,7 +52,7 @@ class EqualWatchers:
 
     @property
     def ids(self) -> list[list[bytes]]:
-        """The id fields of all, those of one length together."""
+        """The ID fields of the watchers, grouped by length."""
         ids = self._ids
         if ids is None:
             ids = self._ids = by_length(watcher.id_field for watcher in self.watchers)
@@ -59,18 +60,18 @@ class EqualWatchers:
 
 
 class Group(Node):
-    """All watchers of one interval in one index; a node of the tree if it is a range."""
+    """All watchers of one interval in one index. The group of a range is a node of the interval tree."""
 
     __slots__ = ("equal_watchers", "events")
 
     def __init__(self, low: bytes, high: bytes | None) -> None:
         super().__init__(low, high)
         self.equal_watchers: dict[tuple[WatchStream, int, bool], EqualWatchers] = {}
-        #: Events gathered for them during one delivery.
+        #: The events collected for the group during one delivery.
         self.events: list[Event] = []
 
     def add(self, watcher: Watcher) -> None:
-        """Takes one in."""
+        """Add a watcher."""
         key = watcher.stream, watcher.wants, watcher.wants_fragments
         equal = self.equal_watchers.get(key)
         if equal is None:
@@ -78,7 +79,7 @@ class Group(Node):
         equal.add(watcher)
 
     def remove(self, watcher: Watcher) -> None:
-        """Lets one go."""
+        """Remove a watcher."""
         key = watcher.stream, watcher.wants, watcher.wants_fragments
         equal = self.equal_watchers[key]
         equal.remove(watcher)
@@ -86,13 +87,13 @@ class Group(Node):
             del self.equal_watchers[key]
 
     def watchers(self) -> Iterator[Watcher]:
-        """All of them; they must not change meanwhile."""
+        """Yield all watchers. The group must not change during the iteration."""
         for equal in self.equal_watchers.values():
             yield from equal.watchers
 
 
 class WatchIndex(WatcherCollection):
-    """Watchers by interval."""
+    """A set of watchers, indexed by interval."""
 
     __slots__ = ("_keys", "_ranges", "_tree", "size")
 
@@ -100,11 +101,11 @@ class WatchIndex(WatcherCollection):
         self._keys: dict[bytes, Group] = {}
         self._ranges: dict[tuple[bytes, bytes | None], Group] = {}
         self._tree: IntervalTree[Group] = IntervalTree()
-        #: Watchers in it.
+        #: The number of watchers.
         self.size = 0
 
     def add(self, watcher: Watcher) -> None:
-        """Takes a watcher in; it must be in no index."""
+        """Add a watcher that is in no index."""
         assert watcher.index is None
         low, high = watcher.low, watcher.high
         if high == low + b"\0":
@@ -121,7 +122,7 @@ class WatchIndex(WatcherCollection):
         self.size += 1
 
     def remove(self, watcher: Watcher) -> None:
-        """Lets a watcher of this index go."""
+        """Remove a watcher that is in this index."""
         assert watcher.index is self
         low, high = watcher.low, watcher.high
         is_key = high == low + b"\0"
@@ -138,7 +139,7 @@ class WatchIndex(WatcherCollection):
             self._tree.remove(group)
 
     def matching(self, key: bytes) -> Sequence[Group]:
-        """The groups whose interval has this key."""
+        """Return the groups whose interval contains `key`."""
         group = self._keys.get(key)
         if self._tree.root is None:
             return _NONE if group is None else (group,)
@@ -147,13 +148,13 @@ class WatchIndex(WatcherCollection):
         return found
 
     def watchers(self) -> Iterator[Watcher]:
-        """All watchers; the index must not change meanwhile."""
+        """Yield all watchers. The index must not change during the iteration."""
         for groups in (self._keys.values(), self._ranges.values()):
             for group in groups:
                 yield from group.watchers()
 
     def release(self) -> list[Watcher]:
-        """Lets all watchers go at once."""
+        """Remove and return all watchers."""
         everyone = list(self.watchers())
         for watcher in everyone:
             watcher.index = None

@@ -1,9 +1,9 @@
-"""Decides: which of many intervals of keys have a key in them.
+"""An interval tree that finds the key ranges that contain a key.
 
-The tree is a treap: a search tree by (first key, end) that is also a heap by a number that looks random, which keeps it
-about balanced without any rebalancing code. The number is the hash of the interval, which Python salts per process, so
-that no client can choose intervals that make the tree a list. Every node knows the greatest end in its subtree:
-a search leaves out whole subtrees that end too early, and those to the right of the key.
+The tree is a treap: a search tree ordered by (start, end) and a heap ordered by a pseudo-random priority, which keeps
+it roughly balanced. The priority is the interval's hash, which Python salts per process, so a client cannot choose
+intervals that degrade the tree to a list. Each node stores the greatest end in its subtree, so a search skips subtrees
+that end before the key as well as those that start after it.
 """
 
 from __future__ import annotations
@@ -12,23 +12,23 @@ from typing import Any, Generic, TypeVar
 
 
 class Node:
-    """One interval [low, high); whoever keeps intervals in a tree extends it with what they are kept for."""
+    """An interval [low, high). Subclasses add the data that is stored with it."""
 
     __slots__ = ("greatest_end", "high", "left", "low", "order", "priority", "right")
 
     def __init__(self, low: bytes, high: bytes | None) -> None:
         self.low = low
-        #: None is past all keys.
+        #: None means unbounded.
         self.high = high
         self.order = (low, high is None, high or b"")
         self.priority = hash(self.order)
-        # Children are of the tree's type of nodes, whatever that is.
+        # The children have the tree's node type.
         self.left: Any = None
         self.right: Any = None
         self.greatest_end = high
 
     def refresh(self) -> None:
-        """Recomputes what a node knows of its subtree from itself and its children."""
+        """Recompute `greatest_end` from this node and its children."""
         end = self.high
         for child in (self.left, self.right):
             if child is not None and end is not None:
@@ -41,7 +41,7 @@ N = TypeVar("N", bound=Node)
 
 
 class IntervalTree(Generic[N]):
-    """Nodes whose intervals are all different."""
+    """A tree of nodes with distinct intervals."""
 
     __slots__ = ("root",)
 
@@ -49,15 +49,15 @@ class IntervalTree(Generic[N]):
         self.root: N | None = None
 
     def add(self, node: N) -> None:
-        """Takes in a node that is in no tree."""
+        """Add a node that is in no tree."""
         self.root = _insert(self.root, node)
 
     def remove(self, node: N) -> None:
-        """Lets go of a node of this tree."""
+        """Remove a node of this tree."""
         self.root = _remove(self.root, node)
 
     def search(self, key: bytes, found: list[N]) -> None:
-        """Adds to `found` the nodes whose interval has this key."""
+        """Append the nodes whose interval contains `key` to `found`."""
         if self.root is None:
             return
         pending = [self.root]
@@ -91,7 +91,7 @@ def _insert(node: N | None, new: N) -> N:
 
 
 def _split(node: N | None, at: N) -> tuple[N | None, N | None]:
-    """Parts a subtree into the nodes before and after one."""
+    """Split a subtree into the nodes before and after `at`."""
     if node is None:
         return None, None
     if node.order < at.order:
@@ -118,7 +118,7 @@ def _remove(node: N | None, gone: N) -> N | None:
 
 
 def _merge(before: N | None, after: N | None) -> N | None:
-    """Joins two subtrees of which all nodes of the first come before all of the second."""
+    """Join two subtrees. Every node of `before` must precede every node of `after`."""
     if before is None or after is None:
         return before or after
     if before.priority > after.priority:

@@ -1,7 +1,7 @@
-"""Decides: how a revision with very many changes gets to watchers: read and encoded by and by, sent in one piece.
+"""Delivery of a revision with very many changes: it is read and encoded in slices, and sent as one response.
 
-Whoever watches hears all events of a revision together, since it goes on from the next one. A deletion of a million
-keys is no exception, but nothing that long is done in one go.
+A watcher must receive all events of a revision together, because a client resumes from the next revision. That holds
+even for the deletion of a million keys, which is too much work for one event-loop iteration.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from dualmode.member.watch.watcher import Watcher
 
 
 class RevisionReader(Protocol):
-    """What this needs of the store (`storage.mvcc.Store`)."""
+    """The part of `storage.mvcc.Store` that reads a large revision."""
 
     def some_changes(self, revision: int, start: int, count: int) -> Sequence[Change]:
-        """The changes of a revision from the place `start` on, `count` at most."""
+        """Return up to `count` changes of a revision, from position `start`."""
 
 
 class LargeRevision:
-    """One revision for some watchers, which belong to this until they have it."""
+    """One large revision and the watchers that wait for it."""
 
     def __init__(
         self,
@@ -42,11 +42,11 @@ class LargeRevision:
         self._reader = reader
         self._look_back = look_back
         self._place = 0
-        #: Group and wants -> the events, joined by the slice.
+        #: The encoded events for each group and option set, with one byte string per slice.
         self._encoded: dict[tuple[Group, int], list[bytes]] = {}
 
     def step(self) -> bool:
-        """Reads and encodes some more; True when that was all, or nobody is left who wants it."""
+        """Read and encode one slice. Return True if the revision is complete or no watcher is left."""
         if not self.index.size:
             return True
         changes = self._reader.some_changes(self.revision, self._place, self._step_changes)
@@ -65,7 +65,7 @@ class LargeRevision:
         return len(changes) < self._step_changes
 
     def deliver(self, delivery: Delivery) -> None:
-        """Sends it to everybody who wants something of it. A watcher whose stream is full is paused."""
+        """Send the revision to every watcher that it matches. A watcher whose stream is full is paused."""
         for (group, wants), pieces in self._encoded.items():
             watchers = [one for one in group.watchers() if one.wants == wants and one.from_revision <= self.revision]
             delivery.send_revision(self.revision, pieces, watchers)

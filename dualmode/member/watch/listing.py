@@ -1,4 +1,4 @@
-"""Decides: who watches what, as a list that a person can read."""
+"""The list of watches that the status page shows."""
 
 from __future__ import annotations
 
@@ -11,14 +11,14 @@ from dualmode.member.watch.watcher import Watcher
 from dualmode.peer.member_state import ClientWatches
 from dualmode.rpc.calls import ClientCall
 
-#: Watches that are looked at for one list: a few milliseconds, however many there are.
+#: The most watches that one listing examines, which takes a few milliseconds.
 _WATCHES: Final = 10_000
-#: Lines of one list: more than anybody reads.
+#: The most rows in one listing.
 _LINES: Final = 1_000
 
 
 def client_watches(hub: WatchHub, user_of: Callable[[ClientCall], str]) -> list[ClientWatches]:
-    """The watches of each client, those of one interval in one line."""
+    """Return one row per client and interval, with the number of its watches."""
     groups: dict[tuple[str, bytes, bytes | None], list[Watcher]] = {}
     watchers = (watcher for stream in hub.open_streams() for watcher in stream.watchers.values())
     for watcher in islice(watchers, _WATCHES):

@@ -1,4 +1,4 @@
-"""Does: the Watch call: reads requests from a stream, hands them to the hub, and keeps the hub's clock."""
+"""The Watch service, which passes requests to the hub and runs the hub's timers and catch-up work."""
 
 from __future__ import annotations
 
@@ -17,17 +17,19 @@ from dualmode.rpc.calls import Kind, Method, ServerStream, Turn
 from dualmode.rpc.decode import decode
 from dualmode.runtime.waking import Signal, WakeUp
 
-#: Raises `RpcError` unless the caller may read from a key to a range end (both as in the request).
+#: Raises `RpcError` unless the caller may read the range from a key to a range end, given as in a request.
 Authorize = Callable[[ServerStream, bytes, bytes], None]
 
 
 def allow_everyone(stream: ServerStream, key: bytes, range_end: bytes) -> None:
-    """The rule while authentication is off."""
+    """Allow every watch."""
 
 
 class WatchService:
-    """The handler of `etcdserverpb.Watch/Watch`, and the one task (`run`) that serves those who are behind. It awaits
-    `turn` behind each slice of that."""
+    """The handler of `etcdserverpb.Watch/Watch`, and the task that serves watchers that are behind.
+
+    The task awaits `turn` after each slice, so that other work can run.
+    """
 
     def __init__(
         self,
@@ -44,14 +46,14 @@ class WatchService:
         hub.wake = self._wake.set
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         pb = etcdserverpb
         return [Method("etcdserverpb.Watch", "Watch", Kind.BIDI, pb.WatchRequest, pb.WatchResponse, self.watch)]
 
     # --- Tasks -------------------------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Catches watchers up, slice by slice, and notifies of progress; works until cancelled."""
+        """Serve watchers that are behind and send progress notifications, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
             hub = self.hub
@@ -69,7 +71,7 @@ class WatchService:
     # --- The call ----------------------------------------------------------------------------------------------
 
     async def watch(self, stream: ServerStream) -> None:
-        """Serves one stream until its client is gone; a client that has half-closed still hears of events."""
+        """Serve one stream until its client leaves. A client that has half-closed still receives events."""
         watch_stream = self.hub.open_stream(stream)
         changed = Signal()
 
@@ -83,7 +85,7 @@ class WatchService:
             with self._leader_streams.holding(stream):
                 while (message := await stream.receive()) is not None:
                     self._handle(watch_stream, message)
-                    # A client that asks and does not read the answers is not read from either.
+                    # Stop reading from a client that does not read its responses.
                     while stream.is_open and watch_stream.is_stalled:
                         await changed.wait()
                 while stream.is_open:
@@ -103,8 +105,8 @@ class WatchService:
 
     def _create(self, watch_stream: WatchStream, request: Any) -> None:
         try:
-            # An empty key means the lowest one, and a range end of one zero byte everything from the key on: the
-            # permission is checked for what is watched, before anything else is looked at.
+            # An empty key means the lowest key. The permission is checked for the range that would be watched, before
+            # the request is validated.
             self._authorize(watch_stream.stream, request.key or b"\0", request.range_end)
         except RpcError as error:
             self.hub.refuse(watch_stream, str(error.forget_raising()))

@@ -1,11 +1,11 @@
-"""Decides: what is known of one watcher and of one stream of them.
+"""The state of a watcher and of a watch stream.
 
-A watcher is in one of four places, and `index` says in which of the first two:
+A watcher is in one of four states:
 
-- **synced**: in the hub's index, hears of every change at the end of the pass that made it;
-- **catching up**: in the index of a group (see `catchup`), hears of what the store still has;
-- **paused**: its stream is full; in `stream.paused`, costs nothing until the stream drains;
-- **ended**: compacted away; it waits for the client's cancel request, and its id stays taken until then, as in etcd.
+    synced       in the hub's index; receives each change after the apply batch that made it
+    catching up  in the index of a group (see `catchup`); receives changes from the store
+    paused       in `stream.paused` because its stream is full; costs nothing until the stream drains
+    ended        its next revision was compacted; as in etcd, its ID stays in use until the client cancels it
 """
 
 from __future__ import annotations
@@ -22,30 +22,30 @@ from dualmode.rpc.calls import ClientCall, ServerStream
 if TYPE_CHECKING:
     from dualmode.rpc.grpc.streaming import GrpcStream
 
-#: Bytes sent on one watch stream in one turn of the loop: what its client does not read shows only after the turn.
-#: A thousand watchers of one key on one stream still get an event of 4 KiB at once.
+#: Bytes sent on one stream per event-loop iteration. Whether the client reads them shows only after the iteration. The
+#: limit still lets 1,000 watchers on one stream receive an event of 4 KiB together.
 WATCH_STREAM_TURN_BYTES: Final = 4 * 1024 * 1024
-#: What one slice of catching up reads: revisions (rows of other keys count too), changes, bytes. About 1 ms.
+#: The revisions (including those of other keys) and changes that one catch-up slice reads, in about 1 ms.
 WATCH_SLICE_REVISIONS: Final = 1000
 WATCH_SLICE_CHANGES: Final = 128
-#: Watchers moved from one place to another in one slice: about 2 ms.
+#: The watchers that one slice moves between states, in about 2 ms.
 WATCH_SLICE_WATCHERS: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
 class WatchBounds:
-    """How much is done and held for watches; the defaults are the program's own."""
+    """Limits on the work and the memory that watches use. Tests override the defaults."""
 
     watchers_per_stream: int = limits.WATCHERS_PER_STREAM
     response_bytes: int = limits.WATCH_RESPONSE_BYTES
-    #: What waits for the client of one stream, and what a stream is sent in one turn of the loop.
+    #: Limits per stream: bytes that its client has not read, and bytes sent per event-loop iteration.
     unsent_bytes: int = limits.WATCH_STREAM_UNSENT_BYTES
     turn_bytes: int = WATCH_STREAM_TURN_BYTES
-    #: Of one slice of catching up.
+    #: Limits per catch-up slice.
     slice_revisions: int = WATCH_SLICE_REVISIONS
     slice_changes: int = WATCH_SLICE_CHANGES
     slice_watchers: int = WATCH_SLICE_WATCHERS
-    #: From so many changes on a revision is sent by and by, so many in a slice.
+    #: The number of changes from which a revision counts as large, and how many of them one slice encodes.
     long_revision_changes: int = limits.WATCH_LONG_REVISION_CHANGES
     long_slice_changes: int = limits.WATCH_LONG_SLICE_CHANGES
 
@@ -54,17 +54,17 @@ DEFAULT_BOUNDS: Final = WatchBounds()
 
 
 class WatcherCollection:
-    """Where watchers of some kind are found: an index."""
+    """The base class of an index of watchers."""
 
     __slots__ = ()
 
     def remove(self, watcher: Watcher) -> None:
-        """Lets a watcher go that is in it."""
+        """Remove a watcher that is in the collection."""
         raise NotImplementedError
 
 
 class Watcher:
-    """One watch: an interval, what to hear of it, and from which revision on."""
+    """One watch: its interval, its options and its next revision."""
 
     __slots__ = (
         "from_revision",
@@ -87,16 +87,16 @@ class Watcher:
         self.stream = stream
         self.watch_id = watch_id
         self.id_field = watch_id_field(watch_id)
-        #: First key, and the key after the last one: None is past all keys.
+        #: The interval [low, high). A `high` of None is unbounded.
         self.low = low
         self.high = high
-        #: Bits of `encoding`: previous records, filters.
+        #: The option bits from `encoding`: previous records and filters.
         self.wants = wants
         self.wants_fragments = False
-        #: Never hears of a revision below this.
+        #: No event below this revision is sent.
         self.from_revision = from_revision
         self.has_progress_notify = False
-        #: Heard of nothing since the last round of progress notification.
+        #: Whether it has received no event since the last progress notification was due.
         self.is_quiet = True
         self.is_ended = False
         self.index: WatcherCollection | None = None
@@ -110,10 +110,10 @@ class Watcher:
 
 
 class WatchStream:
-    """One watch call: its watchers, and how much more it takes before it is full.
+    """One watch call: its watchers, and how much more can be sent on it.
 
-    Full it is when its client does not read (`unsent_bytes`), which shows only after a turn of the loop, when what was
-    queued has been written to the socket; or, because of that, when it was sent too much within one turn.
+    A stream is full when its client has too much left to read. That shows only after an event-loop iteration, when the
+    queued data has been written to the socket, so a stream is also full when too much was sent within one iteration.
     """
 
     __slots__ = (
@@ -146,45 +146,45 @@ class WatchStream:
         self.user = ""
         self.auth_revision = 0
         self._bounds = bounds
-        #: Mostly over gRPC: compiled code then calls it without looking its methods up.
+        #: Naming the usual class lets compiled code call its methods directly.
         self.stream: GrpcStream | ServerStream = stream
         self.send: Callable[[bytes], None] = stream.send_now
         self.watchers: dict[int, Watcher] = {}
         self.next_watch_id = 0
-        #: What a delivery has for its watchers, framed, to be sent as one; and how many messages that is.
+        #: Framed messages from the current delivery, to be sent together, and their number.
         self.outgoing: list[bytes] = []
         self.outgoing_count = 0
-        #: Bytes that may be sent before `is_full` has to look again: counting down costs less than looking.
+        #: Bytes that may be sent before `is_full` must be called again. Counting down is cheaper than checking.
         self.room = 0
         self._allowed = 0
         self._turn = 0
         self._turn_bytes = 0
         self.paused: dict[Watcher, None] = {}
-        #: Whether its paused watchers are being moved back.
+        #: Whether its paused watchers are being resumed.
         self.is_draining = False
-        #: Watchers that are paused or catching up.
+        #: The number of watchers that are paused or catching up.
         self.lagging = 0
-        #: A progress request that is answered when nothing lags any more.
+        #: Whether a progress request is waiting for the lagging watchers.
         self.is_progress_asked = False
-        #: When its watchers are told how far they are; never, until one wants it.
+        #: When the next progress notification is due. Infinite until a watcher requests notifications.
         self.progress_due = math.inf
         self.is_closed = False
 
     @property
     def is_stalled(self) -> bool:
-        """Whether its client has too much to read already."""
+        """Whether the client has too much left to read."""
         return self.stream.unsent_bytes > self._bounds.unsent_bytes
 
     def send_outgoing(self) -> None:
-        """Sends what was gathered."""
+        """Send the messages in `outgoing`."""
         if self.outgoing:
             outgoing, self.outgoing = self.outgoing, []
             count, self.outgoing_count = self.outgoing_count, 0
             self.stream.send_frames(outgoing[0] if len(outgoing) == 1 else b"".join(outgoing), count)
 
     def is_full(self, turn: int) -> bool:
-        """Looks how much more may be sent in this turn of the loop; to be asked when `room` has been used up."""
-        self.send_outgoing()  # what is gathered shows as unsent only then
+        """Recompute `room` for the iteration `turn`, and return whether the stream is full."""
+        self.send_outgoing()  # queued messages count as unsent only after this
         if turn != self._turn:
             self._turn, self._turn_bytes = turn, 0
         self._turn_bytes += self._allowed - self.room
@@ -195,7 +195,7 @@ class WatchStream:
         return room < 0
 
     def free_watch_id(self) -> int:
-        """The next id that no watcher of this stream has."""
+        """Allocate the next ID that no watcher of this stream has."""
         while self.next_watch_id in self.watchers:
             self.next_watch_id += 1
         self.next_watch_id += 1
