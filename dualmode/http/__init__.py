@@ -1,1 +1,1 @@
-"""HTTP/1.1 and HTTP/2 connections without I/O: bytes in, events out; calls in, bytes out."""
+"""Sans-I/O HTTP/1.1 and HTTP/2 connections, which turn received bytes into events and method calls into bytes."""

@@ -1,4 +1,4 @@
-"""Decides: which HTTP/2 engine a name (`--http2-engine`) stands for."""
+"""The HTTP/2 engines that `--http2-engine` selects from."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from dualmode.http.options import Http2Options
 
 @dataclass(frozen=True, slots=True)
 class Engine:
-    """What makes the connections of one engine."""
+    """The connection factories of one engine."""
 
     server: Callable[[Classifier, Http2Options], HttpServerConnection]
     client: Callable[[Http2Options], HttpClientConnection]
 
 
 def _h2_server(classify: Classifier, options: Http2Options) -> HttpServerConnection:
-    from dualmode.http import h2_engine  # the package behind it is long to import, and seldom asked for
+    from dualmode.http import h2_engine  # slow to import and rarely used
 
     return h2_engine.ServerConnection(classify, options)
 
@@ -31,7 +31,7 @@ def _h2_client(options: Http2Options) -> HttpClientConnection:
     return h2_engine.ClientConnection(options)
 
 
-#: By name; the first is the default.
+#: The engines by name. The first is the default.
 ENGINES: Final[dict[str, Engine]] = {
     "native": Engine(native.ServerConnection, native.ClientConnection),
     "h2": Engine(_h2_server, _h2_client),

@@ -1,4 +1,4 @@
-"""Decides: the codes by which HTTP/2 says why a stream or a connection ends."""
+"""The HTTP/2 error codes."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class ErrorCode(IntEnum):
-    """RFC 9113 section 7."""
+    """The reason in an RST_STREAM or GOAWAY frame (RFC 9113 section 7)."""
 
     NO_ERROR = 0
     PROTOCOL_ERROR = 1

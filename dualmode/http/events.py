@@ -1,4 +1,4 @@
-"""Decides: what an HTTP connection tells its driver.
+"""The events that an HTTP connection reports to its driver.
 
 The events are plain classes. Dataclasses would add a third to the CPU time of `ctl get`, which imports this module.
 """
@@ -27,10 +27,10 @@ class _Value:
 
 
 class RequestReceived:
-    """A whole request (body gathered by the connection).
+    """A complete request, whose body the connection has buffered.
 
-    Of a request that is WHOLE_OR_STREAMED it is the first event: with the body when the read that brought the head has
-    brought all of it, else with b"" in its place, and the body follows in events as of a streamed one.
+    For a WHOLE_OR_STREAMED request, this is always the first event. It has the body if all of it arrived in the same
+    read as the head. Otherwise the body is b"", and follows in the events of a streamed request.
     """
 
     __slots__ = ("body", "head", "stream_id")
@@ -42,7 +42,7 @@ class RequestReceived:
 
 
 class RequestStarted(_Value):
-    """A request whose body is streamed. A request without body is followed by StreamEnded at once."""
+    """The head of a request whose body is streamed. If there is no body, StreamEnded follows immediately."""
 
     __slots__ = ("head", "stream_id")
     __match_args__: ClassVar = ("stream_id", "head")
@@ -52,14 +52,14 @@ class RequestStarted(_Value):
         self.head = head
 
 
-#: How much is kept of a body that is dropped: a gRPC message says its size there.
+#: How much of an oversized body is kept: enough for the length prefix of a gRPC message.
 BODY_START_BYTES: Final = 5
 
 
 class BodyTooLarge(_Value):
-    """A gathered body went over its limit. All of it is dropped but its first bytes; the driver answers.
+    """A request whose buffered body exceeded its limit. The body is discarded, and the driver must respond.
 
-    `start` has BODY_START_BYTES, or fewer where no more have come.
+    `start` holds its first BODY_START_BYTES, or fewer if no more have arrived.
     """
 
     __slots__ = ("head", "start", "stream_id")
@@ -72,7 +72,7 @@ class BodyTooLarge(_Value):
 
 
 class ResponseStarted(_Value):
-    """Client role: a final response head (1xx are dropped). `fields` has no pseudo-headers."""
+    """The final head of a response. Interim (1xx) heads are dropped, and `fields` has no pseudo-headers."""
 
     __slots__ = ("fields", "status", "stream_id")
     __match_args__: ClassVar = ("stream_id", "status", "fields")
@@ -84,8 +84,10 @@ class ResponseStarted(_Value):
 
 
 class ResponseReceived:
-    """Client role, where responses are gathered: a final response head with everything behind it that came in the same
-    read. What comes later follows in the other events."""
+    """A final response head together with the data and trailers from the same read.
+
+    A client with `gathers_responses` gets this instead of ResponseStarted. Later data arrives in the usual events.
+    """
 
     __slots__ = ("data", "fields", "flow_bytes", "status", "stream_id", "trailers")
 
@@ -95,13 +97,16 @@ class ResponseReceived:
         self.fields = fields
         self.data = b""
         self.flow_bytes = 0
-        #: None while the server has not ended the stream.
+        #: None until the server has ended the stream.
         self.trailers: Pairs | None = None
 
 
 class DataReceived(_Value):
-    """Body bytes of a streamed request or a response. `flow_bytes` (padding included) is what `acknowledge` takes. Not
-    frozen: one is made for every message of a stream, and it may grow before anybody sees it."""
+    """Body bytes of a streamed request or of a response.
+
+    `flow_bytes`, which includes padding, is the amount to pass to `acknowledge`. The engine may append to the event
+    before returning it.
+    """
 
     __slots__ = ("data", "flow_bytes", "stream_id")
     __match_args__: ClassVar = ("stream_id", "data", "flow_bytes")
@@ -113,7 +118,7 @@ class DataReceived(_Value):
 
 
 class StreamEnded(_Value):
-    """The peer has said all it wants to say on this stream."""
+    """The end of the peer's half of a stream."""
 
     __slots__ = ("stream_id", "trailers")
     __match_args__: ClassVar = ("stream_id", "trailers")
@@ -124,8 +129,10 @@ class StreamEnded(_Value):
 
 
 class StreamReset(_Value):
-    """The stream is gone: reset by the peer, or by us because the peer broke the protocol on it, or lost with the
-    connection. After it no call on this stream has an effect."""
+    """The loss of a stream, after which calls on it have no effect.
+
+    The peer reset it, the peer violated the protocol on it, or the connection closed.
+    """
 
     __slots__ = ("by_peer", "error_code", "stream_id")
     __match_args__: ClassVar = ("stream_id", "error_code", "by_peer")
@@ -137,7 +144,7 @@ class StreamReset(_Value):
 
 
 class StreamDrained(_Value):
-    """What was queued for this stream has fallen below the low-water mark."""
+    """A notice that the data queued for a stream has fallen below the low-water mark."""
 
     __slots__ = ("stream_id",)
     __match_args__: ClassVar = ("stream_id",)
@@ -147,7 +154,7 @@ class StreamDrained(_Value):
 
 
 class GoawayReceived(_Value):
-    """The peer opens or accepts no further streams above `last_stream_id`."""
+    """A GOAWAY frame: the peer will not process streams above `last_stream_id`."""
 
     __slots__ = ("debug", "error_code", "last_stream_id")
     __match_args__: ClassVar = ("last_stream_id", "error_code", "debug")
@@ -159,8 +166,10 @@ class GoawayReceived(_Value):
 
 
 class ConnectionEnded(_Value):
-    """Nothing more will be read. Send what `take_output` gives, then close. `error` says what the peer did wrong, or
-    is empty for an orderly end."""
+    """The end of input. The driver should send what `take_output` returns and then close the socket.
+
+    `error` describes the peer's protocol violation, and is empty for a graceful close.
+    """
 
     __slots__ = ("error", "error_code")
     __match_args__: ClassVar = ("error", "error_code")

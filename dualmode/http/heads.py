@@ -1,4 +1,4 @@
-"""Decides: what a request's head, and header fields to send, are to all layers."""
+"""Request heads and outgoing header lists, as all layers use them."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ Pairs = tuple[tuple[bytes, bytes], ...]
 
 
 class Fields:
-    """A header or trailer list to send, made once and sent often.
+    """A header or trailer list that is built once and sent many times.
 
-    `pairs` are lower-case names and values, pseudo-headers (`:status`, or `:method` ... for requests) first. `block` is
-    its HPACK form that touches no dynamic table, filled by the first HTTP/2 connection that sends it: constant bytes,
-    the same on every connection. So are the first bytes of the frame around it, up to the number of the stream, where
-    it begins an answer (`as_head`) and where it ends one (`as_trailers`).
+    `pairs` holds lower-case names with their values, pseudo-headers first. The first HTTP/2 connection that sends the
+    list stores its HPACK encoding in `block`. That encoding uses no dynamic table, so it is the same on every
+    connection. `as_head` and `as_trailers` cache the start of the frame header, up to the stream ID, for those two
+    uses.
     """
 
     __slots__ = ("as_head", "as_trailers", "block", "pairs")
@@ -24,11 +24,11 @@ class Fields:
         self.as_head = self.as_trailers = b""
 
     def plus(self, *pairs: tuple[bytes, bytes]) -> Fields:
-        """These fields followed by more."""
+        """Return a new list with `pairs` appended."""
         return Fields(*self.pairs, *pairs)
 
     def get(self, name: bytes) -> bytes | None:
-        """The first value under a name."""
+        """Return the first value of a field, or None."""
         for key, value in self.pairs:
             if key == name:
                 return value
@@ -36,8 +36,10 @@ class Fields:
 
 
 class RequestHead:
-    """The head of a request, validated. Equal header blocks of one connection may share one object (native engine),
-    so it is immutable except for `route`, `metadata` and `forwarded`, which each cache one value derived from it.
+    """A validated request head.
+
+    The native engine shares one object between equal header blocks of a connection. It must therefore not be changed,
+    except for `route`, `metadata` and `forwarded`, which each cache a value derived from it.
     """
 
     __slots__ = ("authority", "fields", "forwarded", "metadata", "method", "path", "route", "scheme", "version")
@@ -54,13 +56,13 @@ class RequestHead:
         self.method = method
         self.scheme = scheme
         self.authority = authority
-        #: The request target, query included.
+        #: The request target, including the query.
         self.path = path
-        #: Without pseudo-headers; names in lower case.
+        #: The header fields with lower-case names, without pseudo-headers.
         self.fields = fields
         #: b"2", b"1.1" or b"1.0".
         self.version = version
-        #: What the mux resolved this head to. Any, because this layer does not know routes.
+        #: The route that the mux resolved. It is Any because this layer does not know about routes.
         self.route: Any = None
         #: The parsed call metadata. Access it through `rpc.metadata.metadata_of` or its JSON counterpart.
         self.metadata: object = None
@@ -68,7 +70,7 @@ class RequestHead:
         self.forwarded: object = None
 
     def get(self, name: bytes) -> bytes | None:
-        """The first value under a lower-case name."""
+        """Return the first value of the field with this lower-case name, or None."""
         for key, value in self.fields:
             if key == name:
                 return value

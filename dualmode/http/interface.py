@@ -1,21 +1,20 @@
-"""Decides: the words an HTTP connection and its driver exchange; every engine (native, h2, HTTP/1.1) speaks them.
+"""The interface between an HTTP connection and its driver, which all engines (native, h2, HTTP/1.1) implement.
 
-A connection is sans-I/O: `receive(data, now)` takes bytes from the wire and gives events; the calls that answer put
-bytes into an output that `take_output()` hands over. Nothing here knows sockets, tasks or clocks.
+A connection is sans-I/O. `receive(data, now)` takes bytes from the socket and returns events. The sending methods
+append to an output that `take_output()` returns. Nothing here uses sockets, tasks or clocks.
 
-Two ways for a request body, decided per request by the driver's `Classifier` at the moment its headers are complete:
+When a request's headers are complete, the driver's `Classifier` chooses how its body is delivered:
 
-* whole: the connection gathers the body (up to a limit, crediting flow control by itself) and gives one
-  `RequestReceived`. This is the hot path: a unary call is one event.
-* streamed: `RequestStarted`, then `DataReceived` as it comes (credited by `acknowledge`), then `StreamEnded`.
+    buffered  The connection collects the body up to a limit, handles flow control, and reports one
+              `RequestReceived`. This is the hot path: a unary call is a single event.
+    streamed  `RequestStarted`, then `DataReceived` events that the driver acknowledges, then `StreamEnded`.
 
-A proxy wants the best of both: what is here as a whole should cost one event, and what comes slowly should pass as it
-comes. `WHOLE_OR_STREAMED` is that for requests, `Http2Options.gathers_responses` for answers.
+A proxy needs both: one event for a message that has arrived completely, and streaming for one that has not.
+`WHOLE_OR_STREAMED` provides that for requests, and `Http2Options.gathers_responses` for responses.
 
-HTTP/1.1 has no streams; its adapter numbers the requests of a connection 1, 3, 5 ... and speaks the same words.
+HTTP/1.1 has no streams, so its engine numbers the requests of a connection 1, 3, 5 and so on.
 
-All of these words are imported from here. What they are stands in `heads.py`, `events.py` and
-`error_codes.py`.
+This module re-exports the types from `heads.py`, `events.py` and `error_codes.py`.
 """
 
 from __future__ import annotations
@@ -69,85 +68,84 @@ __all__ = [
     "streamed_at_most",
 ]
 
-#: Called once per request head; gives the greatest body to gather, in bytes, or one of the two constants below.
-#: It may set `head.route`; the connection looks at nothing but the number.
+#: Returns the largest body to buffer for a request, in bytes, or STREAMED or WHOLE_OR_STREAMED. It may set
+#: `head.route`. Engines reuse the result for heads that are equal, or that differ only in `grpc-timeout`.
 Classifier = Callable[[RequestHead], int]
 STREAMED: Final = -1
-#: Of engines: a body that has gone over its limit.
+#: Used inside engines for a body that has exceeded its limit.
 DROPPED: Final = -2
-#: Engines that know no better take it for STREAMED.
+#: Engines without support for it treat it as STREAMED.
 WHOLE_OR_STREAMED: Final = -3
 
 
 def streamed_at_most(limit: int) -> int:
-    """For engines that know no WHOLE_OR_STREAMED."""
+    """Return a body limit with WHOLE_OR_STREAMED replaced by STREAMED, for engines that do not support it."""
     return STREAMED if limit == WHOLE_OR_STREAMED else limit
 
 
 class HttpConnection(Protocol):
-    """What all engines have in common. One owner drives it; no method blocks or awaits.
+    """The methods that all engines share. One owner drives a connection, and no method blocks or awaits.
 
-    A call on a stream that is gone (reset, finished, never opened) is ignored: the peer may have cancelled while the
-    answer was on its way, and that is a normal day.
+    Calls for a stream that is reset, finished or unknown are ignored, because a peer can cancel a request at any time.
     """
 
     def start(self, now: float) -> None:
-        """Queues what opens the connection (HTTP/2: preface, SETTINGS). `now` is in seconds on any monotonic clock."""
+        """Queue the opening bytes: the preface and SETTINGS in HTTP/2. `now` is in seconds on a monotonic clock."""
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """Bytes from the peer; b"" says the peer closed its half."""
+        """Process bytes from the peer and return the events. b"" means that the peer has half-closed."""
 
     def tick(self, now: float) -> list[Event]:
-        """Looks at the timers. Called about twice a second."""
+        """Check the timers and return the events. The driver calls this every second or two."""
 
     def take_output(self) -> bytes:
-        """All bytes to send now; b"" when there are none."""
+        """Remove and return the bytes that are ready to be sent, which may be none."""
 
     def close(self, error_code: int = 0, debug: bytes = b"") -> None:
-        """Orderly end: GOAWAY (or `connection: close`); open streams may finish, new ones are refused."""
+        """Close gracefully with GOAWAY or `connection: close`. Open streams may finish, and new ones are refused."""
 
     @property
     def open_streams(self) -> int:
-        """Streams (requests) not yet finished."""
+        """The number of unfinished streams."""
 
     @property
     def is_finished(self) -> bool:
-        """Nothing is in flight and the connection is to be closed once the output is sent."""
+        """Whether nothing is in flight and the socket should be closed once the output has been sent."""
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Bytes queued for a stream because of flow control."""
+        """Return the number of bytes that flow control is holding back on a stream."""
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        """The driver has consumed this much of a streamed body; the peer may send as much again."""
+        """Report that the driver has consumed `flow_bytes` of a streamed body, so that the peer may send more."""
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes; queued without bound here, so the driver watches `unsent_bytes` and `StreamDrained`."""
+        """Send body bytes. The driver must limit the queue, using `unsent_bytes` and `StreamDrained`."""
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        """Ends our half, after what is queued."""
+        """End the local half of a stream after its queued data."""
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        """Drops the stream now, with what is queued for it."""
+        """Reset a stream immediately and discard its queued data."""
 
 
 class HttpServerConnection(HttpConnection, Protocol):
-    """Server role."""
+    """The server's side of an HTTP connection."""
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """A whole response in one call: head (with `:status`), body, trailers or plain end."""
+        """Send a complete response: the head with `:status`, the body, and optional trailers."""
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        """The head of a response whose body follows with `send_data` and `end_stream`."""
+        """Send the head of a response whose body follows through `send_data` and `end_stream`."""
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
-        """Whether the client still waits for the answer on a stream, as far as one can tell."""
+        """Return whether the client still appears to be waiting for the response on a stream."""
 
 
 class HttpClientConnection(HttpConnection, Protocol):
-    """Client role."""
+    """The client's side of an HTTP/2 connection."""
 
     def can_open_stream(self) -> bool:
-        """False while the peer's limit on concurrent streams is reached, or after GOAWAY."""
+        """Return False while the peer's limit on concurrent streams is reached, and after GOAWAY."""
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
-        """Sends a request head (pseudo-headers first) and perhaps its body; gives the stream's number."""
+        """Send a request head, with pseudo-headers first, and optionally its body. Return the stream ID."""

@@ -1,7 +1,7 @@
-"""Decides: gRPC keepalive: when we ping a silent peer and give it up, and when its own pings are too many.
+"""gRPC keepalive: pinging a silent peer, and limiting how often a peer may ping.
 
-The rules are grpc's (its keepalive document, and the server flags of etcd that set the numbers). Both HTTP/2 engines
-use this module; it speaks of pings, not of frames.
+The rules are those of gRPC's keepalive specification, and etcd's flags set the intervals. Both HTTP/2 engines use this
+module.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from typing import Final
 
 from dualmode.http.options import Http2Options
 
-#: Pings too many that are forgiven before GOAWAY "too_many_pings" (grpc's rule).
+#: The number of too-frequent pings that gRPC tolerates before it sends GOAWAY.
 GRPC_PING_STRIKES: Final = 2
-#: grpc's idea of how often a client without open streams may ping, when it may not ping at all.
+#: gRPC's minimum ping interval for a client without open streams, unless such pings are permitted.
 GRPC_KEEPALIVE_IDLE_SECONDS: Final = 7200.0
 
-#: The debug data of the GOAWAY; clients look for this very text and slow down.
+#: The debug data of that GOAWAY. Clients recognize this exact text and ping less often.
 TOO_MANY_PINGS: Final = b"too_many_pings"
 
 
 class Due(Enum):
-    """What the look at the clock found."""
+    """The action that a keepalive check calls for."""
 
     NOTHING = 0
     PING = 1
@@ -29,7 +29,7 @@ class Due(Enum):
 
 
 class PingEnforcement:
-    """Server role: counts strikes for pings that come too soon. Anything we send for a call forgives all of them."""
+    """A server's count of pings that came too soon. Sending HEADERS or DATA resets it."""
 
     __slots__ = ("_idle_gap_seconds", "_last_ping_at", "_min_gap_seconds", "_strikes", "forgiven")
 
@@ -46,7 +46,7 @@ class PingEnforcement:
         self.forgiven = False
 
     def is_too_many(self, now: float, has_streams: bool) -> bool:
-        """A ping came. True when it is one strike more than is forgiven."""
+        """Record a ping, and return whether the client has exceeded the limit."""
         if self._min_gap_seconds <= 0:
             return False
         last, self._last_ping_at = self._last_ping_at, now
@@ -60,7 +60,7 @@ class PingEnforcement:
 
 
 class Keepalive:
-    """Both roles: pings a peer that has been silent, and gives it up when it stays so."""
+    """The timer that pings a silent peer and gives up on one that does not respond. Both roles use it."""
 
     __slots__ = ("_interval_seconds", "_ping_sent_at", "_timeout_seconds", "last_heard_at")
 
@@ -68,11 +68,11 @@ class Keepalive:
         self._interval_seconds = options.keepalive_interval_seconds
         self._timeout_seconds = options.keepalive_timeout_seconds
         self._ping_sent_at: float | None = None
-        #: Written by the connection at every read.
+        #: Updated by the connection at every read.
         self.last_heard_at = 0.0
 
     def look(self, now: float, may_ping: bool) -> Due:
-        """What is due now. `may_ping` is False while a ping would break the peer's rules."""
+        """Return the action that is due. `may_ping` is False while a ping would violate the peer's rules."""
         if self._interval_seconds <= 0:
             return Due.NOTHING
         sent = self._ping_sent_at

@@ -1,7 +1,8 @@
-"""Decides: what stands between a connection loop and those who answer: Link, Route and Sink.
+"""The interfaces between a connection and the code that serves its requests: Link, Route and Sink.
 
-The edge drives connections and implements `Link`; rpc, status and proxy implement `Route` and `Sink`. A route answers
-inline (hot path: no task), parks the call and answers later, or starts a task with `Link.spawn`.
+The edge drives connections and implements `Link`. The rpc, status and proxy packages implement `Route` and `Sink`. A
+route responds inline (the hot path, without a task), keeps the call and responds later, or starts a task with
+`Link.spawn`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dualmode.http.interface import Fields, Pairs, RequestHead
 
 @dataclass(frozen=True, slots=True)
 class PeerIdentity:
-    """Who is at the other end: address as text, over TLS or not, and the subject CN of a verified certificate."""
+    """The client of a connection: its address, whether it uses TLS, and the CN of its verified certificate."""
 
     address: str
     is_tls: bool
@@ -23,26 +24,26 @@ class PeerIdentity:
 
 
 class Sink(Protocol):
-    """Takes what arrives on one streamed request. Called by the connection loop; must not block."""
+    """The receiver of a stream's events. The connection calls it on the event loop, so it must not block."""
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """Body bytes; call `Link.acknowledge` when they are consumed."""
+        """Receive body bytes. Call `Link.acknowledge` once they have been consumed."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """The client has half-closed."""
+        """Handle the end of the request body."""
 
     def on_reset(self, error_code: int) -> None:
-        """The stream is gone, or the connection with it. The last call."""
+        """Handle the loss of the stream or the connection. This is the last call."""
 
     def on_drained(self) -> None:
-        """Unsent bytes of this stream fell below the low-water mark."""
+        """Handle the stream's unsent bytes falling below the low-water mark."""
 
 
 class Link(Protocol):
-    """One connection as routes see it. All sending calls are ignored on streams that are gone.
+    """A connection as routes see it. Sending on a stream that no longer exists has no effect.
 
-    What is sent from within `Route.serve` or a `Sink` call leaves in one write when the loop has handled the whole
-    read; sent from elsewhere (apply, a task), it leaves at the next `Flusher.flush` or when the scheduler's turn ends.
+    Output from `Route.serve` or a `Sink` method is written after the whole read has been handled. Output from elsewhere
+    is written at the next `Flusher.flush`, at the latest when the event-loop iteration ends.
     """
 
     peer: PeerIdentity
@@ -62,38 +63,46 @@ class Link(Protocol):
     def unsent_bytes(self, stream_id: int) -> int: ...
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """From here on this sink hears what happens to a stream, in place of the one that `Route.serve` gave, if any:
-        for an answer that is begun later. It hears at once of a stream that is gone."""
+        """Make `sink` the receiver of a stream's events, for a response that starts after `Route.serve` has returned.
+
+        It replaces any earlier sink. If the stream no longer exists, its `on_reset` is called immediately.
+        """
 
     def is_awaited(self, stream_id: int) -> bool:
-        """Whether the client still waits for the answer, as far as one can tell."""
+        """Return whether the client still appears to be waiting for the response."""
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """Runs a task that lives no longer than the connection; its exceptions end the stream, never the server."""
+        """Start a task that is cancelled when the connection closes. An exception in it resets only its stream."""
 
 
 class Route(Protocol):
-    """Where a request goes."""
+    """The handler of the requests for one path or method."""
 
-    #: Greatest body to gather, in bytes; `STREAMED` to get it piece by piece.
+    #: The largest body to buffer, in bytes, or `STREAMED` to receive it in chunks.
     body_limit: int
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        """Answers, or takes over. For a streamed body it is called at the head, with b"", and gives the Sink for
-        the rest; a Sink given for a whole request hears of `on_reset` and `on_drained` only."""
+        """Respond to a request, or take charge of responding later.
+
+        For a streamed body, this is called with b"" as soon as the head has arrived, and returns the Sink for the body.
+        A Sink returned for a buffered request receives only `on_reset` and `on_drained`.
+        """
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """The body went over `body_limit`: answer so. `start` is as in `BodyTooLarge`."""
+        """Respond to a request whose body exceeded `body_limit`. `start` is as in `BodyTooLarge`."""
 
 
 class Mux(Protocol):
-    """Finds the route of a head; always finds one (a 404 is a route). Pure: same head, same route."""
+    """A router that finds a route for every request, if only one that responds with 404.
+
+    The result is cached per connection, so it must depend only on the peer and the head, and not on `grpc-timeout`.
+    """
 
     def resolve(self, head: RequestHead, peer: PeerIdentity) -> Route: ...
 
 
 class LinkAround:
-    """A Link that passes everything on to another one: the base of those that look at, or add to, a part of it."""
+    """A Link that delegates to another one. Subclasses override the methods that they observe or change."""
 
     __slots__ = ("_link", "peer")
 

@@ -1,8 +1,8 @@
-"""Decides: which header and trailer lists are well formed (RFC 9113 section 8), and what they say.
+"""Validation and parsing of HTTP/2 header and trailer lists (RFC 9113 section 8), for both engines.
 
-Both engines judge by it. A malformed message is a fault of its stream, not of the connection (section 8.1.1).
-Everything here raises `MalformedError` with a short text; the connection turns it into RST_STREAM. This is also where
-request splitting ends: what passes can be written into HTTP/1.1 or logged as it is.
+A malformed message raises `MalformedError`, which the connection turns into RST_STREAM: it affects only its stream
+(section 8.1.1). These checks also prevent request splitting, so a head that passes can be forwarded over HTTP/1.1 or
+logged without escaping.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ from typing import Final
 
 from dualmode.http.interface import Pairs, RequestHead
 
-#: Verdicts on header fields remembered by the process: the fields of all clients' calls but the ones that vary.
+#: The number of valid fields that the process caches. Most fields are the same in every call.
 HTTP2_CACHED_CHECKS: Final = 1024
 
-#: A message without content-length.
+#: The content length of a message that does not declare one.
 UNKNOWN_LENGTH: Final = -1
 
 
 class MalformedError(Exception):
-    """A header list that breaks section 8; the text says how."""
+    """A header list that violates section 8."""
 
 
-#: Lower-case token (section 8.2.1 forbids upper case, RFC 9110 section 5.1 the rest).
+#: A lower-case token (section 8.2.1 and RFC 9110 section 5.1).
 _NAME: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9a-z]+").fullmatch
-#: Control characters but tab (section 8.2.1). White space at an end is unlawful too, and taken: programs read tokens
-#: from files and send what stands behind them, and Go's servers, so etcd, let them.
+#: Control characters other than tab (section 8.2.1). Leading and trailing white space is invalid too, but is accepted
+#: as in etcd, because programs read tokens from files and send them untrimmed.
 _BAD_VALUE: Final = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]").search
 _METHOD: Final = re.compile(rb"[!#$%&'*+\-.^_`|~0-9A-Za-z]+").fullmatch
 _SCHEME: Final = re.compile(rb"[A-Za-z][A-Za-z0-9+\-.]*").fullmatch
@@ -39,20 +39,20 @@ _STATUS: Final = re.compile(rb"[1-9][0-9][0-9]").fullmatch
 _REQUEST_PSEUDO: Final = frozenset({b":method", b":scheme", b":authority", b":path"})
 _RESPONSE_PSEUDO: Final = frozenset({b":status"})
 _NO_PSEUDO: Final[frozenset[bytes]] = frozenset()
-#: Fields that speak of one HTTP/1.1 connection (section 8.2.2).
+#: Fields that apply to a single HTTP/1.1 connection (section 8.2.2).
 _CONNECTION_FIELDS: Final = frozenset(
     {b"connection", b"proxy-connection", b"keep-alive", b"transfer-encoding", b"upgrade"}
 )
 
 
-#: Fields that may come once. Two, even equal ones, are how requests are smuggled.
+#: Fields that may appear only once. Duplicates, even equal ones, enable request smuggling.
 _SINGLE: Final = frozenset({b"content-length", b"host"})
-#: Verdicts on fields of this length are remembered (only good ones: a raised error is never cached).
+#: Fields up to this size are cached once they have passed. Failures are never cached.
 _CACHED_BYTES: Final = 128
 
 
 def request_head(pairs: Pairs) -> tuple[RequestHead, int]:
-    """A request's head and its content-length (or UNKNOWN_LENGTH), from a decoded header list (section 8.3.1)."""
+    """Return the head and the content length (or UNKNOWN_LENGTH) of a request's header list (section 8.3.1)."""
     pseudo, fields, single = _split(pairs, _REQUEST_PSEUDO)
     authority = pseudo.get(b":authority")
     host = single.get(b"host")
@@ -62,7 +62,7 @@ def request_head(pairs: Pairs) -> tuple[RequestHead, int]:
         raise MalformedError("host differs from :authority")
     method, scheme, path = pseudo.get(b":method", b""), pseudo.get(b":scheme", b""), pseudo.get(b":path", b"")
     if method == b"CONNECT":
-        # It has :method and :authority and nothing else (section 8.5).
+        # CONNECT has only :method and :authority (section 8.5).
         if b":scheme" in pseudo or b":path" in pseudo or not pseudo.get(b":authority"):
             raise MalformedError("CONNECT takes :authority, and neither :scheme nor :path")
     elif len(path) <= _CACHED_BYTES:
@@ -74,7 +74,7 @@ def request_head(pairs: Pairs) -> tuple[RequestHead, int]:
 
 @lru_cache(maxsize=HTTP2_CACHED_CHECKS)
 def _check_request(method: bytes, scheme: bytes, path: bytes) -> None:
-    """Pseudo-headers of a request; an absent one is empty here."""
+    """Check the pseudo-headers of a request. A missing one is passed as b""."""
     if not _METHOD(method):
         raise MalformedError("missing or invalid :method")
     if not _SCHEME(scheme):
@@ -84,7 +84,7 @@ def _check_request(method: bytes, scheme: bytes, path: bytes) -> None:
 
 
 def response_head(pairs: Pairs) -> tuple[int, Pairs, int]:
-    """A response's status, fields and content-length (section 8.3.2)."""
+    """Return the status, fields and content length of a response's header list (section 8.3.2)."""
     pseudo, fields, single = _split(pairs, _RESPONSE_PSEUDO)
     status = pseudo.get(b":status", b"")
     if not _STATUS(status) or status == b"101":
@@ -93,7 +93,7 @@ def response_head(pairs: Pairs) -> tuple[int, Pairs, int]:
 
 
 def trailer_fields(pairs: Pairs) -> Pairs:
-    """A trailer list: no pseudo-headers (section 8.1)."""
+    """Check and return a trailer list, which may not contain pseudo-headers (section 8.1)."""
     return _split(pairs, _NO_PSEUDO)[1]
 
 
@@ -107,8 +107,10 @@ def _content_length(single: dict[bytes, bytes]) -> int:
 
 
 def _split(pairs: Pairs, allowed: frozenset[bytes]) -> tuple[dict[bytes, bytes], Pairs, dict[bytes, bytes]]:
-    """Pseudo-headers, fields, and the fields that may come once; checks names, values, order and duplicates
-    (sections 8.2 and 8.3)."""
+    """Split a header list into pseudo-headers, regular fields, and the fields that may appear only once.
+
+    Checks names, values, order and duplicates (sections 8.2 and 8.3).
+    """
     pseudo: dict[bytes, bytes] = {}
     single: dict[bytes, bytes] = {}
     fields: list[tuple[bytes, bytes]] = []
@@ -135,7 +137,7 @@ def _split(pairs: Pairs, allowed: frozenset[bytes]) -> tuple[dict[bytes, bytes],
 
 @lru_cache(maxsize=HTTP2_CACHED_CHECKS)
 def _check_field(name: bytes, value: bytes) -> bool:
-    """Whether a good field is a pseudo-header. The same few fields come with every request: hence the cache."""
+    """Check a field and return whether it is a pseudo-header."""
     if _BAD_VALUE(value):
         raise MalformedError("control character in a value")
     if name[:1] == b":":

@@ -1,1 +1,1 @@
-"""gRPC framing, status, deadlines, the method table and the JSON gateway."""
+"""The RPC layer: calls and streams, the method table, gRPC framing and the JSON gateway."""

@@ -1,4 +1,4 @@
-"""Decides: the access rules in front of routes: refusals, preflight requests, CORS headers on every answer."""
+"""The guard that applies `http_access` rules: refusals, preflight responses, CORS headers and WebSocket upgrades."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from dualmode.rpc.http_access import AccessRules
 
 @lru_cache(maxsize=limits.REMEMBERED_STATUSES)
 def _with_pairs(head: Fields, pairs: Pairs) -> Fields:
-    """Heads are constant objects mostly, so what they become is kept as well."""
+    """Return a response head with extra fields. Most heads are constants, so the result is cached."""
     return head.plus(*pairs)
 
 
-#: Gives a route for upgrades to a WebSocket, if there can be one.
+#: Returns the route that serves a WebSocket upgrade to a route, or None if that route does not allow one.
 Upgrade = Callable[[Route], Route | None]
 
 
 def no_upgrade(route: Route) -> Route | None:
-    """There are no WebSockets."""
+    """Return None, which allows no WebSockets."""
     return None
 
 
 class AccessGuard:
-    """An `edge.mux.Guard`."""
+    """An `edge.mux.Guard` that enforces the host whitelist and CORS."""
 
     def __init__(self, rules: AccessRules, upgrade: Upgrade = no_upgrade) -> None:
         self._rules = rules
         self._upgrade = upgrade
 
     def __call__(self, head: RequestHead, peer: PeerIdentity, route: Route) -> Route:
-        """The route itself for gRPC; else one that refuses, or one that adds CORS headers."""
+        """Return a refusal, a WebSocket route, or `route` with CORS headers. gRPC calls pass unchanged."""
         if is_grpc(head):
             return route
         refusal = self._rules.refusal(head, peer)
@@ -46,7 +46,7 @@ class AccessGuard:
         if head.method == b"OPTIONS":
             return FixedRoute(200, b"", *pairs)
         if wants_websocket(head) and (upgraded := self._upgrade(route)) is not None:
-            # A browser lets every page open a WebSocket and read what comes: the origin is for us to look at.
+            # Browsers do not apply CORS to WebSockets, so the server has to check the origin itself.
             if head.get(b"origin") is not None and not pairs:
                 return text_route(403, "The origin of this page is not allowed. Add it to --cors.\n")
             return upgraded
@@ -54,7 +54,7 @@ class AccessGuard:
 
 
 class CorsRoute:
-    """Another route whose answers carry more headers."""
+    """A route wrapper that adds CORS headers to responses."""
 
     def __init__(self, route: Route, pairs: Pairs) -> None:
         self._route = route
@@ -69,7 +69,7 @@ class CorsRoute:
 
 
 class CorsLink(LinkAround):
-    """Another link, with more headers in the heads of answers."""
+    """A link wrapper that adds headers to response heads."""
 
     __slots__ = ("_pairs",)
 

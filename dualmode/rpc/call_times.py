@@ -1,6 +1,6 @@
-"""Decides: how long calls take, method by method, for who asks for it (`--metrics extensive`).
+"""Latency histograms per method, for `--metrics extensive`.
 
-Handlers are wrapped before the method table is made, so that nobody else pays for a clock.
+Handlers are wrapped before the method table is built, so calls read no clock unless the option is set.
 """
 
 from __future__ import annotations
@@ -13,28 +13,28 @@ from dualmode.errors import RpcError
 from dualmode.rpc.calls import Kind, Method, ServerStream, StreamHandler, Turn, UnaryCall, UnaryHandler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 
-#: Those of Prometheus' own library, as etcd has them for this histogram.
+#: Prometheus's default buckets, which etcd uses for grpc_server_handling_seconds.
 BOUNDS_SECONDS: Final = (0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10)
 
 
-#: etcd's for its own histogram of requests.
+#: etcd's buckets for etcd_server_request_duration_seconds.
 REQUEST_BOUNDS_SECONDS: Final = exponential_buckets(0.001, 2, 14)
-#: Services whose calls etcd 3.7 has in it, each under the name of its method.
+#: The services whose methods etcd 3.7 includes in that histogram.
 _REQUESTS: Final = frozenset({"etcdserverpb.KV", "etcdserverpb.Lease", "etcdserverpb.Auth"})
 
 
 class CallTimes:
-    """`now` gives seconds on any clock that only goes forward."""
+    """The latency histograms of a server. `now` is a monotonic clock in seconds."""
 
     def __init__(self, now: Callable[[], float]) -> None:
         self._now = now
-        #: (method, whether it went well: "true" or "false") -> etcd_server_request_duration_seconds.
+        #: etcd_server_request_duration_seconds, by method and success ("true" or "false").
         self.requests: dict[tuple[str, ...], Histogram] = {}
-        #: By the labels of go-grpc-prometheus: type, service, method.
+        #: grpc_server_handling_seconds, by the labels of go-grpc-prometheus: type, service and method.
         self.histograms: dict[tuple[str, ...], Histogram] = {}
 
     def timed(self, method: Method) -> Method:
-        """The same method, whose calls are measured until they are answered."""
+        """Return `method` with a handler that records how long each call takes."""
         labels = method.kind.value, method.service, method.name
         histogram = self.histograms[labels] = Histogram(BOUNDS_SECONDS)
         if method.kind is Kind.UNARY:
@@ -43,7 +43,7 @@ class CallTimes:
         return replace(method, handler=self._stream(cast(StreamHandler, method.handler), histogram))
 
     def _noting(self, method: Method, histogram: Histogram) -> Callable[[float, bool], None]:
-        """What takes the seconds of a call, and whether it went well."""
+        """Return a function that records the duration of a call and whether it succeeded."""
         by_success: dict[bool, Histogram] = {}
         if method.service in _REQUESTS:
             for is_good in (True, False):
@@ -83,7 +83,7 @@ class CallTimes:
 
 
 class _TimedCall:
-    """A unary call that tells when it is answered; all else is the call's own."""
+    """A wrapper around a unary call that reports when the call is responded to."""
 
     __slots__ = ("_call", "_note")
 
@@ -107,7 +107,7 @@ class _TimedCall:
         self._call.fail(error)
 
     def note(self, is_good: bool) -> None:
-        """The first answer is the one that counts."""
+        """Report the outcome, unless one was reported already."""
         note, self._note = self._note, None
         if note is not None:
             note(is_good)

@@ -1,8 +1,8 @@
-"""Decides: what a service sees of a call, whatever carried it (gRPC, JSON, or this process itself).
+"""The interface of a call as a service sees it, whether it came over gRPC, over JSON or from this process.
 
-A unary handler gets a `UnaryCall` and the serialised request; it answers exactly once, now or later, with `reply` or
-`fail`. A streaming handler is an async function that gets a `ServerStream`; when it returns the stream ends with OK,
-when it raises `RpcError` with that status.
+A unary handler receives a `UnaryCall` and the serialized request. It responds exactly once, immediately or later, with
+`reply` or `fail`. A streaming handler is an async function that receives a `ServerStream`. The stream ends with OK when
+the handler returns, and with the error's status when it raises `RpcError`.
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from dualmode.errors import RpcError
 from dualmode.http.interface import Pairs
 from dualmode.http.routing import PeerIdentity
 
-#: Waits until one may go on with a long piece of work.
+#: Waits until incremental work may take its next step.
 Turn = Callable[[], Awaitable[None]]
 
 
 class Metadata(Protocol):
-    """Request metadata that servers act on, resolved once per header block."""
+    """The request metadata that servers act on, parsed once per header block."""
 
     has_leader: bool  #: `hasleader: true`: fail rather than serve without a leader
     token: str | None  #: `token`, else `authorization` without "Bearer "
     client_api_version: str  #: `client-api-version`, "unknown" when absent
     timeout_seconds: float | None  #: `grpc-timeout`
     is_gateway: bool  #: came through the JSON gateway
-    refusal: RpcError | None  #: why no call with this metadata can be served
+    refusal: RpcError | None  # if set, every call with this metadata fails with it
 
     @property
     def pairs(self) -> Pairs:
-        """All of it as it came, for whoever calls somebody else on behalf of the caller."""
+        """All metadata as received, for forwarding a call on the client's behalf."""
 
     def get(self, name: str) -> str | None: ...
 
@@ -48,11 +48,11 @@ class ClientCall(Protocol):
 
 
 class Reply(Protocol):
-    """Takes the outcome of a request, once."""
+    """The receiver of a request's single outcome."""
 
     @property
     def is_awaited(self) -> bool:
-        """Whether somebody still wants the outcome, as far as one can tell: what nobody waits for need not be begun."""
+        """Whether the outcome still appears to be wanted. If it is not, the work need not be started."""
 
     def reply(self, message: bytes) -> None: ...
 
@@ -60,7 +60,7 @@ class Reply(Protocol):
 
 
 class UnaryCall(Reply, Protocol):
-    """A unary call in progress. Answering one whose client has gone is fine and does nothing."""
+    """A unary call in progress. Responding after the client has left has no effect."""
 
     @property
     def metadata(self) -> Metadata: ...
@@ -69,22 +69,31 @@ class UnaryCall(Reply, Protocol):
     def peer(self) -> PeerIdentity: ...
 
     def on_gone(self, callback: Callable[[], None]) -> None:
-        """Calls back when the client goes before it is answered. To be asked for before the handler returns; one
-        callback per call."""
+        """Set the function to call if the client leaves before the response.
+
+        A call has one such callback, which must be set before the handler returns.
+        """
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
-        """Runs a task for a handler that has to wait for more than one thing. It is cancelled when the client goes or
-        the deadline passes; what it raises becomes the call's error. When the handler has returned already, it does not
-        hear that the client goes."""
+        """Run a task for a handler that has to wait.
+
+        The task is cancelled when the deadline passes or the client leaves, and its exception becomes the call's error.
+        If it is spawned after the handler has returned, it is not cancelled when the client leaves.
+        """
 
     async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
-        """Answers with a message of this size, piece by piece, as the client takes it. `turn` is awaited before each:
-        others are served then. For tasks that `spawn` has begun."""
+        """Respond with a message of `size_bytes` in chunks, at the client's pace. Call this from a spawned task.
+
+        `turn` is awaited between chunks, so that other clients are served.
+        """
 
 
 class ServerStream(Protocol):
-    """A streaming call in progress. `receive` belongs to one task; the sending calls may come from anywhere on the
-    loop (apply pushes watch events with `send_now`)."""
+    """A streaming call in progress.
+
+    Only one task may call `receive`. The sending methods may be called from anywhere on the event loop, as the apply
+    path does for watch events.
+    """
 
     @property
     def metadata(self) -> Metadata: ...
@@ -93,41 +102,45 @@ class ServerStream(Protocol):
     def peer(self) -> PeerIdentity: ...
 
     async def receive(self) -> bytes | None:
-        """The next request message, None once the client has half-closed; raises `RpcError` CANCELLED when the client
-        is gone."""
+        """Return the next request message, or None once the client has half-closed.
+
+        Raises `RpcError` CANCELLED if the client has left.
+        """
 
     def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
-        """From now on messages that arrive while `receive` waits are offered here first: a handler that can answer
-        without waiting for anything need not be woken. `answer` says how many it has answered, from the first on; the
-        others are received as usual. It must not raise. Where that is of no use, nothing is offered."""
+        """Offer messages that arrive while `receive` is waiting to `answer` first, which avoids waking the handler.
+
+        `answer` returns how many messages it handled, counting from the first, and must not raise. The rest are
+        received as usual. A transport may never call it.
+        """
 
     def send_frames(self, data: bytes, count: int) -> None:
-        """So many messages, framed as gRPC does it: as `send_now` with each of them, for less."""
+        """Queue `count` messages that are already gRPC-framed. This is cheaper than `send_now` for each."""
 
     def send_now(self, message: bytes) -> None:
-        """Queues a message; never blocks. Whoever sends without awaiting watches `unsent_bytes`."""
+        """Queue a message without waiting. The caller must limit the queue by checking `unsent_bytes`."""
 
     async def send(self, message: bytes) -> None:
-        """Queues a message and waits for room."""
+        """Queue a message, then wait until the queue is below the high-water mark."""
 
     async def wait_for_room(self) -> None:
-        """Waits while more than the high-water mark is unsent."""
+        """Wait until the unsent bytes are below the high-water mark."""
 
     @property
     def unsent_bytes(self) -> int: ...
 
     @property
     def is_open(self) -> bool:
-        """False once the client is gone."""
+        """False once the stream has ended or the client has left."""
 
     def on_drained(self, callback: Callable[[], None]) -> None:
-        """Calls back (repeatedly) when unsent bytes fall below the low-water mark."""
+        """Register a function to call whenever the unsent bytes fall below the low-water mark."""
 
     def on_gone(self, callback: Callable[[], None]) -> None:
-        """Calls back once when the client is gone."""
+        """Register a function to call once when the client leaves."""
 
     def end(self, error: RpcError | None = None) -> None:
-        """Ends the call from outside the handler; the handler is cancelled."""
+        """End the call from outside its handler, and cancel the handler."""
 
 
 UnaryHandler = Callable[[UnaryCall, bytes], None]
@@ -135,7 +148,7 @@ StreamHandler = Callable[[ServerStream], Awaitable[None]]
 
 
 class Kind(Enum):
-    """What may stream: nothing, the answers, the requests, both."""
+    """Which sides of a method are streams: neither, the responses, the requests, or both."""
 
     UNARY = "unary"
     SERVER_STREAM = "server_stream"
@@ -145,7 +158,7 @@ class Kind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """One RPC: its full name, its message classes, who handles it and where the JSON gateway has it."""
+    """An RPC method: its name, its message classes, its handler and its JSON paths."""
 
     service: str  #: "etcdserverpb.KV"
     name: str  #: "Range"
@@ -153,9 +166,9 @@ class Method:
     request: Any  #: protobuf message class
     response: Any
     handler: UnaryHandler | StreamHandler
-    json_paths: tuple[str, ...] = ()  #: "/v3/kv/range"; aliases under /v3alpha and /v3beta are made by the gateway
+    json_paths: tuple[str, ...] = ()  # "/v3/kv/range"; the gateway adds the /v3alpha and /v3beta aliases
 
     @property
     def path(self) -> bytes:
-        """ ":path" of the gRPC call."""
+        """The `:path` of the gRPC call."""
         return f"/{self.service}/{self.name}".encode()

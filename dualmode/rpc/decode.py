@@ -1,4 +1,4 @@
-"""Decides: a request message from its bytes."""
+"""Strict decoding of request messages."""
 
 from __future__ import annotations
 
@@ -15,18 +15,18 @@ _SHORT_BYTES: Final = 16 * 1024
 
 
 def decode(message_class: Any, data: bytes) -> Any:
-    """The message; raises `RpcError` as grpc servers do for bytes that are none.
+    """Parse a request message, or raise `RpcError` as grpc-go does.
 
-    A field of another type than it should have is a fault: protobuf would pass over it, and the request would be done
-    as if it were not there. Its bytes may also go into the log, where members of etcd take the whole entry for none.
+    A known field with the wrong wire type is an error. Python's protobuf would skip it and run the request without it.
+    The bytes could also reach the Raft log, where etcd members would fail to parse the whole entry.
     """
     try:
         message = message_class.FromString(data)
     except DecodeError as error:
         raise _refused(error) from None
     if len(data) <= _SHORT_BYTES and _holds_messages(message_class):
-        # Nearly always it is what a serialiser writes: that is seen at once, where a look at each part takes ten times
-        # as long. Of a long message to write it anew would be what takes long.
+        # If the known fields account for every byte, no field was skipped. That test is ten times faster than checking
+        # each nested message, except for large messages.
         message.DiscardUnknownFields()
         if message.ByteSize() == len(data):
             return message
@@ -41,7 +41,7 @@ def _holds_messages(message_class: Any) -> bool:
 
 
 def check_types(message: Any) -> None:
-    """Raises `RpcError` for a field that is known, and has a wrong type, at any depth."""
+    """Raise `RpcError` if a known field at any depth has the wrong wire type."""
     unknown: Any = UnknownFieldSet(message)
     for field in unknown:
         known = message.DESCRIPTOR.fields_by_number.get(field.field_number)

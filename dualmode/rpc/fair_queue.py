@@ -1,7 +1,6 @@
-"""Decides: whose turn it is, when more people want something than can have it: by user, then by connection.
+"""A queue that serves users round-robin, and each user's connections round-robin.
 
-Each user has a turn, then the next user; each time another one of their connections has it. So who opens a hundred
-connections, or asks for a hundred things on one, gets no more than who asks for one.
+A user with a hundred connections, or a hundred requests on one, gets no more turns than a user with a single request.
 """
 
 from __future__ import annotations
@@ -15,25 +14,25 @@ Waiting = TypeVar("Waiting")
 
 @dataclass(frozen=True, slots=True)
 class Party:
-    """Who asks: a user, or the host that they call from where nobody logs in; and their connection."""
+    """The origin of a request: its user (or its host, if it is anonymous) and its connection."""
 
     user: str
     connection: str
 
 
 class FairQueue(Generic[Waiting]):
-    """What waits, in the order in which it is to be served."""
+    """Waiting items, in fair order."""
 
     def __init__(self) -> None:
-        #: Who is next stands in front, in both.
+        #: At both levels, the next to be served comes first.
         self._users: OrderedDict[str, OrderedDict[str, deque[Waiting]]] = OrderedDict()
 
     def add(self, party: Party, waiting: Waiting) -> None:
-        """Behind what the same connection has waiting."""
+        """Add an item after the earlier ones from the same connection."""
         self._users.setdefault(party.user, OrderedDict()).setdefault(party.connection, deque()).append(waiting)
 
     def take(self) -> Waiting | None:
-        """The next one, None when nothing waits."""
+        """Remove and return the next item, or None if the queue is empty."""
         if not self._users:
             return None
         user, connections = self._users.popitem(last=False)
@@ -46,7 +45,7 @@ class FairQueue(Generic[Waiting]):
         return waiting
 
     def remove(self, party: Party, waiting: Waiting) -> None:
-        """It does not wait any more; it must be there."""
+        """Remove an item, which must be in the queue."""
         connections = self._users[party.user]
         line = connections[party.connection]
         line.remove(waiting)

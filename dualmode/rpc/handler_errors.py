@@ -1,4 +1,4 @@
-"""Decides: what a client hears when a handler fails by a fault of ours, and what the log says."""
+"""Conversion of exceptions from handlers into gRPC statuses and log lines."""
 
 from __future__ import annotations
 
@@ -11,26 +11,29 @@ from dualmode.errors import Code, DualmodeError, RpcError
 _log: Final = structlog.get_logger("rpc")
 
 
-def status_of(fault: BaseException, method: str) -> RpcError:
-    """The status for anything a handler raises. What is not an `RpcError` is logged with its traceback; errors of ours
-    say what they are (etcd: Unknown with the error's text), bugs keep it to the log."""
-    if isinstance(fault, RpcError):
-        return fault.forget_raising()
-    _log.error("a call failed; this is a bug in dualmode, please report it", method=method, exc_info=fault)
-    if isinstance(fault, DualmodeError):
-        return RpcError(Code.UNKNOWN, str(fault))
+def status_of(exception: BaseException, method: str) -> RpcError:
+    """Return the status for an exception that a handler raised.
+
+    Anything but an `RpcError` is logged with its traceback. A `DualmodeError` becomes UNKNOWN with its text, as in
+    etcd. Any other exception becomes INTERNAL, without details.
+    """
+    if isinstance(exception, RpcError):
+        return exception.forget_raising()
+    _log.error("a call failed; this is a bug in dualmode, please report it", method=method, exc_info=exception)
+    if isinstance(exception, DualmodeError):
+        return RpcError(Code.UNKNOWN, str(exception))
     return RpcError(Code.INTERNAL, "internal error")
 
 
 def status_of_group(group: BaseExceptionGroup[BaseException], method: str) -> RpcError:
-    """The same for what comes out of a handler's nursery: the first `RpcError` is the outcome."""
+    """Return the status for an exception group, preferring its first `RpcError`."""
     first = _first(group, RpcError) or _first(group, BaseException)
     assert first is not None
     return status_of(first, method)
 
 
-def _first(fault: BaseException, kind: type[BaseException]) -> BaseException | None:
-    if not isinstance(fault, BaseExceptionGroup):
-        return fault if isinstance(fault, kind) else None
-    found = (_first(inner, kind) for inner in fault.exceptions)
+def _first(exception: BaseException, kind: type[BaseException]) -> BaseException | None:
+    if not isinstance(exception, BaseExceptionGroup):
+        return exception if isinstance(exception, kind) else None
+    found = (_first(inner, kind) for inner in exception.exceptions)
     return next((inner for inner in found if inner is not None), None)

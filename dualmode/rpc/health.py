@@ -1,4 +1,4 @@
-"""Does: the health service that gRPC's own clients and load balancers ask (grpc.health.v1)."""
+"""The standard gRPC health service (grpc.health.v1), which clients and load balancers query."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ _UNKNOWN_SERVICE = RpcError(Code.NOT_FOUND, "unknown service")
 
 
 class HealthService:
-    """Knows one service, "" (the server as a whole), as etcd does."""
+    """The health service. As in etcd, it knows only the service "", which means the whole server."""
 
     def __init__(self) -> None:
         self._is_serving = True
         self._watchers: set[ServerStream] = set()
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         request, response = healthpb.HealthCheckRequest, healthpb.HealthCheckResponse
         return [
             Method(_SERVICE, "Check", Kind.UNARY, request, response, self.check),
@@ -32,7 +32,7 @@ class HealthService:
         ]
 
     def set_serving(self, is_serving: bool) -> None:
-        """Whoever watches hears of a change."""
+        """Set the serving status, and notify watchers if it changed."""
         if is_serving != self._is_serving:
             self._is_serving = is_serving
             for stream in list(self._watchers):
@@ -47,25 +47,25 @@ class HealthService:
         return bytes(response(status=status).SerializeToString())
 
     def check(self, call: UnaryCall, message: bytes) -> None:
-        """Once."""
+        """Respond with the current status."""
         service = decode(healthpb.HealthCheckRequest, message).service
         if service:
             raise _UNKNOWN_SERVICE
         call.reply(self._status(service))
 
     def list_all(self, call: UnaryCall, message: bytes) -> None:
-        """All that is known, which is one."""
+        """Respond with the status of all known services."""
         decode(healthpb.HealthListRequest, message)
         status = healthpb.HealthCheckResponse.FromString(self._status(""))
         call.reply(healthpb.HealthListResponse(statuses={"": status}).SerializeToString())
 
     async def watch(self, stream: ServerStream) -> None:
-        """Now and at each change, until the client goes. Of an unknown service: that it is, and nothing more."""
+        """Send the status now and at each change, until the client leaves. An unknown service gets one response."""
         service = decode(healthpb.HealthCheckRequest, await stream.receive() or b"").service
         stream.send_now(self._status(service))
         if not service:
             self._watchers.add(stream)
         try:
-            await trio.sleep_forever()  # the task is cancelled when the client goes
+            await trio.sleep_forever()  # cancelled when the client leaves
         finally:
             self._watchers.discard(stream)

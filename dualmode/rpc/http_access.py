@@ -1,6 +1,6 @@
-"""Decides: who may use the plain HTTP side: the host whitelist and CORS, as etcd's access controller has them.
+"""The host whitelist and CORS rules for HTTP requests, modelled on etcd's access controller.
 
-gRPC calls are not asked: browsers cannot make them.
+They do not apply to gRPC calls, which browsers cannot make.
 """
 
 from __future__ import annotations
@@ -16,16 +16,16 @@ from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.rpc.resolved_paths import resolved
 
 _ANY: Final = "*"
-#: Where a request may change something: in the folders of the JSON gateway, as in /v3/kv/put; and below the API that
-#: members before 3.6 have behind a proxy.
+#: The paths where a request can modify data: the JSON gateway, and the v2 API that etcd members before 3.6 may serve
+#: behind a proxy.
 _GATEWAY: Final = b"/v3"
 _OLD_API: Final = b"/v2/"
 
 _METHODS: Final = (b"access-control-allow-methods", b"POST, GET, OPTIONS, PUT, DELETE")
 _HEADERS: Final = (b"access-control-allow-headers", b"accept, content-type, authorization")
 
-#: What a page of another site may ask for where --cors does not name it. A form or a script there can send a request to
-#: any address that the browser reaches, this server's too. To log in changes nothing.
+#: The gateway paths that a cross-site page may use without --cors: reads and logins. Such a page can send a request to
+#: any address that the browser can reach, including this server.
 _HARMLESS: Final = READING_PLACES | {b"/auth/authenticate"}
 _OTHER_SITE: Final = (
     "Cross-origin requests may not modify data. To allow this one, add its origin to --cors (--cors=* allows all).\n"
@@ -39,15 +39,14 @@ _UNKNOWN_HOST: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """An answer instead of what was asked for."""
+    """The response to a request that is not allowed."""
 
     status: int
     text: str
 
 
 def host_of(authority: bytes) -> str:
-    """The name in a Host header: without port, and without the brackets of an IPv6 address that has one. In lower case:
-    names mean the same in any."""
+    """Return the lower-case host of a Host header. If it has a port, remove that and any IPv6 brackets."""
     text = authority.decode("latin-1").lower()
     host, colon, port = text.rpartition(":")
     if not colon or not port.isdigit() or (":" in host and not host.endswith("]")):
@@ -56,8 +55,11 @@ def host_of(authority: bytes) -> str:
 
 
 def _is_of_another_site(head: RequestHead) -> bool:
-    """Browsers say whose page sends a request, and no script can say otherwise; programs say nothing. Over plain HTTP
-    they name the origin only."""
+    """Return whether a browser sent the request for a page of another site.
+
+    Scripts cannot forge these headers, and other programs do not send them. Over plain HTTP, browsers send only
+    `Origin`.
+    """
     site, origin = head.get(b"sec-fetch-site"), head.get(b"origin")
     if site is not None or origin is None:
         return site == b"cross-site"
@@ -69,23 +71,28 @@ def _is_change_from_elsewhere(head: RequestHead) -> bool:
         return False
     if head.method in (b"GET", b"HEAD", b"OPTIONS") and not wants_websocket(head):
         return False
-    path = resolved(head.path)  # behind a proxy it is for the member to say what a path means
+    path = resolved(head.path)  # a proxy cannot know how the member will normalize the path
     place = b"/" + path[1:].partition(b"/")[2]
     is_in_gateway = path.startswith(_GATEWAY) and b"/" in place[1:]
     return path.startswith(_OLD_API) or (is_in_gateway and place not in _HARMLESS)
 
 
 class AccessRules:
-    """Options `--host-whitelist` and `--cors`. "*" allows everything, and so does an empty list, but for one thing:
-    pages of other sites change nothing unless `--cors` names them."""
+    """The rules set by `--host-whitelist` and `--cors`.
+
+    "*" allows everything. So does an empty list, except that cross-site pages may modify data only if `--cors` allows
+    them.
+    """
 
     def __init__(self, hosts: Iterable[str], origins: Iterable[str]) -> None:
         self._hosts = frozenset(host.lower() for host in hosts)
         self._origins = frozenset(origins)
 
     def refusal(self, head: RequestHead, peer: PeerIdentity) -> Refusal | None:
-        """Why a request is not served, or None. The whitelist is for plain connections: over TLS a browser checks the
-        name itself."""
+        """Return the refusal for a request, or None if it is allowed.
+
+        The host whitelist applies only without TLS, because with TLS the browser verifies the name.
+        """
         if not self._names(head.get(b"origin")) and _is_change_from_elsewhere(head):
             return Refusal(403, _OTHER_SITE)
         if not peer.is_tls and not self._knows(head.authority):
@@ -99,7 +106,7 @@ class AccessRules:
         return not self._hosts or _ANY in self._hosts or host_of(authority) in self._hosts
 
     def cors_fields(self, origin: bytes | None) -> Pairs:
-        """Response headers that let a page of this origin read the answer; none if it may not."""
+        """Return the response headers that let a page from `origin` read the response, or none if it may not."""
         if not self._origins or _ANY in self._origins:
             allowed = b"*"
         elif origin is not None and self._names(origin):

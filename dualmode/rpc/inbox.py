@@ -1,7 +1,6 @@
-"""Does: the request messages of a stream, from body bytes to whoever awaits them, with flow-control credit given back
-as they are consumed.
+"""The request messages of a stream: splitting the body, waking the handler, and returning flow-control credit.
 
-Both carriers put their own splitter in: gRPC frames, or JSON values one after the other.
+Each transport supplies its own splitter, for gRPC frames or for consecutive JSON objects.
 """
 
 from __future__ import annotations
@@ -15,12 +14,12 @@ from dualmode.errors import RpcError
 from dualmode.http.routing import Link
 from dualmode.runtime.waking import Signal
 
-#: Messages that one stream may take without a pause while others wait for the loop.
+#: The number of messages that a handler may receive before it yields to the event loop.
 MESSAGES_PER_TURN: Final = 32
 
 
 class Splitter(Protocol):
-    """Messages out of a body that comes in pieces."""
+    """A parser that extracts messages from a body that arrives in chunks."""
 
     @property
     def buffered_bytes(self) -> int: ...
@@ -35,10 +34,10 @@ class Splitter(Protocol):
 
 
 class Inbox:
-    """Owned by one stream; `receive` belongs to one task.
+    """The request queue of one stream. Only one task may call `receive`.
 
-    What the client may send ahead is bounded by its window: bytes are credited when the message they belong to is
-    taken, or when somebody waits for the rest of that message (which is bounded by the splitter's own limit).
+    The client's window limits how far it can send ahead. Bytes are credited when their message is taken, or when the
+    handler is waiting for the rest of that message, whose size the splitter limits.
     """
 
     __slots__ = (
@@ -62,16 +61,16 @@ class Inbox:
         self._held_bytes = 0
         self._taken = 0
         self._arrived = Signal()
-        #: Set when nothing more can be received, ever.
+        #: The error that `receive` raises from now on, if any.
         self.failure: RpcError | None = None
-        #: Offered the messages that arrive while `receive` waits; it says how many of them, from the first on, it has
-        #: answered. May not raise.
+        #: If set, it is offered the messages that arrive while `receive` is waiting, and returns how many it handled,
+        #: counting from the first. It must not raise.
         self.at_once: Callable[[list[bytes]], int] | None = None
-        #: Those that it has not, oldest first.
+        #: The messages that `at_once` did not handle, oldest first.
         self._left: list[bytes] = []
 
     def feed(self, data: bytes, flow_bytes: int) -> None:
-        """Body bytes from the wire."""
+        """Add body bytes from the connection."""
         if self._offer(data, flow_bytes):
             return
         self._splitter.feed(data)
@@ -79,13 +78,13 @@ class Inbox:
         self._wake()
 
     def _offer(self, data: bytes, flow_bytes: int) -> bool:
-        """Gives messages that have come whole to who can answer them at once; False: they go the usual way."""
+        """Offer complete messages to `at_once`. Return False if the data must go through the splitter instead."""
         if self.at_once is None or not self._arrived.is_awaited or self._splitter.buffered_bytes:
             return False
         messages = self._splitter.whole(data)
         if not messages:
             return False
-        # Credited before all are taken: what may be left is less than one read brings.
+        # Crediting early is safe, because the unhandled messages are at most one read.
         self._link.acknowledge(self._stream_id, flow_bytes)
         answered = self.at_once(messages)
         if answered < len(messages):
@@ -94,12 +93,12 @@ class Inbox:
         return True
 
     def end(self) -> None:
-        """The client has half-closed."""
+        """Record that the client has half-closed."""
         self._has_ended = True
         self._wake()
 
     def fail(self, error: RpcError) -> None:
-        """Whoever receives gets this error."""
+        """Make `receive` raise `error`."""
         self.failure = error
         self._wake()
 
@@ -107,7 +106,7 @@ class Inbox:
         self._arrived.set()
 
     async def receive(self) -> bytes | None:
-        """The next message, None after the last one. Raises `RpcError`."""
+        """Wait for and return the next message, or None after the last one. Raises `RpcError`."""
         while True:
             if self.failure is not None:
                 raise self.failure
@@ -133,7 +132,7 @@ class Inbox:
         return message
 
     async def _let_others_run(self) -> None:
-        """A client that sends many messages ahead must not hold the loop until all are handled."""
+        """Yield periodically, so that a client that sends many messages ahead cannot monopolize the event loop."""
         self._taken += 1
         if self._taken % MESSAGES_PER_TURN == 0:
             await trio.lowlevel.checkpoint()

@@ -1,4 +1,4 @@
-"""Decides: where a server hooks into every call before its handler runs."""
+"""The hook that a server runs before the handler of every call."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from dualmode.rpc.calls import Metadata, Method
 
-#: Raises `RpcError` to refuse a call (no leader, a learner, ...). On the hot path: keep it cheap.
+#: Raises `RpcError` to refuse a call, for example without a leader or on a learner. It runs on the hot path.
 BeforeCall = Callable[[Metadata, Method], None]
 
 
 def allow(_metadata: Metadata, _method: Method) -> None:
-    """Refuses nothing."""
+    """Allow every call."""

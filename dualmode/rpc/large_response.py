@@ -1,4 +1,4 @@
-"""Does: sends an answer piece by piece, no quicker than the client takes it, so that little of it is held here."""
+"""Sending of a large response in chunks, at the pace of the client, so that little of it is buffered."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from dualmode.edge.connection import Connection
 
 
-#: For a client that takes nothing of its answer. Longer than any network is away for that comes back.
+#: How long a client may read nothing of its response. This outlasts a transient network outage.
 PATIENCE_SECONDS: Final = 60.0
 
-#: A message from this length on leaves in pieces of so many bytes. Shorter ones take a millisecond or less.
+#: Messages of at least this size are sent in chunks of `_PIECE_BYTES`. Smaller ones take at most a millisecond.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
 _PIECE_BYTES: Final = 256 * 1024
 
@@ -31,7 +31,7 @@ UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not
 
 @contextmanager
 def patience(seconds: float = PATIENCE_SECONDS) -> Iterator[None]:
-    """Raises `UNREAD` when what is awaited in it, for a client to take something, takes longer."""
+    """Raise `UNREAD` if the block, which waits for a client to read, takes longer than `seconds`."""
     with trio.move_on_after(seconds) as scope:
         yield
     if scope.cancelled_caught:
@@ -39,26 +39,26 @@ def patience(seconds: float = PATIENCE_SECONDS) -> Iterator[None]:
 
 
 class LongBody(Protocol):
-    """How one carrier says a long answer."""
+    """The encoding of a large response for one transport."""
 
     def start(self) -> None:
-        """The answer begins."""
+        """Send the start of the response."""
 
     def send(self, piece: bytes) -> None:
-        """The next bytes of the message."""
+        """Send the next chunk of the message."""
 
     def end(self, error: RpcError | None) -> None:
-        """It is over; with an error it stays incomplete."""
+        """End the response. With an error, the message stays incomplete."""
 
 
 def cut(message: bytes) -> Iterator[bytes]:
-    """A message that is here as a whole, in pieces."""
+    """Yield a complete message in chunks."""
     for start in range(0, len(message), _PIECE_BYTES):
         yield message[start : start + _PIECE_BYTES]
 
 
 class LargeResponse:
-    """One of them: the Sink of its stream while it is sent."""
+    """A large response in progress, and the Sink of its stream."""
 
     __slots__ = ("_drained", "_link", "_patience_seconds", "_scope", "_stream_id", "is_gone")
 
@@ -68,11 +68,11 @@ class LargeResponse:
         self._stream_id = stream_id
         self._drained = Signal()
         self._scope = trio.CancelScope()
-        #: The client is.
+        #: Whether the client has reset the stream or disconnected.
         self.is_gone = False
 
     async def send(self, body: LongBody, pieces: Iterator[bytes], turn: Turn) -> None:
-        """Returns when all is sent, or the client is gone."""
+        """Send all chunks, awaiting `turn` after each. Returns early if the client leaves."""
         link, stream_id = self._link, self._stream_id
         link.attach(stream_id, self)
         with self._scope:
@@ -85,10 +85,10 @@ class LargeResponse:
                 await turn()
 
     async def _wait_for_room(self) -> None:
-        """Raises `UNREAD` when the client takes nothing for too long: others wait for the place.
+        """Wait until the client has read enough. Raises `UNREAD` if it reads nothing for too long.
 
-        To be woken is no sign that it has: bytes that go on from the queue of the stream to that of the socket are as
-        many as before.
+        The timeout frees the slot for other large responses. A wake-up does not prove progress, because bytes may only
+        have moved from the stream's queue to the socket's.
         """
         link, stream_id = self._link, self._stream_id
         unsent_bytes = link.unsent_bytes(stream_id)
@@ -104,10 +104,10 @@ class LargeResponse:
                 raise UNREAD
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """See routing.Sink. The request is here as a whole."""
+        """Do nothing: the request has already been received completely."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink. The same."""
+        """Do nothing: the request has already been received completely."""
 
     def on_drained(self) -> None:
         self._drained.set()

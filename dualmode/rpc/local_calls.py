@@ -1,4 +1,4 @@
-"""Does: lets code of this process call what answers through a `Reply`, and await the outcome."""
+"""Calls from within this process to handlers that respond through a `Reply`."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ LOCAL: Final = PeerIdentity("local", is_tls=False)
 
 
 class AwaitableReply:
-    """A `Reply` whose outcome a task awaits."""
+    """A `Reply` whose outcome a task can await."""
 
     __slots__ = ("_done", "_outcome", "is_awaited")
 
     def __init__(self) -> None:
-        #: Until the task has been cancelled.
+        #: True until the awaiting task is cancelled.
         self.is_awaited = True
         self._done = trio.Event()
         self._outcome: bytes | RpcError = b""
@@ -40,7 +40,7 @@ class AwaitableReply:
         self._done.set()
 
     async def result(self) -> bytes:
-        """The answer, once it is there; raises the `RpcError` the call failed with."""
+        """Wait for and return the response, or raise the call's `RpcError`."""
         try:
             await self._done.wait()
         except trio.Cancelled:
@@ -52,7 +52,7 @@ class AwaitableReply:
 
 
 class LocalCall(AwaitableReply):
-    """A unary call that comes from this process: a whole `calls.UnaryCall`, whose client never goes."""
+    """A `calls.UnaryCall` that comes from this process."""
 
     __slots__ = ("metadata", "peer")
 
@@ -62,7 +62,7 @@ class LocalCall(AwaitableReply):
         self.peer = peer
 
     def on_gone(self, callback: Callable[[], None]) -> None:
-        """Whoever awaits the result does not tell when it stops to."""
+        """Do nothing: a local caller does not report that it has stopped waiting."""
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
 
@@ -74,7 +74,7 @@ class LocalCall(AwaitableReply):
         trio.lowlevel.spawn_system_task(run)
 
     async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
-        """Whoever awaits the result wants all of it."""
+        """Collect all chunks and respond with the complete message."""
         found = []
         for piece in pieces:
             found.append(piece)

@@ -1,6 +1,6 @@
-"""Decides: which streams a server ends when it stops: those that go on for as long as their client likes.
+"""The streams that never finish by themselves, which a server ends as soon as it shuts down.
 
-Calls in flight get time to finish. To wait for a watch is to wait for all of that time, and its client goes on at
+Other calls in flight get time to finish. Waiting for a watch would always use up that time, and its client resumes on
 another member or proxy in any case.
 """
 
@@ -13,19 +13,19 @@ from typing import Final, cast
 from dualmode import errors
 from dualmode.rpc.calls import Method, ServerStream, StreamHandler
 
-#: Also those of the services for health and reflection.
+#: Matched by method name, so this includes the health service's Watch.
 _LASTING: Final = frozenset({"Watch", "LeaseKeepAlive", "Observe", "ServerReflectionInfo"})
 
 
 class LongLivedStreams:
-    """The streams of these methods that are served."""
+    """A registry of the open long-lived streams."""
 
     def __init__(self) -> None:
         self._streams: dict[ServerStream, None] = {}
         self._are_over = False
 
     def held(self, method: Method) -> Method:
-        """The same method; if its streams last, they are held here."""
+        """Return `method`, wrapped so that its streams are registered if they are long-lived."""
         if method.name not in _LASTING:
             return method
         return replace(method, handler=self._held(cast(StreamHandler, method.handler)))
@@ -43,7 +43,7 @@ class LongLivedStreams:
         return serve
 
     def end(self) -> None:
-        """For good: one that a client opens from now on ends at once."""
+        """End all registered streams, and refuse new ones from now on."""
         self._are_over = True
         for stream in list(self._streams):
             stream.end(errors.STOPPED)

@@ -1,7 +1,7 @@
-"""Does: lets work that takes long have the loop a step at a time, one step in each of its turns, and in a fair order.
+"""A fair scheduler for incremental work, which runs one step per event-loop iteration.
 
-Whoever has much to do awaits `step` before each piece of a millisecond or two. However many of them there are, only one
-goes on in a turn of the loop, so a small request waits for one step at most. `FairQueue` says who.
+A task with much to do awaits `step` before each millisecond or two of work. However many such tasks there are, a small
+request waits for at most one step. `FairQueue` decides the order.
 """
 
 from __future__ import annotations
@@ -14,28 +14,30 @@ import trio
 
 from dualmode.rpc.fair_queue import FairQueue, Party
 
-#: Answers that are put together at once: each keeps a view of the store alive, and some 8 MiB at most.
+#: The number of large responses built concurrently. Each holds a view of the store and up to about 8 MiB.
 LONG_ANSWERS_AT_ONCE: Final = 16
 
 
-async def _nobody() -> None:
-    """No thread needs the interpreter's lock."""
+async def _no_wait() -> None:
+    """Return immediately. This is the default `give_way`, for when no thread needs the GIL."""
 
 
 class LongWork:
-    """Of one loop. `places` bounds how many have begun and not ended; others wait for theirs. `give_way` is awaited
-    before each step."""
+    """The scheduler of one event loop.
 
-    def __init__(self, places: int = LONG_ANSWERS_AT_ONCE, give_way: Callable[[], Awaitable[None]] = _nobody) -> None:
+    At most `places` jobs are in progress, and further ones wait in `place`. `give_way` is awaited before each step.
+    """
+
+    def __init__(self, places: int = LONG_ANSWERS_AT_ONCE, give_way: Callable[[], Awaitable[None]] = _no_wait) -> None:
         self._give_way = give_way
         self._waiting: FairQueue[trio.lowlevel.Task] = FairQueue()
-        #: Somebody goes on in this turn of the loop, or in the next.
+        #: Whether a step is scheduled for this iteration or the next.
         self._is_taken = False
         self._free_places = places
-        self._at_the_door: FairQueue[trio.lowlevel.Task] = FairQueue()
+        self._waiting_for_place: FairQueue[trio.lowlevel.Task] = FairQueue()
 
     async def step(self, party: Party) -> None:
-        """Returns when this one may do a piece of its work. What it does until it awaits something is that piece."""
+        """Wait until the caller may do one step of work, which lasts until its next await."""
         if self._is_taken:
             await _wait_in(self._waiting, party)
         else:
@@ -51,25 +53,25 @@ class LongWork:
             self._pass_on()
 
     def _pass_on(self) -> None:
-        """The next one goes on in the next turn."""
+        """Schedule the next waiting task for the next iteration."""
         self._is_taken = _wake(self._waiting)
 
     @asynccontextmanager
     async def place(self, party: Party) -> AsyncIterator[None]:
-        """For the time of a whole piece of long work."""
+        """Hold one of the limited slots for the duration of a job."""
         if self._free_places:
             self._free_places -= 1
         else:
-            await _wait_in(self._at_the_door, party)
+            await _wait_in(self._waiting_for_place, party)
         try:
             yield
         finally:
-            if not _wake(self._at_the_door):  # else it has got the place
+            if not _wake(self._waiting_for_place):  # a woken task inherits the slot
                 self._free_places += 1
 
 
 def _wake(queue: FairQueue[trio.lowlevel.Task]) -> bool:
-    """Whether there was somebody."""
+    """Wake the next task in `queue`, and return whether there was one."""
     task = queue.take()
     if task is None:
         return False

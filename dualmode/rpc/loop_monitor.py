@@ -1,7 +1,8 @@
-"""Does: measures how long each turn of the loop takes, and names what has made one long: everybody waits for it.
+"""Measurement of event-loop iterations, and a warning that names the cause of a slow one.
 
-A turn is all that the loop does between two looks at its sockets. Who does what may be long tells `note` how long it
-took, so that the log can name the request; nobody else pays for a clock but the loop itself, twice a turn.
+An iteration is everything that the loop does between two waits for I/O, and every client waits for it. Code that may be
+slow reports its duration to `note`, so that the warning can name the request. Otherwise the clock is read only twice
+per iteration.
 """
 
 from __future__ import annotations
@@ -14,59 +15,59 @@ import trio
 
 from dualmode.runtime import log
 
-#: A turn that is named in the log: as long as etcd's time between two heartbeats.
+#: Iterations longer than this are logged. It equals etcd's default heartbeat interval.
 LOGGED_TURN_SECONDS: Final = 0.1
-#: One line in this time tells of the longest; all of them would be a line for each request that is too large.
+#: The minimum time between warnings, so that each oversized request does not log one.
 LOGGED_EVERY_SECONDS: Final = 10.0
-#: The metric is of the last one to two of these: a scrape a minute misses none, and what is long gone does not stay.
+#: The metric covers the last one to two of these periods, so a scrape every minute misses nothing.
 LONGEST_OF_SECONDS: Final = 60.0
 
-#: From so much on a request may be what makes a turn long, and is timed.
+#: Requests of at least this size are timed, because they can make an iteration slow.
 LARGE_REQUEST_BYTES: Final = 64 * 1024
 
 _log = log.get("loop")
 
 
 class LoopMonitor(trio.abc.Instrument):
-    """Of the loop that it is added to (`trio.lowlevel.add_instrument`), from `begin` on: nobody waits before."""
+    """A trio instrument that times the iterations of its event loop, starting when `begin` is called."""
 
     def __init__(self, clock: Callable[[], float] = time.perf_counter) -> None:
         self._clock = clock
         self._has_begun = False
         self._began = clock()
-        #: The longest turn of this period, and of the one before.
+        #: The longest iteration of this period and of the previous one.
         self._longest = 0.0
         self._longest_before = 0.0
         self._period_ends = self._began + LONGEST_OF_SECONDS
-        #: The longest piece of work of this turn: how long, and what.
+        #: The duration and description of the slowest reported work in this iteration.
         self._work_seconds = 0.0
         self._work: dict[str, object] = {}
         self._logged_at = -LOGGED_EVERY_SECONDS
 
     def begin(self) -> None:
-        """There are clients from here on."""
+        """Start measuring, because clients are now being served."""
         self._has_begun = True
 
     def longest_seconds(self) -> float:
-        """Of the last minute or two."""
+        """Return the duration of the longest iteration in the last minute or two."""
         self._look_at_period(self._clock())
         return max(self._longest, self._longest_before)
 
     def note(self, took_seconds: float, **work: object) -> None:
-        """A piece of work in this turn has taken so long."""
+        """Report work in this iteration. `work` holds the log fields that describe it."""
         if took_seconds > self._work_seconds:
             self._work_seconds, self._work = took_seconds, work
 
     def note_request(self, began: float, method: str, size_bytes: int, address: str) -> None:
-        """The same for a request with a long body. `began` is `time.perf_counter()` before it was looked at."""
+        """Report a large request whose handling began at the `time.perf_counter()` value `began`."""
         self.note(self._clock() - began, method=method, size_bytes=size_bytes, client=address)
 
     def after_io_wait(self, timeout: float) -> None:
-        """A turn begins."""
+        """Mark the start of an iteration."""
         self._began = self._clock()
 
     def before_io_wait(self, timeout: float) -> None:
-        """It has ended."""
+        """Mark the end of an iteration, and log it if it was slow."""
         now = self._clock()
         took = now - self._began
         if not self._has_begun:
@@ -91,5 +92,5 @@ class LoopMonitor(trio.abc.Instrument):
             self._period_ends = now + LONGEST_OF_SECONDS
 
 
-#: Of this process' loop: whoever serves on it adds it once.
+#: The monitor of this process. The code that runs the event loop installs it once.
 LOOP_MONITOR: Final = LoopMonitor()

@@ -1,4 +1,4 @@
-"""Decides: the metadata of a call, read once per header block and kept beside it."""
+"""The metadata of a call, parsed once per header block and cached in its head."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.rpc.timeouts import parse_timeout
 
-#: A call whose `grpc-timeout` is shorter is over before it begins: no answer is made in this time.
+#: A call with a shorter `grpc-timeout` fails immediately, because no response could arrive in time.
 SHORTEST_TIMEOUT_SECONDS: Final = 1e-5
 
 UNKNOWN_API_VERSION: Final = "unknown"
@@ -17,7 +17,7 @@ _BEARER: Final = "Bearer "
 
 
 class CallMetadata:
-    """`rpc.calls.Metadata` of a gRPC request, and of any list of lower-case names and values."""
+    """An `rpc.calls.Metadata` parsed from a list of lower-case names and values."""
 
     __slots__ = (
         "_fields",
@@ -32,7 +32,7 @@ class CallMetadata:
 
     def __init__(self, fields: Pairs) -> None:
         self._fields = fields
-        #: Why a call with this metadata cannot be served at all, or None.
+        #: If set, every call with this metadata fails with this error.
         self.refusal: RpcError | None = None
         first = dict(fields[::-1])  # the first value of each name
         self.has_leader = first.get(b"hasleader") == b"true"
@@ -46,11 +46,11 @@ class CallMetadata:
 
     @property
     def pairs(self) -> Pairs:
-        """Names and values as they came."""
+        """The names and values as received."""
         return self._fields
 
     def get(self, name: str) -> str | None:
-        """The first value under a lower-case name."""
+        """Return the first value of the field with this lower-case name, or None."""
         wanted = name.encode()
         for key, value in self._fields:
             if key == wanted:
@@ -80,13 +80,13 @@ class CallMetadata:
 
 
 def _token(token: bytes | None, authorization: bytes | None) -> str | None:
-    """etcd takes both names with and without "Bearer "."""
+    """Return the token from either header. As in etcd, the "Bearer " prefix is optional in both."""
     given = token if token is not None else authorization
     return None if given is None else given.decode("utf-8", "surrogateescape").removeprefix(_BEARER)
 
 
 def metadata_of(head: RequestHead) -> CallMetadata:
-    """The metadata of a gRPC request; heads of the same block share it."""
+    """Return the metadata of a gRPC request, parsing it once per head."""
     cached = head.metadata
     if isinstance(cached, CallMetadata):
         return cached
@@ -98,6 +98,6 @@ def metadata_of(head: RequestHead) -> CallMetadata:
 
 
 def not_a_post(method: bytes) -> RpcError:
-    """In grpc-go's words."""
+    """Return grpc-go's error for a request whose HTTP method is not POST."""
     name = method.decode("latin-1")
     return RpcError(Code.INTERNAL, f'Received a HEADERS frame with :method "{name}" which should be POST')

@@ -1,4 +1,4 @@
-"""Decides: the methods a server has, with what is counted of each and what all their calls share."""
+"""The table of a server's methods, with their counters and the state that their calls share."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from dualmode.rpc.counters import MethodCounters
 from dualmode.rpc.interceptors import BeforeCall, allow
 from dualmode.rpc.timeouts import Deadlines
 
-#: What a request may have by default. etcd: `--max-request-bytes` and 512 KiB on top.
+#: The default limit for a request message. As in etcd, it is `--max-request-bytes` plus 512 KiB.
 RECEIVED_BYTES: Final = limits.MAX_REQUEST_BYTES + limits.GRPC_OVERHEAD_BYTES
 
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """What all calls of one table share."""
+    """The state that all calls of one table share."""
 
     before_call: BeforeCall = allow
-    #: Of one request message.
+    #: The size limit for one request message.
     receive_limit_bytes: int = RECEIVED_BYTES
-    #: Its `tick` belongs on the edge's `on_tick`.
+    #: Its `tick` must be passed to the server's `on_tick`.
     deadlines: Deadlines = field(default_factory=Deadlines)
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One method as the routes serve it."""
+    """A method with its counters and shared state."""
 
     method: Method
     counters: MethodCounters
@@ -39,13 +39,13 @@ class Entry:
 
     @property
     def json_paths(self) -> tuple[str, ...]:
-        """Where the JSON gateway has it, unless the method itself says so."""
+        """The method's JSON gateway paths: its own, or else those in `api.methods`."""
         row = METHODS.get(f"{self.method.service}/{self.method.name}")
         return self.method.json_paths or (() if row is None else row.json_paths)
 
 
 class MethodTable:
-    """All methods of one server, by the path of their gRPC call."""
+    """All methods of one server, by gRPC path."""
 
     def __init__(self, methods: Iterable[Method], shared: Shared | None = None) -> None:
         self.shared = shared or Shared()
@@ -56,7 +56,7 @@ class MethodTable:
         self.services = frozenset(entry.method.service for entry in self.entries.values())
 
     def unknown(self, path: bytes) -> RpcError:
-        """What a call of a path that is not in the table is told, in grpc-go's words."""
+        """Return grpc-go's error for a path that is not in the table."""
         service, slash, name = path.decode("utf-8", "replace").removeprefix("/").rpartition("/")
         if not slash:
             return RpcError(Code.UNIMPLEMENTED, f'malformed method name: "{path.decode("utf-8", "replace")}"')

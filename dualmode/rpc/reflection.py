@@ -1,4 +1,4 @@
-"""Does: server reflection, by which tools such as grpcurl learn what a server offers. Answered from our descriptors."""
+"""gRPC server reflection, through which tools such as grpcurl discover the API."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from dualmode.rpc.decode import decode
 
 
 class ReflectionService:
-    """Both versions of the protocol, which differ in their name only."""
+    """The v1 and v1alpha reflection services, which differ only in their names."""
 
     def __init__(self, services: Iterable[str]) -> None:
-        """`services` by full name, without reflection itself."""
+        """Create the service. `services` are the full names of the other services."""
         self._services = sorted({*services, *(f"{name}.ServerReflection" for name in _PACKAGES)})
 
     def methods(self) -> list[Method]:
-        """What the method table takes."""
+        """Return the methods for the method table."""
         return [self._method(name, package) for name, package in _PACKAGES.items()]
 
     def _method(self, name: str, package: Any) -> Method:
@@ -38,7 +38,7 @@ _PACKAGES = {"grpc.reflection.v1": reflectionpb, "grpc.reflection.v1alpha": refl
 
 
 def answer(package: Any, request: Any, services: list[str]) -> Any:
-    """The response to one request. What is not found is an error in the answer, not of the stream."""
+    """Return the response to one request. A failed lookup is reported in the response and does not end the stream."""
     question = request.WhichOneof("message_request")
     content: dict[str, Any]
     try:
@@ -61,7 +61,7 @@ def answer(package: Any, request: Any, services: list[str]) -> Any:
 
 
 def _file_of(symbol: str) -> Any:
-    """The file that defines a symbol. protobuf's pools do not all know methods by themselves. Raises `KeyError`."""
+    """Return the file that defines a symbol, or raise `KeyError`. Some protobuf pools cannot look up methods."""
     try:
         return POOL.FindFileContainingSymbol(symbol)
     except KeyError:
@@ -79,7 +79,7 @@ def _error(code: Code, text: str) -> dict[str, Any]:
 
 
 def _files(file: Any) -> dict[str, Any]:
-    """A file and all that it imports, every import before who imports it."""
+    """Return a response with a file and everything that it imports, dependencies first."""
     found: dict[str, bytes] = {}
 
     def add(one: Any) -> None:

@@ -1,8 +1,8 @@
-"""Decides: which path a member may take a request for, however it is written.
+"""Aggressive normalization of request paths, for guards that restrict paths.
 
-Servers undo escapes, drop `.` and `..` and join slashes before they look for a handler, some with redirects and some
-without. A guard that tells restricted paths by their beginning has to look at what is left then. It may take too much
-for restricted, never too little: so escapes of escapes are undone as well, and letters count in either case.
+Servers unescape a path, resolve `.` and `..` and merge slashes before routing, with or without redirects. A guard must
+therefore check the path that could result. It may restrict too much but never too little, so nested escapes are decoded
+too and case is ignored.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _ROUNDS: Final = 8
 
 
 def resolved(path: bytes) -> bytes:
-    """Of a request target, the path in its plainest form, in lower case and without the query."""
+    """Return the fully normalized, lower-case path of a request target, without its query."""
     path = path.partition(b"?")[0]
     if path.startswith(b"/") and not any(mark in path for mark in (b"%", b"//", b"/.", b"\\", b";")):
         return path.lower()

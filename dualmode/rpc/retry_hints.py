@@ -1,4 +1,4 @@
-"""Decides: how a program hears when to come back, beside the text for people."""
+"""The headers that tell a rate-limited client when to retry."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Final
 from dualmode.errors import LimitReached, RpcError
 from dualmode.http.heads import Pairs
 
-#: gRPC's own trailer for it, which the retries of gRPC libraries obey: milliseconds, and -1 for "not at all".
+#: The trailer that gRPC's retry logic obeys, in milliseconds. -1 means not to retry.
 RETRY_PUSHBACK: Final = b"grpc-retry-pushback-ms"
-#: HTTP's: whole seconds.
+#: The HTTP header, in whole seconds.
 RETRY_AFTER: Final = b"retry-after"
 
 
 def grpc_hints(error: RpcError) -> Pairs:
-    """What stands beside the status in trailers."""
+    """Return the retry trailer for an error, if it has one."""
     if not isinstance(error, LimitReached):
         return ()
     seconds = error.retry_after_seconds
@@ -23,7 +23,7 @@ def grpc_hints(error: RpcError) -> Pairs:
 
 
 def http_hints(error: RpcError) -> Pairs:
-    """What stands in the head of an HTTP answer."""
+    """Return the `Retry-After` header for an error, if it has one."""
     if not isinstance(error, LimitReached) or error.retry_after_seconds is None:
         return ()
     return ((RETRY_AFTER, b"%d" % max(1, ceil(error.retry_after_seconds))),)

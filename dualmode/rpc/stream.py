@@ -1,4 +1,4 @@
-"""Does: a streaming call whatever carries it: a task for the handler, an inbox, sending with high and low water."""
+"""The transport-independent part of a streaming call: the handler's task, the request queue and backpressure."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
 
 
 class StreamBase:
-    """Common half of the streams over gRPC and JSON: `rpc.calls.ServerStream`.
+    """The base of the `rpc.calls.ServerStream` implementations for gRPC and JSON.
 
-    Ends once: by the handler (returned, raised, late), by `end`, or because the client is gone. Carriers add
-    `_send_message` and `_send_end`.
+    A stream ends exactly once: when its handler returns, raises or times out, when `end` is called, or when the client
+    leaves. Subclasses implement `_send_message` and `_send_end`.
     """
 
     __slots__ = (
@@ -43,7 +43,7 @@ class StreamBase:
 
     def __init__(self, entry: Entry, link: Link, stream_id: int, metadata: CallMetadata, splitter: Splitter) -> None:
         self.entry = entry
-        #: A Connection, but for what goes around one: compiled code then calls it without looking its methods up.
+        #: Naming the usual class lets compiled code call its methods directly.
         self.link: Connection | Link = link
         self.stream_id = stream_id
         self.metadata = metadata
@@ -59,7 +59,7 @@ class StreamBase:
     def peer(self) -> PeerIdentity:
         return self.link.peer
 
-    # --- Carriers ---------------------------------------------------------------------------------------------
+    # --- Implemented by each transport ------------------------------------------------------------------------
 
     def _send_message(self, message: bytes) -> None:
         raise NotImplementedError
@@ -70,8 +70,10 @@ class StreamBase:
     # --- The task ---------------------------------------------------------------------------------------------
 
     def start(self) -> StreamSink | None:
-        """Asks the hook, then starts the handler's task. Gives who takes the rest of the request; None when the call is
-        over already."""
+        """Run the `before_call` hook and start the handler.
+
+        Return the request's Sink, or None if the call is refused.
+        """
         try:
             if self.metadata.refusal is not None:
                 raise self.metadata.refusal
@@ -88,7 +90,7 @@ class StreamBase:
         try:
             self._finish(await run_call(self._scope, f"{method.service}/{method.name}", handler, self))
         finally:
-            self._finish(errors.STOPPED)  # cancelled from further out: the connection or the server ends
+            self._finish(errors.STOPPED)  # cancelled because the connection or server is closing
 
     def _finish(self, error: RpcError | None) -> None:
         if error is not None:
@@ -146,7 +148,7 @@ class StreamBase:
         self._drained_callbacks.append(callback)
 
     def on_gone(self, callback: Callable[[], None]) -> None:
-        """See calls.ServerStream. At once if it is gone already."""
+        """Register a function to call when the client leaves. Calls it immediately if the stream has ended."""
         if self.is_open:
             self._gone_callbacks.append(callback)
         else:
@@ -159,13 +161,13 @@ class StreamBase:
     # --- From the sink ----------------------------------------------------------------------------------------
 
     def drained(self) -> None:
-        """Unsent bytes fell below the low-water mark."""
+        """Notify the handler that the unsent bytes have fallen below the low-water mark."""
         self._drained.set()
         for callback in self._drained_callbacks:
             callback()
 
     def gone(self) -> None:
-        """The client is gone, and the handler follows."""
+        """End the stream and cancel its handler, because the client has left."""
         if not self.is_open:
             return
         self._close(Code.CANCELLED)
@@ -175,7 +177,7 @@ class StreamBase:
 
 
 class StreamSink:
-    """The Sink of a stream's request (a class of its own: both sides have an `on_drained`)."""
+    """The Sink of a stream's request. It is a separate class because both interfaces have an `on_drained`."""
 
     __slots__ = ("_stream",)
 

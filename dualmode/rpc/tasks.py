@@ -1,4 +1,4 @@
-"""Does: runs the task of a call under a scope that ends it, and turns what it raises into a status."""
+"""Running a call's task in a cancel scope, and converting its outcome to a status."""
 
 from __future__ import annotations
 
@@ -14,15 +14,18 @@ from dualmode.rpc.handler_errors import status_of_group
 
 
 def scope_for(timeout_seconds: float | None) -> trio.CancelScope:
-    """A scope that ends when the client's patience does, counted from now."""
+    """Return a cancel scope whose deadline is `timeout_seconds` from now, or that has none."""
     return trio.CancelScope(deadline=math.inf if timeout_seconds is None else trio.current_time() + timeout_seconds)
 
 
 async def run_call(
     scope: trio.CancelScope, method: str, function: Callable[..., Awaitable[Any]], *args: Any
 ) -> RpcError | None:
-    """None when the function returned. A scope that ended it by its deadline is DEADLINE_EXCEEDED, one that was
-    cancelled CANCELLED. Raises nothing but trio.Cancelled of a scope further out."""
+    """Run `function` in `scope`, and return None on success or else the call's error.
+
+    An expired scope gives DEADLINE_EXCEEDED, and a cancelled one CANCELLED. Only cancellation from an outer scope
+    propagates.
+    """
     error: RpcError | None = None
     try:
         with scope:

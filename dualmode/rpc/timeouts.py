@@ -1,4 +1,4 @@
-"""Decides: `grpc-timeout`, and which parked calls are past it."""
+"""Parsing of `grpc-timeout`, and expiry of the calls that exceed it."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _MOST_DIGITS: Final = 8
 
 
 def parse_timeout(value: bytes) -> float:
-    """Seconds. Raises `ValueError` for what is not 1 to 8 digits and a unit."""
+    """Return a `grpc-timeout` in seconds. Raises `ValueError` unless it is 1 to 8 digits and a unit."""
     digits, unit = value[:-1], value[-1:]
     if not 1 <= len(digits) <= _MOST_DIGITS or not digits.isdigit() or unit not in _UNIT_SECONDS:
         raise ValueError("not 1 to 8 digits and a unit of H, M, S, m, u, n")
@@ -21,31 +21,30 @@ def parse_timeout(value: bytes) -> float:
 
 
 def error_when_late(path: bytes) -> RpcError:
-    """What a gRPC call of this method is told when its time is over.
+    """Return the error for a gRPC call of the method `path` whose deadline has passed.
 
-    etcd's own client repeats what a server ended with DEADLINE_EXCEEDED, at another member, and writes too. So only
-    what reads ends so. A write may still be done; it ends as one that etcd has proposed.
+    etcd's client retries DEADLINE_EXCEEDED on another member, even for writes, so only reads get that code. A write may
+    still be applied, so it gets etcd's error for a proposal that timed out.
     """
     return errors.DEADLINE_EXCEEDED if path in READING else errors.TIMEOUT
 
 
 class Parked(Protocol):
-    """A call that waits for its answer."""
+    """A call that is waiting for its response."""
 
-    #: Belongs to `Deadlines`.
+    #: Managed by `Deadlines`.
     deadline_seconds: float
 
     def expire(self) -> None:
-        """Its time is over."""
+        """Fail the call because its deadline has passed."""
 
 
 class Deadlines:
-    """The parked calls that have a deadline.
+    """The waiting calls that have a deadline.
 
-    A client gives up by itself when its time is over; what is left for us is to let go of the call. So this is
-    coarse: no timer per call, a look at all of them at each tick of the edge. Ticks come late where the loop is busy,
-    and nobody knows how late: a call is counted from the first tick after it came, so it ends up to two ticks late and
-    never early.
+    Clients enforce their own deadlines, and the server only needs to release the call, so the timing is coarse. There
+    is no timer per call: each tick checks all of them. A call's time starts at the first tick after it arrived, because
+    ticks can be delayed. It therefore expires up to two ticks late, and never early.
     """
 
     __slots__ = ("_parked",)
@@ -57,23 +56,23 @@ class Deadlines:
         return len(self._parked)
 
     def park(self, call: Parked, timeout_seconds: float) -> None:
-        """From here on its time runs."""
-        call.deadline_seconds = -timeout_seconds  # until the next tick says from when on
+        """Start tracking a call's timeout."""
+        call.deadline_seconds = -timeout_seconds  # negative until the next tick makes it absolute
         self._parked.add(call)
 
     def forget(self, call: Parked) -> None:
-        """It is answered."""
+        """Stop tracking a call that has ended."""
         self._parked.discard(call)
 
     def replace(self, call: Parked, other: Parked) -> None:
-        """`other` has taken over, with what is left of the time."""
+        """Transfer a call's remaining time to `other`."""
         if call in self._parked:
             self._parked.discard(call)
             other.deadline_seconds = call.deadline_seconds
             self._parked.add(other)
 
     def tick(self, now: float) -> None:
-        """Ends what is past its deadline. `now` in seconds on any monotonic clock."""
+        """Expire the calls whose deadline has passed. `now` is in seconds on a monotonic clock."""
         late: list[Parked] = []
         for call in self._parked:
             if call.deadline_seconds < 0:

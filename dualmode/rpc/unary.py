@@ -1,4 +1,4 @@
-"""Does: what a unary call can do whatever carried it: hear that its client has gone, be late, have a task."""
+"""The transport-independent part of a unary call: cancellation, its deadline and its optional task."""
 
 from __future__ import annotations
 
@@ -25,9 +25,10 @@ _NO_ANSWER: Final = RpcError(Code.INTERNAL, "the handler returned without a resp
 
 
 class UnaryBase:
-    """Common half of the calls over gRPC and JSON: `rpc.calls.UnaryCall`, and the Sink that hears of a reset.
+    """The base of the `rpc.calls.UnaryCall` implementations for gRPC and JSON. It is also the stream's Sink.
 
-    Carriers add `reply` and `_send_error`; whoever answers asks `_finish` first, so that a call is answered once.
+    Subclasses implement `reply`, `_send_error` and `_long_body`. They check `is_over` first, so a call gets only one
+    response.
     """
 
     __slots__ = ("_gone", "_has_deadline", "deadline_seconds", "entry", "is_over", "link", "metadata", "stream_id")
@@ -37,11 +38,11 @@ class UnaryBase:
 
     def __init__(self, entry: Entry, link: Link, stream_id: int, metadata: CallMetadata) -> None:
         self.entry = entry
-        #: A Connection, but for what goes around one: compiled code then calls it without looking its methods up.
+        #: Naming the usual class lets compiled code call its methods directly.
         self.link: Connection | Link = link
         self.stream_id = stream_id
         self.metadata = metadata
-        #: Answered, or its client has gone.
+        #: Whether the call has been responded to or its client has left.
         self.is_over = False
         self._gone: Callable[[], None] | None = None
         self._has_deadline = False
@@ -52,7 +53,7 @@ class UnaryBase:
 
     @property
     def is_awaited(self) -> bool:
-        """See calls.Reply. Nobody tells a call that has no Sink of its end, so the connection is asked."""
+        """Whether the client is still waiting. A call without a Sink is not notified, so this asks the connection."""
         return not self.is_over and self.link.is_awaited(self.stream_id)
 
     def reply(self, message: bytes) -> None:
@@ -72,17 +73,20 @@ class UnaryBase:
         self.fail(self._error_when_late())
 
     def _error_when_late(self) -> RpcError:
-        """What the client is told when its time is over."""
+        """Return the error to send when the deadline has passed."""
         return errors.DEADLINE_EXCEEDED
 
     def end(self) -> None:
-        """The call is over; nothing that is said later has an effect."""
+        """Mark the call as over, so that later responses have no effect."""
         self.is_over = True
         if self._has_deadline:
             self.entry.shared.deadlines.forget(self)
 
     def park(self) -> UnaryBase | None:
-        """The handler has returned without an answer. Gives the Sink, if somebody wants to hear of resets."""
+        """Start the deadline after the handler returned without responding.
+
+        Return the Sink, if resets are of interest.
+        """
         if self.is_over:
             return None
         if self.metadata.timeout_seconds is not None:
@@ -115,12 +119,12 @@ class UnaryBase:
             LargeResponse(self.link, self.stream_id),
             self._long_body(size_bytes),
         )
-        error: RpcError | None = self._error_when_late()  # unless it says otherwise
+        error: RpcError | None = self._error_when_late()  # stays if the task is cancelled
         try:
             await sending.send(body, pieces, turn)
             error = None
-        except Exception as fault:
-            error = status_of(fault, self.entry.method.path.decode())
+        except Exception as exception:
+            error = status_of(exception, self.entry.method.path.decode())
         finally:
             if sending.is_gone:
                 counters.ended(Code.CANCELLED)
@@ -130,26 +134,26 @@ class UnaryBase:
                 body.end(error)
 
     def _reply_in_chunks(self, message: bytes) -> None:
-        """For an answer that is here, but too long to be sent in one turn of the loop."""
+        """Send a complete response that is too large for one event-loop iteration."""
         self.spawn(self.reply_long, len(message), cut(message), trio.lowlevel.checkpoint)
 
     def _long_body(self, size_bytes: int) -> LongBody:
-        """What says a message of this size."""
+        """Return the transport's encoder for a large message of `size_bytes`."""
         raise NotImplementedError
 
-    # --- Sink: the request is here as a whole, so only its end is of interest ---------------------------------
+    # --- Sink: the request is complete, so only a reset matters ------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """Never called."""
+        """Do nothing: the request has already been received completely."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """Never called."""
+        """Do nothing: the request has already been received completely."""
 
     def on_drained(self) -> None:
-        """Nothing waits for it."""
+        """Do nothing: a unary call does not wait for its output."""
 
     def on_reset(self, error_code: int) -> None:
-        """The client has gone."""
+        """End the call because the client has left."""
         if self.is_over:
             return
         self.end()

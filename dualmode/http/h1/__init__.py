@@ -1,4 +1,4 @@
-"""Decides: the server's side of HTTP/1.1, on the package h11, in the words of `interface.py`."""
+"""The server's side of HTTP/1.1, built on h11 and implementing `interface.HttpServerConnection`."""
 
 from dualmode.http.h1.connection import Http1ServerConnection
 

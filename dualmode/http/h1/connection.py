@@ -1,10 +1,10 @@
-"""Decides: what the owner of an HTTP/1.1 connection does with it: bytes in and out, timers, when to read on.
+"""The server's side of an HTTP/1.1 connection: reading requests, writing responses, and timers.
 
-HTTP/1.1 has no streams, so the requests of a connection are numbered 1, 3, 5 ... and one is served at a time: while it
-is, pipelined requests wait as bytes (`has_more` tells when one of them can be read; `tick` reads it too). Each exchange
-gets an h11 connection of its own: h11 sees exactly one request, so where a message ends is decided in one place.
+HTTP/1.1 has no streams, so requests are numbered 1, 3, 5 and so on, and are served one at a time. Pipelined requests
+wait unparsed until `has_more` is true and `tick` reads them. Each exchange has its own h11 connection, which sees
+exactly one request, so this module decides where a request head starts.
 
-A `101` response given to `start_response` turns the rest of the connection into the stream: bytes both ways.
+A `101` response passed to `start_response` turns the rest of the connection into a tunnel on that stream.
 """
 
 from __future__ import annotations
@@ -54,15 +54,15 @@ if TYPE_CHECKING:
 else:
     h11 = lazily("h11")
 
-#: HTTP/1.1 connections with nothing in flight. gRPC clients keep theirs open for ever, as with etcd.
+#: The timeout for an idle HTTP/1.1 connection. As in etcd, HTTP/2 connections have none.
 HTTP1_IDLE_TIMEOUT_SECONDS: Final = 300.0
 
-#: A client that has closed its half may wait so long for an answer: a slow health check is made in this time.
+#: How long a client that has half-closed may wait for its response. It is enough for a slow health check.
 HALF_CLOSED_SECONDS: Final = 5.0
 
-#: Lines that may come before a request line (RFC 9112 section 2.2).
+#: An empty line may precede a request line (RFC 9112 section 2.2).
 _LEADING_LINE_END: Final = b"\r\n"
-#: Behind it h11's texts have the line at fault as Python would write it, which the client knows.
+#: h11's error messages continue with a Python repr of the invalid line, which is cut off here.
 _QUOTED_BYTES: Final = ": bytearray("
 
 
@@ -76,13 +76,13 @@ class Http1ServerConnection:
         idle_timeout_seconds: float = HTTP1_IDLE_TIMEOUT_SECONDS,
         date: Callable[[], bytes] | None = None,
     ) -> None:
-        """`date` gives the value of the field of that name; without it there is none."""
+        """Create a connection. `date` returns the value of the `Date` header, which is omitted if `date` is None."""
         self._date = date
         self._idle_timeout_seconds = idle_timeout_seconds
         self._classify = classify
         self._scheme = scheme
         self._input = bytearray()
-        #: Up to here `_input` holds no end of a head.
+        #: `_input` has been searched up to here without finding the end of a head.
         self._scanned = 0
         self._output: list[bytes] = []
         self._events: list[Event] = []
@@ -92,10 +92,10 @@ class Http1ServerConnection:
         self._is_tunnel = False
         self._is_closing = False
         self._is_ended = False
-        #: Since when the peer says no more, though it waits for an answer.
+        #: When the peer half-closed while waiting for a response.
         self._half_closed_at: float | None = None
         self._now = 0.0
-        #: Since when we wait for a request, or for the rest of its head.
+        #: When the wait for a request, or for the rest of its head, began.
         self._waiting_since = 0.0
         self._is_head_begun = False
 
@@ -104,7 +104,7 @@ class Http1ServerConnection:
         return exchange if exchange is not None and exchange.stream_id == stream_id and not self._is_ended else None
 
     def _parser_of(self, exchange: Exchange) -> h11.Connection:
-        """Made now for a request that came without: it goes through what was left out."""
+        """Return the exchange's parser. For a cached head, create it now and replay the request into it."""
         if exchange.parser is None:
             parser = exchange.parser = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.HTTP1_HEADER_BYTES)
             for piece in exchange.raw:
@@ -119,7 +119,7 @@ class Http1ServerConnection:
             self._output.append(output)
 
     def _refuse(self, error: RefusedRequestError) -> None:
-        """A request that cannot be served: a short answer if there is still room for one, and the end."""
+        """Send an error response unless a response has already started, and end the connection."""
         exchange = self._exchange
         if error.status and (exchange is None or not exchange.response_started):
             self._output.append(refusal(error, b"" if self._date is None else self._date()))
@@ -140,11 +140,11 @@ class Http1ServerConnection:
         return events
 
     def start(self, now: float) -> None:
-        """Starts the clocks; a server says nothing first."""
+        """Start the timers. An HTTP/1.1 server sends nothing first."""
         self._now = self._waiting_since = now
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """Bytes from the peer in any cut; b"" says that it has closed its half."""
+        """Process bytes from the peer, split anywhere, and return the events. b"" means that it has half-closed."""
         if self._is_ended:
             return []
         self._now = now
@@ -159,8 +159,11 @@ class Http1ServerConnection:
         return self._take_events()
 
     def tick(self, now: float, reads_on: bool = True) -> list[Event]:
-        """Timers: a head that does not come, a body that stops, a connection nobody uses. Also reads what `has_more`
-        speaks of, unless the peer does not take its answers: then it has as long as one who asks nothing."""
+        """Check the timeouts for heads, bodies and idle connections, and read a waiting pipelined request.
+
+        `reads_on` is False while the peer is not reading its responses. No request is read then, and the idle timeout
+        applies.
+        """
         if self._is_ended:
             return []
         self._now = now
@@ -193,9 +196,11 @@ class Http1ServerConnection:
             self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request body"))
 
     def _on_half_closed(self) -> None:
-        """Probes made of a shell send their request, close their half and read. Who has asked for something gets it,
-        within a time: a client that is gone looks the same. An answer that has begun is a stream, with nobody to go on
-        for."""
+        """Handle the end of input.
+
+        Shell probes send a request, half-close and then read, so a complete request still gets its response. That has a
+        timeout, because a client that is gone looks the same. A streamed response that has already started is ended.
+        """
         exchange = self._exchange
         if exchange is None or not exchange.request_done or exchange.response_started:
             self._end("", ErrorCode.NO_ERROR)
@@ -204,33 +209,33 @@ class Http1ServerConnection:
         self._is_closing = self._is_closing or not self._input
 
     def take_output(self) -> bytes:
-        """All bytes to send now."""
+        """Remove and return the bytes that are ready to be sent."""
         output = b"".join(self._output)
         self._output.clear()
         return output
 
     def close(self, error_code: int = 0, debug: bytes = b"") -> None:
-        """The request that is being served is the last one."""
+        """Close the connection after the request that is being served."""
         self._is_closing = True
 
     @property
     def open_streams(self) -> int:
-        """1 while a request is being read or served."""
+        """1 while a request is being read or served, and otherwise 0."""
         return 0 if self._exchange is None else 1
 
     @property
     def is_finished(self) -> bool:
-        """Whether only the sending of the output is left to do."""
+        """Whether the socket should be closed once the output has been sent."""
         return self._is_ended or (self._is_closing and self._exchange is None)
 
     @property
     def has_more(self) -> bool:
-        """Whether an answer has made room for a request that is already here: `tick` then gives its events."""
+        """Whether pipelined input is waiting and can be read by `tick`."""
         return bool(self._input) and self._exchange is None and not self.is_finished
 
     @property
     def wants_input(self) -> bool:
-        """Whether the owner should read on. HTTP/1.1 has no flow control but not reading."""
+        """Whether the owner should keep reading. Pausing is the only flow control that HTTP/1.1 has."""
         exchange = self._exchange
         if self._half_closed_at is not None:
             return False
@@ -241,17 +246,20 @@ class Http1ServerConnection:
         )
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
-        """Who has closed its half waits for the answer, or is gone, which looks the same. So it counts as gone when the
-        answer has taken longer than usual."""
+        """Return whether the client still appears to be waiting.
+
+        A client that has half-closed may be waiting or gone. It counts as gone once the response takes longer than
+        usual.
+        """
         since = self._half_closed_at
         return self._current(stream_id) is not None and (since is None or now - since < limits.USUAL_ANSWER_SECONDS)
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Nothing is held back here: the socket's queue is the owner's to watch."""
+        """Return 0, because HTTP/1.1 queues nothing per stream. The owner watches the socket's queue."""
         return 0
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        """The driver has consumed so much of a streamed body."""
+        """Record that the driver has consumed `flow_bytes` of a streamed body."""
         exchange = self._current(stream_id)
         if exchange is not None:
             exchange.unacknowledged -= flow_bytes
@@ -259,18 +267,18 @@ class Http1ServerConnection:
     # --- Requests ------------------------------------------------------------------------------------------------
 
     def _advance(self) -> None:
-        """Reads as far as the input and the order of the exchanges allow."""
+        """Read requests until more input is needed or a response is outstanding."""
         try:
             while not self._is_ended and self._step():
                 pass
         except RefusedRequestError as error:
             self._refuse(error)
         except h11.RemoteProtocolError as error:
-            fault = str(error).partition(_QUOTED_BYTES)[0]
-            self._refuse(RefusedRequestError(error.error_status_hint, fault))
+            reason = str(error).partition(_QUOTED_BYTES)[0]
+            self._refuse(RefusedRequestError(error.error_status_hint, reason))
 
     def _step(self) -> bool:
-        """One head or one stretch of body; False when more input or an answer is needed."""
+        """Read one head or part of a body. Return False if more input or a response is needed first."""
         exchange = self._exchange
         if exchange is None:
             if self._is_closing:
@@ -337,7 +345,7 @@ class Http1ServerConnection:
             self._send(exchange, h11.InformationalResponse(status_code=100, headers=[], reason=b"Continue"))
 
     def _open_known(self, raw_head: bytes, known: KnownHead) -> None:
-        """The hot path: the same head as before, byte for byte, and all of its body is here."""
+        """Start an exchange for a cached head whose body has arrived completely. This is the hot path."""
         head, body_limit, body_bytes = known
         body = bytes(self._input[:body_bytes])
         del self._input[:body_bytes]
@@ -349,7 +357,7 @@ class Http1ServerConnection:
         self._events.append(RequestReceived(exchange.stream_id, head, body))
 
     def _read_body(self, exchange: Exchange) -> None:
-        """Hands h11 what belongs to this request, as far as that is known, and passes on what it makes of it."""
+        """Pass the input that belongs to this request to h11, and handle the resulting events."""
         parser = self._parser_of(exchange)
         if self._input:
             exchange.heard_at = self._now
@@ -385,7 +393,7 @@ class Http1ServerConnection:
                 self._refuse_body(exchange, exchange.body[:BODY_START_BYTES])
 
     def _refuse_body(self, exchange: Exchange, start: bytearray) -> None:
-        """Too large: the driver answers, what still comes is dropped, and the connection ends with the answer."""
+        """Report an oversized body to the driver, discard the rest of it, and close after the response."""
         exchange.body = bytearray()
         exchange.body_limit = DROPPED
         exchange.is_announced = True
@@ -411,7 +419,7 @@ class Http1ServerConnection:
     # --- Responses -----------------------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """A whole response. Trailers are sent where HTTP/1.1 has a place for them: in a chunked body."""
+        """Send a complete response. Trailers are sent only if the body can be chunked."""
         exchange = self._current(stream_id)
         if exchange is None:
             return
@@ -424,7 +432,7 @@ class Http1ServerConnection:
         self.end_stream(stream_id, trailers)
 
     def _respond_at_once(self, head: Fields, body: bytes) -> bool:
-        """The hot path: a whole answer to a plain request. False, with nothing done, where it has more to it."""
+        """Write a simple response without h11, which is the hot path. Return False if the response is not simple."""
         written = written_head(head)
         exchange = self._exchange
         if written is None or exchange is None or exchange.head.method == b"HEAD":
@@ -438,7 +446,7 @@ class Http1ServerConnection:
         return True
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        """The head of a response whose body follows: chunked, or to the end of the connection for HTTP/1.0."""
+        """Send the head of a streamed response. Its body is chunked, or ends with the connection in HTTP/1.0."""
         exchange = self._current(stream_id)
         if exchange is None:
             return
@@ -449,7 +457,7 @@ class Http1ServerConnection:
         if status == HTTPStatus.SWITCHING_PROTOCOLS:
             self._switch(exchange, fields)
             return
-        # Some responses end with their head whatever it says (RFC 9112 section 6.3).
+        # These responses end with their head, regardless of its fields (RFC 9112 section 6.3).
         exchange.is_bodiless = exchange.head.method == b"HEAD" or status in BODILESS
         exchange.is_chunked = not exchange.is_bodiless and may_be_chunked(exchange, head)
         if self._date is not None and head.get(b"date") is None:
@@ -465,14 +473,14 @@ class Http1ServerConnection:
         self._is_closing = True
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes."""
+        """Send body bytes."""
         exchange = self._current(stream_id)
         if exchange is None:
             return
         if self._is_tunnel:
             self._output.append(data)
         elif data and exchange.is_chunked:
-            # What h11 would write, whose state does not change with it: streams to peers have thousands of these.
+            # The same bytes that h11 would write, without its overhead. Peer streams send thousands of chunks.
             self._output.append(b"%x\r\n%b\r\n" % (len(data), data))
         elif data and not exchange.is_bodiless:
             self._send(exchange, h11.Data(data=data))
@@ -480,7 +488,7 @@ class Http1ServerConnection:
             self.end_stream(stream_id)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        """Ends the response, and the connection with it unless both sides let it live."""
+        """End the response, and close the connection unless both sides keep it alive."""
         exchange = self._current(stream_id)
         if exchange is None:
             return
@@ -496,7 +504,7 @@ class Http1ServerConnection:
             self._is_closing = True
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        """HTTP/1.1 can only end the connection; an answer that is incomplete is seen as such by its framing."""
+        """Close the connection, the only way to abort in HTTP/1.1. The framing shows the truncation."""
         if self._current(stream_id) is not None:
             self._exchange = None
             self._is_closing = True

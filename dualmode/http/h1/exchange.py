@@ -1,4 +1,4 @@
-"""Decides: what an HTTP/1.1 connection knows of the one request that it reads or serves, and how its response ends."""
+"""The state of the request that an HTTP/1.1 connection is reading or serving, and the framing of its response."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ BODILESS: Final = frozenset({204, 304})
 
 
 def may_be_chunked(exchange: Exchange, head: Fields) -> bool:
-    """Whether the body of this response has to and can say its own end (RFC 9112 section 7.1)."""
+    """Return whether a response uses chunked encoding: it has no length, and the client supports HTTP/1.1."""
     return exchange.head.version == b"1.1" and head.get(b"content-length") is None
 
 
 def with_length(head: Fields, size_bytes: int) -> Fields:
-    """The head of a response whose body is known."""
+    """Return a response head with a content-length, adding one if it has none."""
     return head if head.get(b"content-length") is not None else head.plus((b"content-length", b"%d" % size_bytes))
 
 
 class Exchange:
-    """One request and its response. A record without methods: the connection is its only writer."""
+    """One request and its response. Only the connection modifies it."""
 
     __slots__ = (
         "body",
@@ -47,21 +47,20 @@ class Exchange:
         self, stream_id: int, parser: h11.Connection | None, head: RequestHead, remaining_bytes: int, now: float
     ) -> None:
         self.stream_id = stream_id
-        #: None for a request with a head that was seen before; then `raw` has its bytes, for a parser that is needed
-        #: all the same.
+        #: None if the head was cached. `raw` then has the request's bytes, in case a parser is needed after all.
         self.parser = parser
         self.raw: tuple[bytes, bytes] = (b"", b"")
         self.head = head
-        #: Body bytes still to come, or CHUNKED.
+        #: The body bytes still to be received, or CHUNKED.
         self.remaining_bytes = remaining_bytes
         self.body_limit = STREAMED
         self.body = bytearray()
         self.heard_at = now
         self.unacknowledged = 0
-        #: The driver knows of it.
+        #: Whether the driver has received an event for the request.
         self.is_announced = False
         self.request_done = False
         self.response_started = False
-        #: What kind of response was started.
+        #: The framing of the response that has been started.
         self.is_bodiless = False
         self.is_chunked = False

@@ -1,4 +1,4 @@
-"""Decides: which request heads of an HTTP/1.1 connection are remembered, so that they need not be parsed again."""
+"""A per-connection cache of parsed HTTP/1.1 request heads."""
 
 from __future__ import annotations
 
@@ -10,29 +10,29 @@ from dualmode.http.interface import RequestHead
 
 
 class KnownHead(NamedTuple):
-    """What the bytes of a head came to when they were parsed."""
+    """A parsed request head, with its body limit and its body length."""
 
     head: RequestHead
     body_limit: int
     body_bytes: int
 
     def fits(self, received_bytes: int) -> bool:
-        """Whether the request is one to gather, and here as a whole."""
+        """Return whether the body is within its limit and has been received completely."""
         return self.body_bytes <= self.body_limit and self.body_bytes <= received_bytes
 
 
 class KnownHeads:
-    """Of one connection: few, and short."""
+    """A small cache of the short request heads of one connection."""
 
     def __init__(self) -> None:
         self._known: dict[bytes, KnownHead] = {}
 
     def get(self, raw_head: bytes) -> KnownHead | None:
-        """What these bytes mean, byte for byte."""
+        """Return the cached head for exactly these bytes, or None."""
         return self._known.get(raw_head)
 
     def remember(self, raw_head: bytes, known: KnownHead) -> None:
-        """If nothing in it is about the connection, and its body is to be gathered, with a length that it says."""
+        """Cache a head if it has no connection-specific fields and its body is buffered and of known length."""
         if known.body_bytes < 0 or known.body_limit < 0 or not is_plain(raw_head):
             return
         if len(self._known) >= limits.HTTP1_KNOWN_HEADS:

@@ -1,7 +1,7 @@
-"""Decides: what HTTP/1.1 messages may look like (RFC 9112): checks of a raw request head, and the forms of our answers.
+"""Validation of raw HTTP/1.1 request heads, and formatting of responses (RFC 9112).
 
-h11 parses; this module refuses first what h11 is kind to. All of it is about two parties that read one message in two
-ways (request smuggling): a client, or a proxy in front of us, may cut the stream elsewhere than we do.
+h11 does the parsing, but this module first rejects forms that h11 tolerates. They all enable request smuggling, in
+which an intermediary and this server disagree about where a message ends.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from dualmode.http.interface import Fields, Pairs, RequestHead
 
 #: The end of a request head.
 HEAD_END: Final = b"\r\n\r\n"
-#: `content_length` of a body whose end is marked otherwise.
+#: The body length of a request with chunked encoding.
 CHUNKED: Final = -1
 
 _BAD_OCTET: Final = re.compile(rb"(?<!\r)\n|\r(?!\n)|[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]").search
@@ -26,14 +26,13 @@ _DIGITS: Final = re.compile(rb"[0-9]{1,18}").fullmatch
 _VERSION: Final = re.compile(rb"HTTP/([0-9]\.[0-9])").fullmatch
 _TARGET: Final = re.compile(rb"[\x21-\x7e\x80-\xff]+").fullmatch
 _ABSOLUTE: Final = re.compile(rb"[Hh][Tt][Tt][Pp][Ss]?://([^/?#]*)(.*)").fullmatch
-#: Names of connections we did not ask for are dropped from a head: they mean nothing above this layer. `upgrade` is one
-#: of them unless `connection` names it (RFC 9110 section 7.8). What `connection` names beside these must not pass a
-#: proxy, which has to know of it.
+#: Connection-specific fields, which are removed from a head. `upgrade` is removed too unless `connection` names it (RFC
+#: 9110 section 7.8). `connection` is kept if it names other fields, because a proxy must not forward those.
 _CONNECTION_FIELDS: Final = frozenset({b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding"})
 _CONNECTION_OPTIONS: Final = frozenset({b"", b"close", b"keep-alive", b"upgrade", b"te"})
 
 
-#: Lines of a request that have to do with more than itself.
+#: Request fields that affect the connection, and so prevent a head from being cached.
 _ABOUT_CONNECTION: Final = (
     b"connection",
     b"upgrade",
@@ -42,12 +41,12 @@ _ABOUT_CONNECTION: Final = (
     b"proxy-connection",
     b"keep-alive",
 )
-#: What takes an answer off the short way.
-_ANSWERS_OWN: Final = frozenset({b"content-length", b"transfer-encoding", b"connection", b"upgrade", b"trailer"})
+#: Response fields that rule out the fast path.
+_FRAMING_FIELDS: Final = frozenset({b"content-length", b"transfer-encoding", b"connection", b"upgrade", b"trailer"})
 
 
 class RefusedRequestError(PeerError):
-    """A request that is answered by `status` and the end of the connection; by nothing but the end if that is 0."""
+    """A request that is refused with `status`, after which the connection closes. With 0, no response is sent."""
 
     def __init__(self, status: int, text: str) -> None:
         super().__init__(text)
@@ -56,8 +55,10 @@ class RefusedRequestError(PeerError):
 
 
 def check_partial_head(received: bytearray, scanned_bytes: int, limit_bytes: int) -> None:
-    """A head that is still coming: can it become lawful at all? A client whose lines end in bare line feeds would
-    otherwise wait for its timeout. What was scanned before is not scanned again."""
+    """Reject an incomplete head that can no longer become valid, checking only the bytes after `scanned_bytes`.
+
+    Otherwise a client whose lines end in bare line feeds would wait for the timeout.
+    """
     if len(received) > limit_bytes:
         raise RefusedRequestError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE, "request head too large")
     if _BARE_LINE_FEED(received, scanned_bytes):
@@ -65,9 +66,9 @@ def check_partial_head(received: bytearray, scanned_bytes: int, limit_bytes: int
 
 
 def check_head(head: bytes) -> int:
-    """Refuses what h11 would let pass; gives the length of the body in bytes, or CHUNKED."""
+    """Reject a head that h11 would wrongly tolerate. Return the body length in bytes, or CHUNKED."""
     if b"http/" not in head[: head.find(b"\r\n")].lower():
-        # Something else, as a wrong preface of HTTP/2 is: who does not speak HTTP/1 cannot read a page either.
+        # Another protocol, such as a corrupt HTTP/2 preface. Its sender could not read an HTTP/1 response.
         raise RefusedRequestError(0, "not an HTTP request")
     if _BAD_OCTET(head):
         raise RefusedRequestError(HTTPStatus.BAD_REQUEST, "control character in the request head")
@@ -93,7 +94,7 @@ def check_head(head: bytes) -> int:
 
 
 def _check_request_line(line: bytes) -> bytes:
-    """Exactly three words; gives the version."""
+    """Check that a request line has exactly three valid parts, and return its version."""
     words = line.split(b" ")
     version = _VERSION(words[-1])
     if len(words) != 3 or version is None or not _TARGET(words[1]):
@@ -109,7 +110,7 @@ def _values(lines: list[bytes], name: bytes) -> list[bytes]:
 
 
 def request_head(method: bytes, target: bytes, fields: Pairs, version: bytes, scheme: bytes) -> RequestHead:
-    """The head as the layers above know it. Takes the forms of request target of RFC 9112 section 3.2."""
+    """Build a `RequestHead`, accepting each form of request target in RFC 9112 section 3.2."""
     authority = next((value for name, value in fields if name == b"host"), b"")
     values = b",".join(value for name, value in fields if name == b"connection").lower()
     options = {option.strip(b" \t") for option in values.split(b",")}
@@ -131,13 +132,13 @@ def request_head(method: bytes, target: bytes, fields: Pairs, version: bytes, sc
 
 @lru_cache(maxsize=256)
 def written_name(name: bytes) -> bytes:
-    """A header name as Go's servers write it: scripts search for `Content-Type`, though they should not."""
+    """Capitalize a header name as Go's servers do, because scripts search for `Content-Type` case-sensitively."""
     return b"-".join(part.capitalize() for part in name.split(b"-"))
 
 
 @lru_cache(maxsize=64)
 def reason(status: int) -> bytes:
-    """The reason phrase; empty for numbers of our own."""
+    """Return the reason phrase of a status, or b"" for a non-standard one."""
     try:
         return HTTPStatus(status).phrase.encode()
     except ValueError:
@@ -145,13 +146,12 @@ def reason(status: int) -> bytes:
 
 
 def status_of(head: Fields) -> int:
-    """The number under `:status`."""
+    """Return the `:status` of a response head."""
     return int(head.pairs[0][1])
 
 
 def is_plain(head: bytes) -> bool:
-    """Whether nothing in a request's head is about its connection, which then lives on: the next request with the same
-    bytes means the same."""
+    """Return whether a request head can be cached: it is short, is HTTP/1.1, and does not affect the connection."""
     lines = head.lower().split(b"\r\n")
     if len(head) > limits.HTTP1_KNOWN_HEAD_BYTES or not lines[0].endswith(b" http/1.1"):
         return False
@@ -159,24 +159,27 @@ def is_plain(head: bytes) -> bool:
 
 
 def written_fields(head: Fields) -> list[tuple[bytes, bytes]]:
-    """The fields to write, pseudo-headers left out."""
+    """Return the fields of a head with capitalized names, without pseudo-headers."""
     return [(written_name(name), value) for name, value in head.pairs if name[:1] != b":"]
 
 
 @lru_cache(maxsize=256)
 def written_head(head: Fields) -> bytes | None:
-    """An answer's head up to where its length belongs; None for one that says something of its body or the connection,
-    or has none. Heads are constant objects mostly, so each is written once."""
+    """Return a formatted response head without its Content-Length and final blank line.
+
+    Returns None if the response has no body, or has its own framing or connection fields. Most heads are constants, so
+    the result is cached.
+    """
     status = status_of(head)
     names = {name for name, _ in head.pairs}
-    if status < 200 or status in (204, 304) or names & _ANSWERS_OWN:
+    if status < 200 or status in (204, 304) or names & _FRAMING_FIELDS:
         return None
     lines = b"".join(b"%b: %b\r\n" % field for field in written_fields(head))
     return b"HTTP/1.1 %d %b\r\n%b" % (status, reason(status), lines)
 
 
 def refusal(error: RefusedRequestError, date: bytes = b"") -> bytes:
-    """A whole response for a request that cannot be served, in plain text."""
+    """Return the complete plain text response to a refused request."""
     phrase = reason(error.status)
     body = b"%d %b: %b\n" % (error.status, phrase, error.text.encode())
     fields = b"Content-Type: text/plain; charset=utf-8\r\nContent-Length: %d\r\nConnection: close\r\n" % len(body)

@@ -1,11 +1,11 @@
-"""Decides: the `h2` package behind the interface of `native`, for both roles: the second opinion (`--http2-engine h2`).
+"""An alternative HTTP/2 engine built on the `h2` package, for both roles (`--http2-engine h2`).
 
-It exists so that every test can run on two independent implementations; it is thirty times slower than `native`.
-Known differences, all of them h2's own:
+It lets every test run on two independent implementations, and is 30 times slower than `native`. Its known differences
+all come from h2:
 
-* most malformed messages end the connection, where RFC 9113 asks for the stream only (it allows the connection);
-* after the peer's GOAWAY nothing more can be sent, so the streams are lost;
-* one fault makes it drop the events of the same read that came before it.
+    - Most malformed messages end the connection rather than only the stream. RFC 9113 allows both.
+    - Nothing can be sent after the peer's GOAWAY, so open streams are lost.
+    - A protocol error discards the earlier events of the same read.
 """
 
 from dualmode.http.h2_engine.client import ClientConnection

@@ -1,4 +1,4 @@
-"""Decides: the client's side of the h2 engine."""
+"""The client's side of the h2 engine."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from dualmode.http.validation import MalformedError, response_head
 
 
 class ClientConnection(Connection):
-    """`HttpClientConnection` on h2."""
+    """An `HttpClientConnection` built on h2."""
 
     _is_client = True
 
@@ -27,7 +27,7 @@ class ClientConnection(Connection):
         self._next_id = 1
 
     def can_open_stream(self) -> bool:
-        """Whether `open_stream` may be called now."""
+        """Return whether `open_stream` may be called now."""
         return (
             not self._is_ended
             and self._goaway_last is None
@@ -36,7 +36,7 @@ class ClientConnection(Connection):
         )
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
-        """Sends a request head and perhaps its body; gives the stream's number."""
+        """Send a request head and optionally its body, and return the stream ID."""
         assert self.can_open_stream(), "check can_open_stream first"
         stream_id, self._next_id = self._next_id, self._next_id + 2
         stream = self._streams[stream_id] = Stream(stream_id, None, STREAMED)

@@ -1,4 +1,4 @@
-"""Decides: how h2's events become ours, as far as both roles share it."""
+"""The part of the h2 engine that clients and servers share: it adapts h2's events and calls to `interface.py`."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ from dualmode.http.native.frames import MAX_STREAM_ID, build_goaway
 from dualmode.http.options import Http2Options
 from dualmode.http.validation import MalformedError, trailer_fields
 
-#: Our pings carry what they are for.
+#: The payload of a ping identifies its purpose.
 DRAIN_PING: Final = b"draining"
 _KEEPALIVE_PING: Final = b"keepaliv"
 _DEFAULT_WINDOW_BYTES: Final = 65_535
 
-#: What RFC 9113 section 6.5.2 adds to each field when sizes are counted.
+#: The overhead that RFC 9113 section 6.5.2 adds to the size of each field.
 _FIELD_OVERHEAD_BYTES: Final = 32
 
 
 class TooLargeError(MalformedError):
-    """A header list above what we have announced."""
+    """A header list that exceeds the announced limit."""
 
 
 class Connection:
@@ -61,15 +61,15 @@ class Connection:
         self._goaway_last: int | None = None
         self._drain_since: float | None = None
         self._highest = 0
-        #: A window may have opened in this read.
+        #: Whether a send window may have opened during this read.
         self._has_opened = False
-        #: What the queues of streamed answers cost.
+        #: The memory that the queues of streamed responses take.
         self._streamed_bytes = 0
         self._is_ended = False
         self._now = 0.0
 
     def start(self, now: float) -> None:
-        """Queues preface (client), SETTINGS, and the rest of the connection's window."""
+        """Queue a client's preface, SETTINGS, and the WINDOW_UPDATE that opens the connection's window."""
         self._now = self._settings_sent_at = now
         self._keepalive.last_heard_at = self._budgets.refilled_at = now
         self._h2.initiate_connection()
@@ -78,15 +78,15 @@ class Connection:
             self._h2.increment_flow_control_window(extra_bytes)
 
     def tick(self, now: float) -> list[Event]:
-        """Looks at the timers: unacknowledged SETTINGS, draining, keepalive."""
+        """Check the timers for the SETTINGS acknowledgement, draining and keepalive."""
         if self._is_ended:
             return self._take_events()
         self._now = now
         self._budgets.refill(now)
         try:
             self._check_timeouts(now)
-        except Http2ConnectionError as fault:
-            self._fail(fault)
+        except Http2ConnectionError as error:
+            self._fail(error)
         return self._take_events()
 
     def _check_timeouts(self, now: float) -> None:
@@ -103,7 +103,7 @@ class Connection:
             raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
 
     def take_output(self) -> bytes:
-        """All bytes to send now."""
+        """Remove and return the bytes that are ready to be sent."""
         self._output.append(self._h2.data_to_send())
         output = b"".join(self._output)
         self._output.clear()
@@ -111,28 +111,28 @@ class Connection:
 
     @property
     def open_streams(self) -> int:
-        """Streams that are open or half-closed."""
+        """The number of open or half-closed streams."""
         return len(self._streams)
 
     @property
     def is_finished(self) -> bool:
-        """Whether only the sending of the output is left to do."""
+        """Whether the socket should be closed once the output has been sent."""
         return self._is_ended or (self._goaway_last is not None and not self._streams)
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        """The driver has consumed so much of a streamed body."""
+        """Credit the peer for `flow_bytes` of a streamed body that the driver has consumed."""
         stream = self._streams.get(stream_id)
         if stream is not None and flow_bytes > 0:
             stream.unacknowledged -= flow_bytes
             self._credit(stream_id, flow_bytes)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        """RST_STREAM; the stream is forgotten."""
+        """Send RST_STREAM and remove the stream."""
         if self._forget(stream_id) is not None:
             self._send_reset(stream_id, error_code)
 
     def _forget(self, stream_id: int) -> Stream | None:
-        """Takes a stream out, with what is queued for it."""
+        """Remove a stream with its queued data, and return it if it existed."""
         stream = self._streams.pop(stream_id, None)
         if stream is None:
             return None
@@ -147,20 +147,23 @@ class Connection:
         self._budgets.resets_left = min(limits.HTTP2_RESET_BUDGET, self._budgets.resets_left + 1)
 
     def _send_reset(self, stream_id: int, error_code: int) -> None:
-        """RST_STREAM, unless a later frame of the same read has ended the stream in h2."""
+        """Send RST_STREAM, unless a later frame of the same read has already closed the stream in h2."""
         with suppress(h2.exceptions.NoSuchStreamError):
             self._h2.reset_stream(stream_id, error_code)
 
     def _credit(self, stream_id: int, flow_bytes: int) -> None:
-        """Gives the connection's window back. A stream that is forgotten has its rest credited at that moment: nobody
-        acknowledges for it any more, and the window of the others would shrink for ever."""
+        """Return `flow_bytes` to the receive windows.
+
+        A stream's unacknowledged bytes are credited when it is removed. Otherwise the connection's window would shrink
+        permanently.
+        """
         if flow_bytes > 0:
             self._h2.acknowledge_received_data(flow_bytes, stream_id)
 
-    # --- The end -------------------------------------------------------------------------------------------------
+    # --- Closing -------------------------------------------------------------------------------------------------
 
     def close(self, error_code: int = 0, debug: bytes = b"") -> None:
-        """GOAWAY, in two steps for the orderly end of a server, as `native` does it."""
+        """Send GOAWAY. As in `native`, a server closes gracefully in two steps."""
         if self._is_ended or self._goaway_last is not None:
             return
         if error_code or self._is_client:
@@ -180,13 +183,13 @@ class Connection:
         self._write_raw(build_goaway(self._goaway_last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
 
     def _write_raw(self, frame: bytes) -> None:
-        """A frame that h2 would not let us go on after."""
+        """Write a frame directly, because h2 refuses to continue after it has sent GOAWAY itself."""
         self._output.append(self._h2.data_to_send())
         self._output.append(frame)
 
-    def _fail(self, fault: Http2ConnectionError) -> None:
-        self._send_goaway(fault.code, fault.text.encode())
-        self._end(fault.text, fault.code, fault.code)
+    def _fail(self, error: Http2ConnectionError) -> None:
+        self._send_goaway(error.code, error.text.encode())
+        self._end(error.text, error.code, error.code)
 
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
         self._is_ended = True
@@ -205,12 +208,12 @@ class Connection:
     # --- Sending -------------------------------------------------------------------------------------------------
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Bytes that wait for windows on a stream."""
+        """Return the number of bytes on a stream that wait for a window."""
         stream = self._streams.get(stream_id)
         return 0 if stream is None or stream.queue is None else stream.queue.size_bytes
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes, sent or queued."""
+        """Send body bytes, or queue them if the windows are too small."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -224,7 +227,7 @@ class Connection:
         self._pump(stream)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        """Ends our half, after what is queued."""
+        """End the local half of a stream after its queued data."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -242,7 +245,7 @@ class Connection:
         return stream
 
     def _pump(self, stream: Stream) -> None:
-        """Sends what the windows allow; forgets the queue when it is empty."""
+        """Send a stream's queued data within the windows, and remove the queue once it is empty."""
         queue = stream.queue
         if queue is None:
             return
@@ -270,7 +273,7 @@ class Connection:
                 return
 
     def _pump_all(self) -> None:
-        """Windows have opened; tells the driver where little is left."""
+        """Send queued data on all streams, and report StreamDrained where little is left."""
         for stream in [stream for stream in self._streams.values() if stream.queue is not None]:
             before = self.unsent_bytes(stream.stream_id)
             self._pump(stream)
@@ -296,7 +299,7 @@ class Connection:
     # --- Receiving -----------------------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """Bytes from the peer; b"" says that it has closed its half."""
+        """Process bytes from the peer and return the events. b"" means that it has half-closed."""
         if self._is_ended:
             return self._take_events()
         self._now = now
@@ -305,8 +308,8 @@ class Connection:
             self._end("", ErrorCode.NO_ERROR, ErrorCode.CANCEL)
             return self._take_events()
         try:
-            # h2 has already read all frames when it gives the first event: what is to be sent is looked at after the
-            # last one, or it would be sent on streams that a later frame has ended.
+            # h2 reads all frames before it returns the first event. Queued data is sent only after the last event,
+            # because a later frame may have closed its stream.
             for event in self._h2.receive_data(data):
                 self._on_event(event)
             if self._has_opened:
@@ -314,10 +317,10 @@ class Connection:
                 self._pump_all()
         except h2.exceptions.ProtocolError as error:
             if self._h2.state_machine.state is not h2.connection.ConnectionState.CLOSED:
-                self._send_goaway(error.error_code, b"")  # a wrong preface is the one fault h2 leaves to us
+                self._send_goaway(error.error_code, b"")  # h2 sends no GOAWAY for a wrong preface
             self._end(str(error) or type(error).__name__, error.error_code, error.error_code)
-        except Http2ConnectionError as fault:
-            self._fail(fault)
+        except Http2ConnectionError as error:
+            self._fail(error)
         return self._take_events()
 
     def _on_event(self, event: h2.events.Event) -> None:
@@ -358,7 +361,7 @@ class Connection:
         raise NotImplementedError
 
     def _check_ping_rate(self) -> None:
-        """Whether the peer pings too often. Only servers mind."""
+        """Raise an error if the peer pings too often. Only servers enforce this."""
 
     def _on_data(self, event: h2.events.DataReceived) -> None:
         flow_bytes = event.flow_controlled_length
@@ -387,7 +390,7 @@ class Connection:
             self._reset_malformed(stream_id, error)
 
     def _pairs(self, headers: Any) -> Pairs:
-        """A header list. Raises MalformedError for one that is too large."""
+        """Return h2's headers as pairs. Raises MalformedError if the list is too large."""
         pairs = tuple(map(tuple, headers))
         if (
             sum(len(name) + len(value) + _FIELD_OVERHEAD_BYTES for name, value in pairs)
@@ -414,7 +417,7 @@ class Connection:
             self._budgets.charge_reset()
 
     def _on_goaway(self, event: h2.events.ConnectionTerminated) -> None:
-        """h2 closes its side with it."""
+        """Handle the peer's GOAWAY, after which h2 considers the connection closed."""
         last, code = event.last_stream_id or 0, event.error_code or 0
         self._events.append(GoawayReceived(last, code, event.additional_data or b""))
         for stream_id in [stream_id for stream_id in self._streams if stream_id > last and self._is_client]:

@@ -1,4 +1,4 @@
-"""Decides: the server's side of the h2 engine."""
+"""The server's side of the h2 engine."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from dualmode.http.validation import MalformedError, request_head
 
 
 class ServerConnection(Connection):
-    """`HttpServerConnection` on h2."""
+    """An `HttpServerConnection` built on h2."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
         super().__init__(options or Http2Options())
@@ -35,7 +35,7 @@ class ServerConnection(Connection):
         self._enforcement = PingEnforcement(self._options)
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """A whole response."""
+        """Send a complete response."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -51,18 +51,18 @@ class ServerConnection(Connection):
                 self.end_stream(stream_id, trailers)
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
-        """Whether the client has not reset the stream, and has not got all of its answer."""
+        """Return whether the stream has been neither reset nor completely responded to."""
         stream = self._streams.get(stream_id)
         return stream is not None and not stream.we_ended
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        """The head of a response whose body follows."""
+        """Send the head of a response whose body follows."""
         stream = self._sendable(stream_id)
         if stream is not None:
             self._start(stream, head, ends=False)
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes, sent or queued. A client that lets too many gather loses the connection, as in `native`."""
+        """Send or queue body bytes. As in `native`, close the connection if too much is queued already."""
         if self._streamed_bytes > self._options.streamed_bytes:
             self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
             return
@@ -125,7 +125,7 @@ class ServerConnection(Connection):
             self._events.append(StreamEnded(stream_id, stream.trailers))
 
     def _our_half_ended(self, stream: Stream) -> None:
-        """As in `native`: who sends a body may send the rest of it first."""
+        """Finish a stream whose response is complete. As in `native`, a client may first finish sending its body."""
         if stream.peer_ended or not (stream.has_length or stream.body_limit == DROPPED):
             super()._our_half_ended(stream)
             return

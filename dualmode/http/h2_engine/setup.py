@@ -1,4 +1,4 @@
-"""Decides: how the package h2 is set up, so that it sends and refuses what `native` does."""
+"""Configuration of h2, so that it sends and rejects the same frames as the native engine."""
 
 from __future__ import annotations
 
@@ -12,8 +12,11 @@ from dualmode.http.options import Http2Options
 
 
 class _Encoder(hpack.Encoder):
-    """Says once that it uses no table, and uses none: h2 sees the last of several table sizes in one SETTINGS, while
-    the smallest counts."""
+    """An HPACK encoder without a dynamic table.
+
+    If one SETTINGS frame has several table sizes, h2 applies the last although the smallest counts. Using no table
+    avoids the difference.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -29,13 +32,13 @@ class _Encoder(hpack.Encoder):
 
 
 def set_up(options: Http2Options, is_client: bool) -> h2.connection.H2Connection:
-    """A connection of h2's that has said nothing yet."""
+    """Return a configured h2 connection that has not sent anything yet."""
     config = h2.config.H2Configuration(
         client_side=is_client,
         header_encoding=None,
         validate_outbound_headers=False,
         normalize_outbound_headers=False,
-        validate_inbound_headers=False,  # `validation.py` does: a malformed message costs its stream alone
+        validate_inbound_headers=False,  # `validation.py` does this, and fails only the stream
     )
     connection = h2.connection.H2Connection(config)
     connection.local_settings = h2.settings.Settings(client=is_client, initial_values=_settings(options, is_client))

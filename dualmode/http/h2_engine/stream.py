@@ -1,4 +1,4 @@
-"""Decides: what the h2 engine knows of one stream. A record: `Connection` is its only writer."""
+"""The state of one stream in the h2 engine. Only its connection modifies it."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dualmode.http.native.flow import SendQueue
 
 
 class Stream:
-    """What this adapter keeps beside h2's own stream."""
+    """The state that the engine keeps in addition to h2's own stream."""
 
     __slots__ = (
         "answered_at",
@@ -32,21 +32,21 @@ class Stream:
         self.body_limit = body_limit
         self.body = bytearray()
         self.trailers: Pairs = ()
-        #: Of what the driver was given, the flow-controlled bytes it has not acknowledged.
+        #: Flow-controlled bytes that were passed to the driver and not yet acknowledged.
         self.unacknowledged = 0
         self.queue: SendQueue | None = None
         self.head_sent = False
         self.is_head_method = False
-        #: The answer was given at once.
+        #: Whether the response was given complete, through `respond`.
         self.is_whole = False
         self.peer_ended = False
         self.we_ended = False
-        #: The client has said how long its body is.
+        #: Whether the client declared a non-zero body length.
         self.has_length = False
-        #: When our half ended, if the client's had not.
+        #: When the response ended, if the request had not ended by then.
         self.answered_at = 0.0
 
     @property
     def is_announced(self) -> bool:
-        """Whether the driver has heard of it."""
+        """Whether the driver has received an event for the stream."""
         return self.body_limit < 0 or self.peer_ended

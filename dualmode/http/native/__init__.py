@@ -1,6 +1,6 @@
-"""Decides: our own HTTP/2 engine (RFC 9113): sans-I/O connections for both roles, on `hpack` for header compression.
+"""The built-in HTTP/2 engine (RFC 9113): sans-I/O client and server connections, using `hpack` for headers.
 
-Reading order: frames, states, connection, server.
+Suggested reading order: frames, states, connection, server.
 """
 
 from dualmode.http.native.client import ClientConnection

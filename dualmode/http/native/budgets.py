@@ -1,11 +1,12 @@
-"""Decides: what a peer may make us do for nothing: two budgets that refill with useful work and with time.
+"""Two budgets that limit the useless work that a peer can cause. Both refill with useful work and with time.
 
-* resets: streams that end early, whoever caused it (the peer's RST_STREAM, or ours because it broke a rule: both are
-  known attacks, CVE-2023-44487 and CVE-2025-8671). Every stream that ends well gives one back.
-* idle frames: frames that carry nothing. Useful frames in either direction refill it at once: a client of a busy watch
-  sends nothing but window updates and pings, and that is right.
+The reset budget is charged for each stream that ends early, whether the peer reset it (CVE-2023-44487) or provoked a
+reset (CVE-2025-8671). Each stream that completes refunds one unit.
 
-A gRPC connection lives for millions of calls, so nothing here counts over a lifetime.
+The idle-frame budget is charged for frames without payload. A useful frame in either direction refills it completely,
+because the client of a busy watch legitimately sends only window updates and pings.
+
+A gRPC connection can carry millions of calls, so nothing is counted over its lifetime.
 """
 
 from __future__ import annotations
@@ -16,14 +17,14 @@ from dualmode import limits
 from dualmode.http.interface import ErrorCode
 from dualmode.http.native.errors import Http2ConnectionError
 
-#: Resets that come back by themselves (nghttp2's number): a client that only cancels watches lives for ever.
+#: The refill rate for resets, as in nghttp2. It keeps a client that only cancels watches connected.
 HTTP2_RESETS_PER_SECOND: Final = 33
-#: Idle frames that come back by themselves: a connection that only hears keepalive pings lives for ever too.
+#: The refill rate for idle frames. It keeps a client that only sends keepalive pings connected.
 HTTP2_IDLE_FRAMES_PER_SECOND: Final = 100
 
 
 class Budgets:
-    """Plain counters; the connection's hot path writes `resets_left` and `idle_frames_left` directly."""
+    """The budgets of one connection. Its hot path writes `resets_left` and `idle_frames_left` directly."""
 
     __slots__ = ("idle_frames_left", "refilled_at", "resets_left")
 
@@ -33,19 +34,19 @@ class Budgets:
         self.refilled_at = 0.0
 
     def charge_reset(self) -> None:
-        """A stream ended early. Raises Http2ConnectionError when there were too many."""
+        """Charge for a stream that ended early. Raises Http2ConnectionError if the budget is exhausted."""
         self.resets_left -= 1
         if self.resets_left < 0:
             raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many streams reset")
 
     def charge_idle_frame(self, cost: int = 1) -> None:
-        """A frame that carries nothing came. Raises Http2ConnectionError when there were too many."""
+        """Charge for a frame without payload. Raises Http2ConnectionError if the budget is exhausted."""
         self.idle_frames_left -= cost
         if self.idle_frames_left < 0:
             raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "too many frames without payload")
 
     def refill(self, now: float) -> None:
-        """Gives back what time heals."""
+        """Refill both budgets for the time that has passed."""
         seconds = now - self.refilled_at
         if seconds < 1.0:
             return

@@ -1,4 +1,4 @@
-"""Decides: the client's side of an HTTP/2 connection: requests become frames, header blocks become responses."""
+"""The client's side of an HTTP/2 connection, which encodes requests and decodes responses."""
 
 from __future__ import annotations
 
@@ -31,25 +31,25 @@ from dualmode.http.native.stream import Stream
 from dualmode.http.options import Http2Options
 from dualmode.http.validation import UNKNOWN_LENGTH, MalformedError, response_head, trailer_fields
 
-#: Streams a client opens before it has heard the server's limit (RFC 9113 section 6.5.2 says not to set it lower).
+#: The assumed stream limit until the server's SETTINGS arrive. RFC 9113 section 6.5.2 recommends no less.
 HTTP2_STREAMS_BEFORE_SETTINGS: Final = 100
 
-#: Responses without a body, whatever their content-length says (RFC 9110 section 6.4.1).
+#: Statuses whose responses have no body, regardless of content-length (RFC 9110 section 6.4.1).
 _BODILESS: Final = frozenset({204, 304})
-#: A remembered block: status or _TRAILERS, fields, content-length.
+#: A cached header block: the status or _TRAILERS, the fields and the content length.
 Remembered = tuple[int, Pairs, int]
 _TRAILERS: Final = 0
 
 
 def _meaning(pairs: Pairs) -> Remembered:
-    """What a header list is by itself, wherever it came. Raises MalformedError."""
+    """Parse a header list as a response head or as trailers, regardless of its stream. Raises MalformedError."""
     if pairs and pairs[0][0] == b":status":
         return response_head(pairs)
     return _TRAILERS, trailer_fields(pairs), UNKNOWN_LENGTH
 
 
 class ClientConnection(Connection):
-    """`HttpClientConnection` for HTTP/2. Every response is streamed; the driver acknowledges what it has consumed."""
+    """An `HttpClientConnection` for HTTP/2. Responses are streamed, and the driver acknowledges what it consumes."""
 
     _is_client = True
 
@@ -63,7 +63,7 @@ class ClientConnection(Connection):
     # --- Requests ------------------------------------------------------------------------------------------------
 
     def can_open_stream(self) -> bool:
-        """Whether `open_stream` may be called now."""
+        """Return whether `open_stream` may be called now."""
         return (
             len(self._streams) < self._peer_streams
             and self._table.highest + 2 <= MAX_STREAM_ID
@@ -73,13 +73,13 @@ class ClientConnection(Connection):
         )
 
     def open_stream(self, head: Fields, body: bytes = b"", end: bool = False) -> int:
-        """Sends a request head and perhaps its body; gives the stream's number."""
+        """Send a request head and optionally its body, and return the stream ID."""
         assert self.can_open_stream(), "check can_open_stream first"
         stream_id = self._table.highest = self._table.highest + 2
         stream = Stream(
             stream_id, OPEN, None, STREAMED, UNKNOWN_LENGTH, self._outgoing.initial_window, self._stream_window
         )
-        # Remembered for the answer: it has no body.
+        # The response to HEAD has no body.
         stream.is_head_method = head.pairs[0] == (b":method", b"HEAD")
         self._streams[stream_id] = stream
         self._note_useful_output()
@@ -92,7 +92,7 @@ class ClientConnection(Connection):
         return stream_id
 
     def _open_at_once(self, stream: Stream, head: Fields, body: bytes) -> bool:
-        """The common case: a constant head and a body that no window holds up are one piece of output."""
+        """Write a request in one piece if its head is already encoded and its body fits. Return whether it did."""
         block, size_bytes = head.block, len(body)
         outgoing = self._outgoing
         if (
@@ -137,10 +137,10 @@ class ClientConnection(Connection):
         super()._on_settings(flags, payload)
         if not self._peer_streams_known:
             self._peer_streams_known = True
-            self._peer_streams = MAX_STREAM_ID  # its first SETTINGS set no limit
+            self._peer_streams = MAX_STREAM_ID  # the first SETTINGS set no limit
 
     def _lose_streams_above(self, last: int) -> None:
-        """The server has not looked at these and never will: safe to try elsewhere (section 6.8)."""
+        """Reset the streams that the server will never process. They are safe to retry elsewhere (section 6.8)."""
         for stream in [stream for stream in self._streams.values() if stream.stream_id > last]:
             self._remove(stream)
             self._events.append(StreamReset(stream.stream_id, ErrorCode.REFUSED_STREAM, by_peer=True))
@@ -175,7 +175,7 @@ class ClientConnection(Connection):
     def _on_response(
         self, stream: Stream, end_stream: int, status: int, fields: tuple[tuple[bytes, bytes], ...], content_length: int
     ) -> None:
-        if status < 200:  # interim: the final head is still to come (section 8.1)
+        if status < 200:  # an interim response; the final head follows (section 8.1)
             if end_stream:
                 raise MalformedError("an interim response that ends the stream")
             self._budgets.charge_idle_frame()

@@ -1,14 +1,14 @@
-"""Decides: an HTTP/2 connection (RFC 9113) as far as both roles share it: the frame loop, header blocks, DATA.
+"""The part of an HTTP/2 connection (RFC 9113) that clients and servers share.
 
-A frame is judged in three steps, the cheap ones first: does its shape fit (frames.py), does the stream's state allow it
-(states.py, a table), do windows and budgets allow it (flow.py, budgets.py). The role gives header blocks their meaning
-and turns DATA into events.
+A frame is checked in three steps, cheapest first: its shape (frames.py), its stream's state (states.py), and the
+windows and budgets (flow.py, budgets.py). The client and server subclasses interpret header blocks and turn DATA into
+events.
 
-Faults travel as exceptions to `receive`, the one place that turns them into frames: a `Http2StreamError` becomes
-RST_STREAM and is charged to the reset budget, a `Http2ConnectionError` becomes GOAWAY and the end.
+Protocol errors are raised as exceptions and converted to frames while receiving. An `Http2StreamError` becomes
+RST_STREAM and is charged to the reset budget. An `Http2ConnectionError` becomes GOAWAY and ends the connection.
 
-The hot path is written out flat: two frames per call, hundreds of calls per read. A stream's state is asked as
-`state <= HALF_CLOSED_LOCAL`; only what is out of place goes through the table.
+The hot path is deliberately flat, because one read can hold hundreds of calls. It tests `state <= HALF_CLOSED_LOCAL`,
+and consults the state table only for unexpected frames.
 """
 
 from __future__ import annotations
@@ -68,42 +68,42 @@ from dualmode.http.native.stream import Stream
 from dualmode.http.native.stream_table import StreamTable
 from dualmode.http.options import Http2Options
 
-#: A frame or header block that has begun must be complete within this time: the slow trickle.
+#: A frame or header block must be complete within this time of its start, which stops slow-sending attacks.
 HTTP2_FRAME_TIMEOUT_SECONDS: Final = 30.0
 
-#: Our pings carry what they are for.
+#: The payload of a ping identifies its purpose.
 KEEPALIVE_PING: Final = b"keepaliv"
 DRAIN_PING: Final = b"draining"
 
 
-@lru_cache(maxsize=16)  # a process has a handful of options
+@lru_cache(maxsize=16)  # a process uses only a few sets of options
 def _greeting(options: Http2Options, is_client: bool) -> bytes:
-    """What a connection begins with."""
+    """Return the first bytes of a connection: a client's preface, SETTINGS, and the initial WINDOW_UPDATE."""
     greeting = PREFACE if is_client else b""
     greeting += build(SETTINGS, 0, 0, settings.announce(options, is_client))
     extra_bytes = options.connection_window_bytes - settings.DEFAULT_WINDOW_BYTES
     return greeting + build_window_update(0, extra_bytes) if extra_bytes > 0 else greeting
 
 
-#: The greatest frame we send to a peer that takes more: above it streams wait for each other and nothing is won.
+#: The largest frame sent to a peer that accepts more. Larger frames only make streams wait for each other.
 HTTP2_SENT_FRAME_BYTES: Final = 256 * 1024
 
 _GOAWAY_BYTES: Final = 8
-#: A SETTINGS frame that moves every stream's window costs one idle frame more for so many streams.
+#: A SETTINGS frame that changes all stream windows is charged one extra idle frame per this many streams.
 _STREAMS_PER_CHARGE: Final = 64
 
-#: CONTINUATION frames per header block: more is the 2024 flood (CVE-2024-27316), unless they carry as much as this.
+#: The CONTINUATION frames allowed per header block, plus one for each HTTP2_FILLED_FRAME_BYTES (CVE-2024-27316).
 HTTP2_CONTINUATION_FRAMES: Final = 16
 HTTP2_FILLED_FRAME_BYTES: Final = 8 * 1024
 
-#: `_expected` when any frame may come.
+#: The value of `_expected` when any frame type is allowed.
 _ANY: Final = -1
-#: What a HEADERS frame may have beside its block, and whether more of the block follows.
+#: The HEADERS flags that decide whether the payload is exactly one complete block.
 _BLOCK_FLAGS: Final = PADDED | PRIORITY_FLAG | END_HEADERS
 
 
 class _OpenBlock:
-    """A header block whose CONTINUATION frames are still to come."""
+    """A header block that is waiting for CONTINUATION frames."""
 
     __slots__ = ("end_stream", "frames", "is_self_dependent", "parts", "since", "size_bytes", "stream_id")
 
@@ -121,67 +121,67 @@ class Connection:
     """The state and behaviour that the client and server roles share."""
 
     _is_client = False
-    #: Each role remembers blocks in its own terms.
+    #: Each role caches its own parsed form of a block.
     _decoder: HeaderDecoder[Any]
 
     def __init__(self, options: Http2Options) -> None:
         self._options = options
         self._table = StreamTable()
-        #: The table's live streams; the hot path goes straight to them.
+        #: The table's open streams, for direct access on the hot path.
         self._streams = self._table.live
         self._outgoing = Outgoing()
         self._budgets = Budgets()
         self._reader = FrameReader(options.frame_bytes, b"" if self._is_client else PREFACE)
         self._keepalive = Keepalive(options)
         self._events: list[Event] = []
-        #: Counts what was read: events of the read under way have not been seen by anybody.
+        #: The number of the current read. The driver has not seen its events yet, so they can still be extended.
         self._reads = 0
         self._now = 0.0
-        #: What the peer may send. Until it has acknowledged our SETTINGS it may go by the protocol's default.
+        #: The receive windows. Until the peer acknowledges SETTINGS, it may use the protocol's defaults.
         self._incoming = ReceiveWindow(max(options.connection_window_bytes, settings.DEFAULT_WINDOW_BYTES))
         self._stream_window = max(options.stream_window_bytes, settings.DEFAULT_WINDOW_BYTES)
         self._settings_sent_at: float | None = None
-        #: The last stream we take, once said.
+        #: The last stream ID in the final GOAWAY, once that has been sent.
         self._goaway_last: int | None = None
         self._drain_since: float | None = None
         self._peer_is_leaving = False
         self._is_ended = False
-        #: The only frame type that may come now, or _ANY. The first one is SETTINGS (section 3.4).
+        #: The only frame type allowed next, or _ANY. The first frame must be SETTINGS (section 3.4).
         self._expected = SETTINGS
         self._block: _OpenBlock | None = None
 
     def start(self, now: float) -> None:
-        """Queues preface (client), SETTINGS, and the rest of the connection's window."""
+        """Queue a client's preface, SETTINGS, and the WINDOW_UPDATE that opens the connection's window."""
         self._now = now
         self._settings_sent_at = now
-        self._reader.partial_since = now  # the peer's preface is due
+        self._reader.partial_since = now  # start the timeout for the peer's preface
         self._keepalive.last_heard_at = now
         self._budgets.refilled_at = now
         self._outgoing.parts.append(_greeting(self._options, self._is_client))
 
     def take_output(self) -> bytes:
-        """All bytes to send now."""
+        """Remove and return the bytes that are ready to be sent."""
         return self._outgoing.take()
 
     @property
     def open_streams(self) -> int:
-        """Streams that are open or half-closed."""
+        """The number of open or half-closed streams."""
         return len(self._streams)
 
     @property
     def is_finished(self) -> bool:
-        """Whether only the sending of the output is left to do."""
+        """Whether the socket should be closed once the output has been sent."""
         return self._is_ended or (not self._streams and (self._goaway_last is not None or self._peer_is_leaving))
 
     # --- Sending -------------------------------------------------------------------------------------------------
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Bytes that wait for windows on a stream."""
+        """Return the number of bytes on a stream that wait for a window."""
         stream = self._streams.get(stream_id)
         return 0 if stream is None else stream.queued_bytes
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes, sent or queued."""
+        """Send body bytes, or queue them if the windows are too small."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -190,7 +190,7 @@ class Connection:
             self._our_half_ended(stream)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        """Ends our half, after what is queued."""
+        """End the local half of a stream after its queued data."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -199,17 +199,17 @@ class Connection:
             self._our_half_ended(stream)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        """RST_STREAM; the stream is forgotten with what is queued for it."""
+        """Send RST_STREAM, and remove the stream with its queued data."""
         stream = self._streams.get(stream_id)
         if stream is not None:
             self._remove(stream)
             self._send_reset(stream_id, error_code)
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        """The driver has consumed so much of a streamed body."""
+        """Credit the peer for `flow_bytes` of a streamed body that the driver has consumed."""
         stream = self._streams.get(stream_id)
         if stream is None:
-            return  # credited when the stream went
+            return  # it was credited when the stream was removed
         flow_bytes = min(flow_bytes, stream.unacknowledged)
         stream.unacknowledged -= flow_bytes
         self._incoming.consumed += flow_bytes
@@ -217,18 +217,18 @@ class Connection:
         self._credit_stream(stream)
 
     def _sendable(self, stream_id: int) -> Stream | None:
-        """The stream, if our half of it is open."""
+        """Return the stream if more can be sent on it, and otherwise None."""
         stream = self._streams.get(stream_id)
         if stream is None or stream.state == HALF_CLOSED_LOCAL or (stream.queue is not None and stream.queue.ends):
             return None
         return stream
 
     def _pump(self, stream: Stream, frames: int = -1) -> None:
-        """A window has opened for a stream: sends what waits, and tells the driver when little is left."""
+        """Send a stream's queued data after a window has opened, and report StreamDrained when little is left."""
         if stream.queue is None:
             return
         before = stream.queued_bytes
-        has_ended = self._outgoing.pump(stream, frames)  # which takes the queue away when it is empty
+        has_ended = self._outgoing.pump(stream, frames)  # this removes an empty queue
         after = stream.queued_bytes
         if has_ended or after < before:
             self._note_useful_output()
@@ -239,32 +239,32 @@ class Connection:
             self._events.append(StreamDrained(stream.stream_id))
 
     def _our_half_ended(self, stream: Stream) -> None:
-        """END_STREAM has been sent. The roles differ."""
+        """Update a stream after END_STREAM has been sent on it. Each role implements this."""
         raise NotImplementedError
 
     def _note_useful_output(self) -> None:
-        """A frame that carries something leaves: the peer has a reason to answer it with credit and pings."""
+        """Refill the idle-frame budget, because output gives the peer a reason to send window updates and pings."""
         self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
 
-    # --- Credit for the peer -------------------------------------------------------------------------------------
+    # --- Window updates ------------------------------------------------------------------------------------------
 
     def _credit_connection(self) -> None:
-        """Gives back what is consumed of the connection's window, when it is half of it."""
+        """Send a WINDOW_UPDATE for the connection once half of its window has been consumed."""
         increment = self._incoming.credit()
         if increment:
             self._outgoing.parts.append(build_window_update(0, increment))
 
     def _credit_stream(self, stream: Stream) -> None:
-        """The same for a stream, while the peer may still send on it."""
+        """Send a WINDOW_UPDATE for a stream once half of its window has been consumed, if the peer may still send."""
         spent = self._stream_window - stream.window_left - stream.unacknowledged
         if spent > self._stream_window // 2 and stream.state <= HALF_CLOSED_LOCAL:
             stream.window_left += spent
             self._outgoing.parts.append(build_window_update(stream.stream_id, spent))
 
-    # --- Streams that go -----------------------------------------------------------------------------------------
+    # --- Removing streams ----------------------------------------------------------------------------------------
 
     def _remove(self, stream: Stream) -> None:
-        """Takes a stream out of the table; what it held is given back."""
+        """Remove a stream, and release its share of the connection's window and its queue."""
         del self._streams[stream.stream_id]
         self._incoming.consumed += stream.unacknowledged
         if stream.queue is not None:
@@ -274,9 +274,11 @@ class Connection:
         self._table.note_reset(stream_id, RESET_BY_US)
         self._outgoing.parts.append(build_reset(stream_id, error_code))
 
-    def _reset_faulty(self, error: Http2StreamError) -> None:
-        """The peer broke a rule on one stream. On a stream that was never opened there is nothing to reset: then it is
-        the connection's error (allowed by RFC 9113 section 5.4.2)."""
+    def _reset_for_error(self, error: Http2StreamError) -> None:
+        """Reset a stream on which the peer violated the protocol.
+
+        An idle stream cannot be reset, so the error then becomes a connection error (RFC 9113 section 5.4.2).
+        """
         stream_id = error.stream_id
         if self._table.state_of(stream_id) == IDLE:
             raise Http2ConnectionError(error.code, error.text)
@@ -290,14 +292,17 @@ class Connection:
 
     @staticmethod
     def _is_announced(stream: Stream) -> bool:
-        """Whether the driver has heard of a stream: not while its body is being gathered."""
+        """Return whether the driver knows of a stream. It does not while the body is being buffered."""
         return stream.body_limit < 0 or stream.state > OPEN
 
-    # --- The end -------------------------------------------------------------------------------------------------
+    # --- Closing -------------------------------------------------------------------------------------------------
 
     def close(self, error_code: int = 0, debug: bytes = b"") -> None:
-        """GOAWAY. The orderly end of a server first only asks the client to open no more streams, and says which ones
-        it takes after one round trip (RFC 9113 section 6.8): no call is refused that was on its way."""
+        """Send GOAWAY.
+
+        A server closes gracefully in two steps (RFC 9113 section 6.8). It first asks the client to open no more
+        streams, and names the last accepted stream one round trip later, so that no call in transit is refused.
+        """
         if self._is_ended or self._goaway_last is not None:
             return
         if error_code or self._is_client:
@@ -308,19 +313,19 @@ class Connection:
             self._outgoing.parts.append(build(PING, 0, 0, DRAIN_PING))
 
     def _send_goaway(self, error_code: int, debug: bytes) -> None:
-        """The last word. Streams above are ignored from now on, and safe for the client to try elsewhere."""
+        """Send the final GOAWAY. Later streams are ignored, and the client can safely retry them elsewhere."""
         last = 0 if self._is_client else max(self._table.highest, 0)
         self._goaway_last = last
-        self._decoder.memory.clear()  # from now on every header block is looked at
+        self._decoder.memory.clear()  # later blocks must take the path that checks for GOAWAY
         self._outgoing.parts.append(build_goaway(last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
 
     def _fail(self, error: Http2ConnectionError) -> None:
-        """The peer broke the connection: GOAWAY, and everything on it is lost."""
+        """Send GOAWAY for a connection error, and end all streams."""
         self._send_goaway(error.code, error.text.encode())
         self._end(error.text, error.code, error.code)
 
     def _end(self, error: str, error_code: int, lost_code: int) -> None:
-        """Nothing more is read. `lost_code` is what the open streams hear."""
+        """Stop reading, and report every open stream as reset with `lost_code`."""
         self._is_ended = True
         for stream in self._streams.values():
             if self._is_announced(stream):
@@ -337,7 +342,7 @@ class Connection:
     # --- Timers --------------------------------------------------------------------------------------------------
 
     def tick(self, now: float) -> list[Event]:
-        """Looks at the timers: unacknowledged SETTINGS, slow trickle, draining, keepalive."""
+        """Check the timers for the SETTINGS acknowledgement, incomplete frames, draining and keepalive."""
         if self._is_ended:
             return self._take_events()
         self._now = now
@@ -364,7 +369,7 @@ class Connection:
             raise Http2ConnectionError(ErrorCode.NO_ERROR, "the peer did not answer a keepalive ping")
 
     def _partial_since(self) -> float | None:
-        """Since when the peer owes us the rest of something."""
+        """Return when the incomplete frame or header block began to arrive, or None if there is none."""
         return self._reader.partial_since if self._block is None else self._block.since
 
     def _finish_draining(self) -> None:
@@ -388,7 +393,7 @@ class Connection:
         elif kind == GOAWAY:
             self._on_goaway(payload)
         elif kind == PRIORITY:
-            # Priorities are deprecated and ignored (section 5.3.2), but for one that makes no sense (RFC 7540 5.3.1).
+            # Priorities are deprecated and ignored (section 5.3.2), except for a self-dependency (RFC 7540 5.3.1).
             if depends_on_itself(stream_id, payload):
                 raise Http2StreamError(stream_id, ErrorCode.PROTOCOL_ERROR, "stream depends on itself")
         elif kind == PUSH_PROMISE:
@@ -453,7 +458,7 @@ class Connection:
         self._outgoing.parts.append(build(SETTINGS, ACK, 0))
 
     def _on_settings_ack(self, payload: bytes) -> None:
-        """Our settings are in force with the peer: an initial window below the default shrinks the streams now."""
+        """Apply the local settings now that the peer has acknowledged them. A small initial window shrinks streams."""
         if payload:
             raise frame_size_error("SETTINGS acknowledgement with a payload")
         if self._settings_sent_at is None:
@@ -466,7 +471,7 @@ class Connection:
                 stream.window_left += change
 
     def _move_send_windows(self, initial_window: int) -> None:
-        """A new initial window moves the windows of all streams by the difference, below zero if need be (6.9.2)."""
+        """Adjust all send windows to a new initial window size. They may become negative (section 6.9.2)."""
         change = initial_window - self._outgoing.initial_window
         if not change:
             return
@@ -485,7 +490,7 @@ class Connection:
             self._pump(stream)
 
     def _peer_allows_streams(self, count: int) -> None:
-        """SETTINGS_MAX_CONCURRENT_STREAMS: of use to clients only."""
+        """Handle SETTINGS_MAX_CONCURRENT_STREAMS, which matters only to clients."""
 
     def _on_ping(self, flags: int, payload: bytes) -> None:
         if not flags & ACK:
@@ -495,7 +500,7 @@ class Connection:
             self._finish_draining()
 
     def _check_ping_rate(self) -> None:
-        """Whether the peer pings too often. Only servers mind."""
+        """Raise an error if the peer pings too often. Only servers enforce this."""
 
     def _on_goaway(self, payload: bytes) -> None:
         if len(payload) < _GOAWAY_BYTES:
@@ -507,12 +512,12 @@ class Connection:
         self._lose_streams_above(last)
 
     def _lose_streams_above(self, last: int) -> None:
-        """Streams the peer will not take: of meaning to clients only."""
+        """Reset the streams that the peer's GOAWAY excludes, which matters only to clients."""
 
     # --- Receiving -----------------------------------------------------------------------------------------------
 
     def receive(self, data: bytes, now: float) -> list[Event]:
-        """Bytes from the peer in any cut; b"" says that it has closed its half."""
+        """Process bytes from the peer, split anywhere, and return the events. b"" means that it has half-closed."""
         if self._is_ended:
             return self._take_events()
         self._now = now
@@ -538,7 +543,7 @@ class Connection:
                     self._on_data(flags, stream_id, payload)
                 elif kind == HEADERS:
                     if flags & _BLOCK_FLAGS == END_HEADERS and stream_id:
-                        self._on_block(stream_id, flags & END_STREAM, payload)  # the common case: a block in one piece
+                        self._on_block(stream_id, flags & END_STREAM, payload)  # the common case: a block in one frame
                     else:
                         self._on_headers(flags, stream_id, payload)
                 elif kind == CONTINUATION:
@@ -546,12 +551,12 @@ class Connection:
                 else:
                     self._on_control(kind, flags, stream_id, payload)
             except Http2StreamError as error:
-                self._reset_faulty(error)
+                self._reset_for_error(error)
         if reader.error is not None:
             raise reader.error
 
     def _check_expected(self, kind: int, flags: int) -> None:
-        """The two places where only one type may come: at the start, and within a header block (section 6.10)."""
+        """Check the frame type where only one is allowed: at the start, and within a header block (section 6.10)."""
         if kind != self._expected or (kind == SETTINGS and flags & 1):
             name = NAMES[kind] if kind < len(NAMES) else f"frame of type {kind}"
             raise protocol_error(f"{name} where {NAMES[self._expected]} is required")
@@ -575,8 +580,11 @@ class Connection:
             self._expected = CONTINUATION
 
     def _on_continuation(self, flags: int, stream_id: int, payload: bytes) -> None:
-        """More of the open header block. Bounded in frames and bytes: the block is decoded at its end only, so nothing
-        else stops a flood (CVE-2024-27316). A long block may take many frames, if they are well filled."""
+        """Append to the open header block.
+
+        The block is decoded only when it is complete, so its frames and bytes are limited here (CVE-2024-27316). A
+        large block may have many frames if they are well filled.
+        """
         block = self._block
         if block is None or stream_id != block.stream_id:
             raise protocol_error("CONTINUATION without its HEADERS")
@@ -595,7 +603,10 @@ class Connection:
         self._on_block(block.stream_id, block.end_stream, b"".join(block.parts), block.is_self_dependent)
 
     def _on_block(self, stream_id: int, end_stream: int, block: bytes, is_self_dependent: bool = False) -> None:
-        """A complete header block. The roles differ. Whatever is wrong with its stream, the block must be decoded."""
+        """Handle a complete header block.
+
+        Each role implements this, and must decode it even if the stream is invalid.
+        """
         raise NotImplementedError
 
     # --- DATA ----------------------------------------------------------------------------------------------------
@@ -631,5 +642,5 @@ class Connection:
         self._on_body(stream, payload, flow_bytes, flags & END_STREAM)
 
     def _on_body(self, stream: Stream, payload: bytes, flow_bytes: int, end_stream: int) -> None:
-        """DATA in its place. The roles differ. What is not handed to the driver must be credited here."""
+        """Handle valid DATA. Each role implements this, and must credit any bytes that the driver does not get."""
         raise NotImplementedError

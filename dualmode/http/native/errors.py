@@ -1,4 +1,4 @@
-"""Decides: the two ways a peer can break HTTP/2 (RFC 9113 section 5.4): on the connection, or on one stream."""
+"""The two kinds of HTTP/2 protocol error: connection errors and stream errors (RFC 9113 section 5.4)."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Final
 from dualmode.errors import PeerError
 from dualmode.http.interface import ErrorCode
 
-#: Said to a client that lets answers gather.
+#: The GOAWAY text for a client that lets too many responses accumulate.
 UNREAD: Final = "too much data is queued for streams that the peer does not read"
 
 
 class Http2ConnectionError(PeerError):
-    """The connection cannot go on: GOAWAY with `code`, and `text` as its debug data."""
+    """An error that closes the connection with a GOAWAY frame that carries `code` and `text`."""
 
     def __init__(self, code: ErrorCode, text: str) -> None:
         super().__init__(text)
@@ -21,7 +21,7 @@ class Http2ConnectionError(PeerError):
 
 
 class Http2StreamError(PeerError):
-    """One stream cannot go on: RST_STREAM with `code`. Counted, for a peer can provoke these at will."""
+    """An error that resets one stream with `code`. It is charged to a budget, because a peer can provoke it at will."""
 
     def __init__(self, stream_id: int, code: ErrorCode, text: str) -> None:
         super().__init__(text)
@@ -31,10 +31,10 @@ class Http2StreamError(PeerError):
 
 
 def protocol_error(text: str) -> Http2ConnectionError:
-    """The commonest error, made in one word."""
+    """Return a connection error with the code PROTOCOL_ERROR."""
     return Http2ConnectionError(ErrorCode.PROTOCOL_ERROR, text)
 
 
 def frame_size_error(text: str) -> Http2ConnectionError:
-    """A frame whose length does not fit its type."""
+    """Return a connection error for a frame whose length is invalid."""
     return Http2ConnectionError(ErrorCode.FRAME_SIZE_ERROR, text)

@@ -1,8 +1,8 @@
-"""Decides: flow control (RFC 9113 sections 5.2 and 6.9): windows, and what waits for them.
+"""Flow control (RFC 9113 sections 5.2 and 6.9): receive windows and send queues.
 
-Two directions, two ideas. What the peer sends us is taken from a `ReceiveWindow` and given back in few large updates:
-a WINDOW_UPDATE per frame would cost as much as the frame. What we send is limited by plain ints (a stream's and the
-connection's), and what does not fit waits in the stream's `SendQueue`.
+Received data is deducted from a `ReceiveWindow` and credited in a few large updates, because a WINDOW_UPDATE per frame
+would cost as much as the frame. Sending is limited by two plain integers, the stream's and the connection's window, and
+data that does not fit waits in the stream's `SendQueue`.
 """
 
 from __future__ import annotations
@@ -12,16 +12,16 @@ from typing import Final
 
 from dualmode.http.interface import Fields
 
-#: What a queued piece costs beside its bytes, counted so that many small ones are seen for what they are.
+#: The memory overhead counted for each queued chunk, so that many small chunks also reach the limit.
 HTTP2_QUEUED_PIECE_BYTES: Final = 256
 
 MAX_WINDOW: Final = 2**31 - 1
 
 
 class ReceiveWindow:
-    """What the peer may still send (`left`), and what is consumed but not yet given back (`consumed`).
+    """A receive window: what the peer may still send (`left`), and what is consumed but not yet credited.
 
-    Invariant: left + consumed + (delivered, not consumed) = size_bytes.
+    Invariant: left + consumed + bytes delivered but not consumed = size_bytes.
     """
 
     __slots__ = ("consumed", "left", "threshold")
@@ -29,11 +29,11 @@ class ReceiveWindow:
     def __init__(self, size_bytes: int) -> None:
         self.left = size_bytes
         self.consumed = 0
-        #: Given back when half the window is consumed: the peer never stalls, and updates stay rare.
+        #: Crediting at half the window keeps updates rare without ever stalling the peer.
         self.threshold = size_bytes // 2
 
     def credit(self) -> int:
-        """The increment to announce now; 0 while it is not worth a frame."""
+        """Return the increment to send in a WINDOW_UPDATE, or 0 if it is not yet worth a frame."""
         increment = self.consumed
         if increment <= self.threshold:
             return 0
@@ -43,13 +43,15 @@ class ReceiveWindow:
 
 
 class SendQueue:
-    """What waits on one stream: body pieces, then perhaps the end with its trailers. Views, so that a large piece is
-    cut into frames without being copied again and again."""
+    """The body chunks that wait on one stream, optionally followed by the end of the stream and trailers.
+
+    Chunks are memory views, so that a large one can be split into frames without repeated copying.
+    """
 
     __slots__ = ("ends", "is_whole", "pieces", "size_bytes", "trailers")
 
     def __init__(self, is_whole: bool = False) -> None:
-        #: Of an answer that was given at once; those are bounded when they are given.
+        #: Whether this is a complete response from `respond`, which has a separate limit.
         self.is_whole = is_whole
         self.pieces: deque[memoryview] = deque()
         self.size_bytes = 0
@@ -58,17 +60,17 @@ class SendQueue:
 
     @property
     def streamed_bytes(self) -> int:
-        """What it costs to keep this, if the answer is streamed."""
+        """The memory that the queue counts toward the limit on streamed responses."""
         return 0 if self.is_whole else self.size_bytes + len(self.pieces) * HTTP2_QUEUED_PIECE_BYTES
 
     def add(self, data: bytes) -> None:
-        """Queues body bytes."""
+        """Queue body bytes."""
         if data:
             self.pieces.append(memoryview(data))
             self.size_bytes += len(data)
 
     def take(self, size_bytes: int) -> memoryview:
-        """The next bytes, at most so many and never across two pieces. There must be some."""
+        """Remove and return up to `size_bytes` from the first chunk. The queue must not be empty."""
         piece = self.pieces[0]
         if len(piece) <= size_bytes:
             self.pieces.popleft()

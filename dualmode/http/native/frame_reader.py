@@ -1,7 +1,7 @@
-"""Decides: cuts a byte stream, however it arrives, into frames; the client preface in front included.
+"""Splitting of a byte stream into HTTP/2 frames, after the client preface.
 
-What is incomplete is kept as pieces and joined once, when its frame is whole: a peer that sends byte by byte must not
-make us copy the same bytes again and again.
+An incomplete frame is kept as a list of chunks and joined once when it is complete, so a peer that sends one byte at a
+time cannot cause quadratic copying.
 """
 
 from __future__ import annotations
@@ -9,31 +9,31 @@ from __future__ import annotations
 from dualmode.http.native.errors import Http2ConnectionError, frame_size_error, protocol_error
 from dualmode.http.native.frames import HEADER_BYTES, MAX_STREAM_ID, read_header
 
-#: (type, flags, stream number, payload)
+#: (type, flags, stream ID, payload)
 Frame = tuple[int, int, int, bytes]
 
 
 class FrameReader:
-    """The input of one connection."""
+    """The frame parser of one connection."""
 
     __slots__ = ("_needed_bytes", "_pieces", "_pieces_bytes", "_preface_left", "_too_long", "error", "partial_since")
 
     def __init__(self, frame_bytes: int, preface: bytes) -> None:
         self._preface_left = preface
-        #: The first value of a header's first word that is too long.
+        #: The smallest first word of a frame header whose length exceeds the limit.
         self._too_long = (frame_bytes + 1) << 8
         self._pieces: list[bytes] = []
         self._pieces_bytes = 0
         self._needed_bytes = 0
-        #: Since when a frame is incomplete; None while none is. More bytes do not wind it up again.
+        #: When the incomplete frame began to arrive, or None if there is none. Further bytes do not reset it.
         self.partial_since: float | None = None
-        #: What came behind the frames given last is none: to be raised when they have been dealt with.
+        #: An error found after the frames last returned. The caller raises it once it has handled them.
         self.error: Http2ConnectionError | None = None
 
     def frames(self, data: bytes, now: float) -> list[Frame]:
-        """The frames that are complete with these bytes. Look at `error` behind them: a frame above the limit.
+        """Return the frames that `data` completes. Check `error` afterwards for an oversized frame.
 
-        Raises Http2ConnectionError for a wrong preface. After a error the reader is of no use.
+        Raises Http2ConnectionError for a wrong preface. The reader cannot be used after an error.
         """
         found: list[Frame] = []
         if self._pieces_bytes:
@@ -70,7 +70,7 @@ class FrameReader:
         return found
 
     def _read_preface(self, data: bytes) -> int:
-        """How much of the input is client preface (RFC 9113 section 3.4)."""
+        """Check the client preface at the start of `data` and return its length there (RFC 9113 section 3.4)."""
         left = self._preface_left
         taken = min(len(left), len(data))
         if left[:taken] != data[:taken]:

@@ -1,19 +1,20 @@
-"""Decides: header blocks (RFC 7541): decoding through `hpack` with a memory for repeated blocks, encoding to constants.
+"""HPACK header blocks (RFC 7541): decoding with caches for repeated blocks, and encoding to constant bytes.
 
-Decoding a block through `hpack` costs 20 to 30 microseconds, several times the rest of a call. Two things make it rare:
+Decoding a block with `hpack` takes 20 to 30 microseconds, several times the rest of a call. Three measures make that
+rare.
 
-* gRPC clients without deadlines send the same few blocks again and again, and so do servers: heads and trailers of
-  answers that went well. What a block means depends on the decoder's dynamic table only, so `HeaderDecoder.memory` maps
-  block bytes to what they meant, and is emptied whenever the table changes. A hit costs one dictionary look-up; of a
-  request, the layers above find in it the very `RequestHead` on which they left the route.
-* Clients with deadlines send a new `grpc-timeout` with every call, which also changes the table, and every connection
-  begins with a block that is new to it. They are made of two forms, an index and a short literal; those are read here,
-  with `hpack`'s table and Huffman code, whose results the process remembers. At the first octet of any other form
-  `hpack` takes over for the rest of the block.
-* Clients that connect for every call begin with the same block each time. What it means while the table is empty, and
-  what it puts there, is the same for all connections: `FirstBlocks` has it.
+First, gRPC servers, and clients without deadlines, send the same few blocks repeatedly. A block's meaning depends only
+on the dynamic table, so `HeaderDecoder.memory` maps block bytes to their meaning and is cleared whenever the table
+changes. A hit costs one dictionary lookup, and returns the same `RequestHead` with its cached route.
 
-Encoding touches no dynamic table: a field list is the same bytes on every connection, made once per `Fields`.
+Second, clients with deadlines send a new `grpc-timeout` with every call, which changes the table. Such blocks consist
+of indexed fields and short literals. Those two forms are decoded here, using `hpack`'s table and its cached Huffman
+decoder. `hpack` decodes the rest of a block from the first field in any other form.
+
+Third, clients that connect for every call always start with the same block. Its meaning with an empty table is the same
+on all connections, and `FirstBlocks` caches it.
+
+Encoding uses no dynamic table, so a `Fields` object is encoded once for all connections.
 """
 
 from __future__ import annotations
@@ -31,36 +32,36 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import END_HEADERS, END_STREAM, HEADERS, frame_start
 
-#: A block worth remembering is no longer than this; with the count above it bounds the memory per connection.
+#: The largest block that is cached. With the number of cached blocks, it bounds the memory per connection.
 HTTP2_REMEMBERED_BLOCK_BYTES: Final = 1024
-#: The same for what a short block unfolds to.
+#: The most fields in a cached block, since a short block can expand to many.
 HTTP2_REMEMBERED_FIELDS: Final = 64
-#: The same for the first blocks of connections, which the process remembers: 15 KiB each at most. Whoever fills it up
-#: with others costs each client one more decode.
+#: The number of first blocks that the process caches, at up to 15 KiB each. A client that floods the cache costs each
+#: other client only one more decode.
 HTTP2_REMEMBERED_FIRST_BLOCKS: Final = 256
-#: The same for names and values that came in Huffman code: at most 126 bytes of it, 400 bytes with what they mean.
+#: The number of Huffman-coded strings that the process caches, at up to 400 bytes each.
 HTTP2_REMEMBERED_STRINGS: Final = 1024
 
-#: What a block means to the role that decodes it.
+#: The parsed form of a block, which depends on the role.
 Meaning = TypeVar("Meaning")
 
-#: The table size update to 0 (RFC 7541 section 6.3).
+#: A dynamic table size update to 0 (RFC 7541 section 6.3).
 TABLE_SIZE_ZERO: Final = b"\x20"
-#: Values that intermediaries must not put into their tables (RFC 7541 section 7.1.3).
+#: Fields that intermediaries must not add to their tables (RFC 7541 section 7.1.3).
 _SENSITIVE: Final = frozenset({b"authorization", b"cookie", b"set-cookie", b"token", b"proxy-authorization"})
-#: RFC 7541 section 4.2: two size updates suffice for any change; more are a way to make us work.
+#: Two size updates suffice for any change (RFC 7541 section 4.2). More would only waste CPU time.
 _TABLE_SIZE_UPDATES: Final = 2
 
 
 class _WatchedTable(HeaderTable):
-    """hpack's dynamic table, counting its changes."""
+    """hpack's dynamic table, with a count of its changes."""
 
     def __init__(self) -> None:
         self.changes = 0
         super().__init__()
 
     def fill(self, entries: tuple[tuple[bytes, bytes], ...], size_bytes: int) -> None:
-        """Puts entries into the empty table."""
+        """Add entries to the empty table."""
         self.changes = len(entries)
         self.dynamic_entries.extend(entries)
         self._current_size = size_bytes
@@ -87,20 +88,23 @@ class _WatchedTable(HeaderTable):
 
 
 class _FirstBlock:
-    """What a block means to a decoder with an empty table, and what the table is like after it."""
+    """The header list that a block decodes to with an empty table, and the table's contents afterwards."""
 
     __slots__ = ("entries", "pairs", "size_bytes", "table_bytes")
 
     def __init__(self, pairs: Pairs, size_bytes: int, entries: Pairs, table_bytes: int) -> None:
         self.pairs = pairs
-        #: Of the list, as it is limited.
+        #: The size of the list, as counted for SETTINGS_MAX_HEADER_LIST_SIZE.
         self.size_bytes = size_bytes
         self.entries = entries
         self.table_bytes = table_bytes
 
 
 class FirstBlocks:
-    """What connections begin with. A look-up compares whole blocks, so it tells nobody what others have sent."""
+    """A cache of the first blocks of connections.
+
+    Lookups compare whole blocks, so they reveal nothing about what other clients sent.
+    """
 
     __slots__ = ("_most", "known")
 
@@ -109,7 +113,7 @@ class FirstBlocks:
         self.known: dict[bytes, _FirstBlock] = {}
 
     def remember(self, block: bytes, pairs: Pairs, size_bytes: int, table: _WatchedTable) -> None:
-        """Keeps what a block has meant, and what it has put into the empty table, within bounds."""
+        """Cache a first block with its header list and the resulting table, unless it is too large."""
         if len(block) > HTTP2_REMEMBERED_BLOCK_BYTES or len(pairs) > HTTP2_REMEMBERED_FIELDS:
             return
         if len(self.known) >= self._most:
@@ -117,12 +121,12 @@ class FirstBlocks:
         self.known[block] = _FirstBlock(pairs, size_bytes, tuple(table.dynamic_entries), table._current_size)
 
 
-#: Of all connections of the process.
+#: Shared by all connections of the process.
 _FIRST_BLOCKS: Final = FirstBlocks()
 
 
 class HeaderDecoder(Generic[Meaning]):
-    """The decoder of one connection. Its owner looks into `memory` first and calls `decode` on a miss."""
+    """The HPACK decoder of one connection. Its owner checks `memory` first and calls `decode` on a miss."""
 
     __slots__ = ("_decoder", "_first_blocks", "_list_bytes", "_most_bytes", "_most_remembered", "_table", "memory")
 
@@ -134,21 +138,20 @@ class HeaderDecoder(Generic[Meaning]):
     ) -> None:
         self._most_remembered = most_remembered
         self._first_blocks = first_blocks
-        #: Made when it is needed.
+        #: Created on first use.
         self._decoder: hpack.Decoder | None = None
         self._list_bytes = header_list_bytes
-        #: Up to here a list that is too large is read, and costs its stream alone.
+        #: An oversized list is still decoded up to this size, so that only its stream fails.
         self._most_bytes = header_list_bytes * limits.HTTP2_DROPPED_HEADER_LISTS
         self._table = _WatchedTable()
-        #: Block -> what it means while the table stays as it is.
+        #: Maps a block to its meaning. Valid only while the table is unchanged.
         self.memory: dict[bytes, Meaning] = {}
 
     def decode(self, block: bytes, stream_id: int = 0) -> tuple[Pairs, bool]:
-        """The header list, and whether the block left the table alone.
+        """Return the header list of a block, and whether the block left the table unchanged.
 
-        Raises Http2StreamError for a list that is too large: it is read to its end all the same, for the table's sake.
-        Raises Http2ConnectionError for what puts the tables apart: a block that cannot be decoded, or unfolds to more
-        than anybody's mistake would.
+        Raises Http2StreamError for an oversized list, which is decoded completely to keep the table in sync. Raises
+        Http2ConnectionError if the table cannot be kept in sync, because the block is invalid or far too large.
         """
         if _IS_SIZE_UPDATE[block[0] if block else 0]:
             _check_size_updates(block)
@@ -180,8 +183,10 @@ class HeaderDecoder(Generic[Meaning]):
         return tuple(pairs), is_repeatable
 
     def _decode_common(self, block: bytes) -> tuple[list[tuple[bytes, bytes]], int, int]:
-        """Reads the two common forms (RFC 7541 sections 6.1 and 6.2) as long as they last: the fields, where the first
-        other form begins, and the size of the list so far."""
+        """Decode the leading indexed fields and short literals of a block (RFC 7541 sections 6.1 and 6.2).
+
+        Returns the fields, the offset of the first field in another form, and the size of the list so far.
+        """
         dynamic = self._table.dynamic_entries
         pairs: list[tuple[bytes, bytes]] = []
         at = size_bytes = 0
@@ -214,7 +219,7 @@ class HeaderDecoder(Generic[Meaning]):
         return pairs, at, size_bytes
 
     def _decode_rest(self, block: bytes, size_bytes: int, is_start: bool) -> list[tuple[bytes, bytes]]:
-        """The rest of a block, through `hpack`; so many bytes of the list are used up already."""
+        """Decode the rest of a block with `hpack`. `size_bytes` is the size of the list so far."""
         if not is_start and _IS_SIZE_UPDATE[block[0]]:
             raise Http2ConnectionError(ErrorCode.COMPRESSION_ERROR, "table size update within a header block")
         decoder = self._decoder
@@ -225,16 +230,16 @@ class HeaderDecoder(Generic[Meaning]):
         return [(bytes(name), bytes(value)) for name, value in decoder.decode(block, raw=True)]
 
     def remember(self, block: bytes, meaning: Meaning, fields: Pairs) -> None:
-        """Keeps what a block that left the table alone means, within bounds; `fields` is what it unfolded to."""
+        """Cache the meaning of a block that left the table unchanged, unless it or its `fields` are too large."""
         if len(block) > HTTP2_REMEMBERED_BLOCK_BYTES or len(fields) > HTTP2_REMEMBERED_FIELDS:
             return
         if len(self.memory) >= self._most_remembered:
-            self.memory.clear()  # blocks in use come back at the cost of one decode each
+            self.memory.clear()  # blocks still in use cost one decode each
         self.memory[block] = meaning
 
 
 def _check_size_updates(block: bytes) -> None:
-    """How many table size updates a block begins with; each is an integer with a prefix of five bits."""
+    """Reject a block that starts with too many table size updates. Each is an integer with a 5-bit prefix."""
     at = updates = 0
     while at < len(block) and _IS_SIZE_UPDATE[block[at]]:
         updates += 1
@@ -248,40 +253,44 @@ def _check_size_updates(block: bytes) -> None:
 
 
 _TABLE: Final[Pairs] = HeaderTable.STATIC_TABLE
-#: Maps a byte to 1 if it starts a table size update of one byte or more.
+#: Maps a byte to 1 if it starts a table size update.
 _IS_SIZE_UPDATE: Final = bytes(1 if byte & 0xE0 == 0x20 else 0 for byte in range(256))
-#: Index 0 is no entry but says that a literal has its name with it. The type names no length: compiled code copies a
-#: tuple of known length field by field.
+#: The static table. Index 0 is a placeholder, for literals that include their name. The annotation has no length,
+#: because compiled code copies a fixed-length tuple field by field.
 _STATIC: Final[Pairs] = ((b"", b""), *_TABLE)
 _STATIC_END: Final = len(_STATIC)
-#: A 7-bit length that goes on in the next byte.
+#: The 7-bit length that means the length continues in the next byte.
 _LONG: Final = 0x7F
 _INDEXED, _ADDED, _PLAIN, _OTHER = range(4)
 _NO_FORM: Final = (_OTHER, 0)
-#: Forms whose index goes on in the next byte, which is to be added.
+#: The forms whose index continues in the next byte, with the amount to add to that byte.
 _LONG_FORMS: Final = {0xFF: (_INDEXED, 0x7F), 0x7F: (_ADDED, 0x3F), 0x0F: (_PLAIN, 0x0F), 0x1F: (_PLAIN, 0x0F)}
-#: Huffman code costs a quarter of a microsecond for each byte, and clients say the same few things. Only for short
-#: strings, so that the memory is bounded; what is wrong raises HPACKError and is not remembered.
+#: Huffman decoding costs a quarter of a microsecond per byte, and clients repeat the same strings. Only short strings
+#: get here, which bounds the memory. Invalid input raises HPACKError and is not cached.
 _unpacked: Final = lru_cache(maxsize=HTTP2_REMEMBERED_STRINGS)(decode_huffman)
 
 
 def _form_of(first: int) -> tuple[int, int]:
-    """What the first byte of a field says: its form, and its index where that fits into the byte. Index 0 is that of a
-    literal which has its name with it."""
+    """Return the form and the index that a field's first byte encodes, or _NO_FORM if that byte is not enough.
+
+    Index 0 means a literal that includes its name.
+    """
     if first >= 0x80:
         form, index, most = _INDEXED, first & 0x7F, 0x7F
     elif first >= 0x40:
         form, index, most = _ADDED, first & 0x3F, 0x3F
     elif first >= 0x20:
         return _NO_FORM
-    else:  # without indexing, or never indexed
+    else:  # a literal without indexing, or never indexed
         form, index, most = _PLAIN, first & 0x0F, 0x0F
     return (form, index) if index < most and (index or form != _INDEXED) else _NO_FORM
 
 
 def _short_string(block: bytes, at: int) -> tuple[bytes, int]:
-    """The string literal there (RFC 7541 section 5.2), and where it ends: beyond the block when it is not complete or
-    its length takes more than a byte."""
+    """Return the string literal at offset `at` (RFC 7541 section 5.2) and the offset after it.
+
+    That offset is past the end of the block if the string is incomplete or its length needs more than one byte.
+    """
     length = block[at] if at < len(block) else _LONG
     start, end = at + 1, at + 1 + (length & _LONG)
     if length & _LONG == _LONG or end > len(block):
@@ -291,14 +300,14 @@ def _short_string(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 _FORMS: Final = tuple(_form_of(first) for first in range(256))
-#: What RFC 7541 section 4.1 adds to each field when sizes are counted.
+#: The overhead that RFC 7541 section 4.1 adds to the size of each field.
 _FIELD_OVERHEAD_BYTES: Final = 32
 _STATIC_PAIRS: Final = {pair: index for index, pair in reversed(list(enumerate(_TABLE, 1)))}
 _STATIC_NAMES: Final = {name: index for (name, _), index in reversed(_STATIC_PAIRS.items())}
 
 
 def block_of(fields: Fields) -> bytes:
-    """The HPACK form of a field list, remembered in it."""
+    """Return the HPACK encoding of a field list, and cache it in `fields`."""
     block = fields.block
     if block is None:
         block = fields.block = b"".join(_encode_field(name, value) for name, value in fields.pairs)
@@ -308,14 +317,14 @@ def block_of(fields: Fields) -> bytes:
 
 
 def date_field(fields: Fields, date: Callable[[], bytes] | None) -> bytes:
-    """`date` in HPACK form for the head of an answer; nothing for gRPC's, which have none, and where there is one."""
+    """Return the encoded `date` field for a response head, or b"" for gRPC and for a head that has one."""
     if date is None or (fields.get(b"content-type") or b"").startswith(b"application/grpc") or fields.get(b"date"):
         return b""
     return _encode_field(b"date", date())
 
 
 def _encode_field(name: bytes, value: bytes) -> bytes:
-    """An index of the static table, or a literal without indexing (RFC 7541 sections 6.1, 6.2.2, 6.2.3)."""
+    """Encode a field as a static table index or a literal without indexing (RFC 7541 sections 6.1, 6.2.2, 6.2.3)."""
     index = _STATIC_PAIRS.get((name, value))
     if index is not None:
         return _encode_integer(0x80, 7, index)
@@ -327,12 +336,12 @@ def _encode_field(name: bytes, value: bytes) -> bytes:
 
 
 def _encode_string(text: bytes) -> bytes:
-    """A string literal without Huffman coding: on fast networks it costs more than it saves."""
+    """Encode a string literal without Huffman coding, which costs more than it saves on a fast network."""
     return _encode_integer(0, 7, len(text)) + text
 
 
 def _encode_integer(first: int, prefix_bits: int, number: int) -> bytes:
-    """An integer behind a prefix (RFC 7541 section 5.1); `first` holds the bits in front of it."""
+    """Encode an integer with an N-bit prefix (RFC 7541 section 5.1). `first` holds the bits before the prefix."""
     ceiling = (1 << prefix_bits) - 1
     if number < ceiling:
         return bytes((first | number,))

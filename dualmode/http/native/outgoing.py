@@ -1,10 +1,8 @@
-"""Decides: what leaves a connection and in which order: header blocks, DATA within the windows, and what has to wait.
+"""The output of a connection: header blocks, DATA within the flow-control windows, and queued data.
 
-`Outgoing` is the only writer of the output. DATA that does not fit waits in its stream's queue; such a stream is in one
-of two places, and that keeps the peer from making us search:
-
-* its own window is used up: it waits for a WINDOW_UPDATE on its stream, and is in no list at all;
-* only the connection's window is used up: it is in `waiting`, in turn, one frame per turn.
+DATA that does not fit waits in its stream's queue. If the stream's own window is exhausted, the stream is in no list,
+and resumes on its next WINDOW_UPDATE. If only the connection's window is exhausted, the stream is in `waiting`, which
+is served round-robin, one frame at a time. A peer therefore cannot force a search through all streams.
 """
 
 from __future__ import annotations
@@ -19,14 +17,16 @@ from dualmode.http.native.frames import DATA, END_STREAM, build, build_header_bl
 from dualmode.http.native.header_blocks import TABLE_SIZE_ZERO, block_of
 from dualmode.http.native.stream import Stream
 
-#: A DATA frame up to this size is one piece of output, and kept until the next one is built: others may send the same.
-#: For more, copying once would cost more than two pieces do.
+#: DATA frames up to this size are built in one piece and cached for reuse by other connections. For larger ones, the
+#: copy would cost more than a separate header and payload.
 HTTP2_SHARED_FRAME_BYTES: Final = 4 * 1024
 
 
 class _LastFrame:
-    """The last small DATA frame that any connection of this process has built. An event of a watch goes to a thousand
-    clients, and most of them have their watches on a stream of the same number: then it is the same frame."""
+    """The last small DATA frame that any connection of this process built.
+
+    A watch event often goes to many clients that all use the same stream ID, and so receive the same frame.
+    """
 
     __slots__ = ("flags", "frame", "payload", "stream_id")
 
@@ -37,7 +37,7 @@ class _LastFrame:
         self.frame = b""
 
     def of(self, stream_id: int, flags: int, payload: bytes) -> bytes:
-        """The frame with this payload."""
+        """Return the DATA frame for a payload, reusing the last one if it is the same."""
         if payload is not self.payload or stream_id != self.stream_id or flags != self.flags:
             self.frame = build(DATA, flags, stream_id, payload)
             self.payload, self.stream_id, self.flags = payload, stream_id, flags
@@ -48,7 +48,7 @@ _LAST_FRAME: Final = _LastFrame()
 
 
 class Outgoing:
-    """The sending half of a connection. Driven by the connection; knows neither roles nor states."""
+    """The sending half of a connection. It is independent of roles and stream states."""
 
     __slots__ = (
         "_size_update",
@@ -65,25 +65,25 @@ class Outgoing:
     def __init__(self) -> None:
         #: The output, in order.
         self.parts: list[bytes | memoryview] = []
-        #: What the peer lets us send on the connection, on a new stream, and in one frame.
+        #: The peer's limits: the connection's window, the window of a new stream, and the frame size.
         self.window = settings.DEFAULT_WINDOW_BYTES
         self.initial_window = settings.DEFAULT_WINDOW_BYTES
         self.frame_bytes = settings.DEFAULT_FRAME_BYTES
         self.waiting: OrderedDict[int, Stream] = OrderedDict()
-        #: Body bytes in all streams' queues.
+        #: The body bytes in the queues of all streams.
         self.queued_bytes = 0
-        #: What the queues of streamed answers cost.
+        #: The memory that the queues of streamed responses take.
         self.streamed_bytes = 0
         self._size_update = b""
         self._table_bytes = settings.DEFAULT_HEADER_TABLE_BYTES
 
     @property
     def is_plain(self) -> bool:
-        """Whether header blocks may be written without anything in front."""
+        """Whether header blocks can be written without a table size update in front."""
         return not self._size_update
 
     def take(self) -> bytes:
-        """All bytes to send now."""
+        """Remove and return the bytes that are ready to be sent."""
         parts = self.parts
         if not parts:
             return b""
@@ -93,14 +93,17 @@ class Outgoing:
         return output
 
     def limit_table(self, size_bytes: int) -> None:
-        """The peer's SETTINGS_HEADER_TABLE_SIZE. We use no table, but a lower limit has to be acknowledged in the next
-        header block (RFC 7541 section 4.2); we take the table down to 0 once and for all."""
+        """Apply the peer's SETTINGS_HEADER_TABLE_SIZE.
+
+        The encoder uses no table, but must still confirm a lower limit in its next header block (RFC 7541 section 4.2).
+        It sets the size to 0, so that this is needed only once.
+        """
         if size_bytes < self._table_bytes:
             self._table_bytes = 0
             self._size_update = TABLE_SIZE_ZERO
 
     def write_headers(self, stream_id: int, fields: Fields, flags: int, more: bytes = b"") -> None:
-        """HEADERS, and CONTINUATION if need be. Header blocks are not flow-controlled. `more` goes behind the block."""
+        """Write a header block followed by the encoded fields in `more`. Header blocks are not flow-controlled."""
         block = block_of(fields) + more
         if self._size_update:
             block = self._size_update + block
@@ -108,10 +111,10 @@ class Outgoing:
         self.parts.append(build_header_block(stream_id, flags, block, self.frame_bytes))
 
     def send(self, stream: Stream, data: bytes, end: bool, is_whole: bool = False) -> bool:
-        """Sends or queues body bytes; True when our half has ended with them. `is_whole`: they are all there are."""
+        """Send or queue body bytes, and return whether END_STREAM was sent. `is_whole` marks a complete body."""
         queue = stream.queue
         if queue is None:
-            # No bytes need no window, so an end can be said even when the window is below zero.
+            # An empty frame needs no window, so END_STREAM can be sent even when the window is negative.
             size_bytes = len(data)
             if not data or (
                 size_bytes <= self.window and size_bytes <= stream.send_window and size_bytes <= self.frame_bytes
@@ -128,7 +131,7 @@ class Outgoing:
         return self.pump(stream)
 
     def finish(self, stream: Stream, trailers: Fields | None) -> bool:
-        """Ends our half after what is queued; True when that is now."""
+        """End the local half of a stream after its queued data. Return whether END_STREAM was sent now."""
         if stream.queue is not None:
             stream.queue.ends = True
             stream.queue.trailers = trailers
@@ -137,7 +140,10 @@ class Outgoing:
         return True
 
     def pump(self, stream: Stream, frames: int = -1) -> bool:
-        """Sends what the windows allow, so many frames at most (-1: no bound); True when our half has ended."""
+        """Send queued data within the windows, in at most `frames` frames (-1: any).
+
+        Return whether the stream ended.
+        """
         queue = stream.queue
         assert queue is not None, "only streams with a queue are pumped"
         self.streamed_bytes -= queue.streamed_bytes
@@ -160,13 +166,13 @@ class Outgoing:
         return queue.ends
 
     def next_waiting(self) -> Stream | None:
-        """The stream whose turn it is, while the connection's window is open."""
+        """Return the next stream that waits for the connection's window, or None if there is none or no window."""
         if self.window <= 0 or not self.waiting:
             return None
         return self.waiting.popitem(last=False)[1]
 
     def drop(self, stream: Stream) -> None:
-        """Forgets what is queued for a stream."""
+        """Discard the data queued for a stream."""
         if stream.queue is not None:
             self.queued_bytes -= stream.queue.size_bytes
             self.streamed_bytes -= stream.queue.streamed_bytes

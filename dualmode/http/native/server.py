@@ -1,7 +1,7 @@
-"""Decides: the server's side of an HTTP/2 connection: header blocks become requests, answers become frames.
+"""The server's side of an HTTP/2 connection, which decodes requests and encodes responses.
 
-The hot path of a unary call is here from end to end: `_on_block` finds the head in the decoder's memory and opens the
-stream, `_on_body` takes the one DATA frame as the body, `respond` writes three frames in one piece.
+This is the hot path of a unary call. `_on_block` finds the head in the decoder's cache and opens the stream, `_on_body`
+takes the single DATA frame as the body, and `respond` writes three frames in one piece.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from dualmode.http.native.stream import Stream
 from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
 from dualmode.http.validation import MalformedError, request_head, trailer_fields
 
-#: DATA frames of one stream and one read become one event up to this size.
+#: Consecutive DATA frames of one stream in one read are joined into one event, up to this size.
 JOINED_DATA_BYTES: Final = 2 * 1024
 
 #: Heads with a deadline that one connection caches: a client calls only a few methods.
@@ -45,12 +45,12 @@ _TIMEOUT_FIELD: Final = b"grpc-timeout"
 _TIMEOUT_VALUE: Final = re.compile(rb"[0-9]{1,8}[HMSmun]").fullmatch
 
 _NO_FIELDS: Final = ()
-#: A remembered request: head, what the classifier said, content-length.
+#: A cached request: its head, its body limit and its content length.
 Remembered = tuple[RequestHead, int, int]
 
 
 class ServerConnection(Connection):
-    """`HttpServerConnection` for HTTP/2. `classify` is called once per distinct head, since equal blocks share one."""
+    """An `HttpServerConnection` for HTTP/2. `classify` is not called again for a head that is cached."""
 
     def __init__(self, classify: Classifier, options: Http2Options | None = None) -> None:
         super().__init__(options or Http2Options())
@@ -59,9 +59,9 @@ class ServerConnection(Connection):
         #: Requests by their header list with the value of `grpc-timeout` left out.
         self._deadline_heads: dict[Pairs, Remembered] = {}
         self._enforcement = PingEnforcement(self._options)
-        #: Bytes of bodies being gathered, all streams together.
+        #: The size of the partly received bodies of all streams.
         self._gathered_bytes = 0
-        #: Streams that are answered while the rest of their body still comes, and since when.
+        #: The streams whose response is complete while their body is still arriving, with the time of the response.
         self._answered_early: dict[int, float] = {}
 
     # --- Requests ------------------------------------------------------------------------------------------------
@@ -99,7 +99,7 @@ class ServerConnection(Connection):
             self._peer_half_ended(stream, _NO_FIELDS)
 
     def _decode_request(self, stream_id: int, block: bytes) -> Remembered | None:
-        """What a block that is not remembered means; None if its stream comes after our GOAWAY and is to be ignored."""
+        """Decode, validate and classify an uncached header block. Return None for a stream opened after GOAWAY."""
         pairs, is_repeatable = self._decoder.decode(block, stream_id)
         if self._goaway_last is not None:
             self._table.note_reset(stream_id, RESET_BY_US)
@@ -127,7 +127,7 @@ class ServerConnection(Connection):
         return known
 
     def _on_trailers(self, stream_id: int, end_stream: int, block: bytes) -> None:
-        """A second header block on a stream ends it (section 8.1)."""
+        """Handle a second header block on a stream, which must end it (section 8.1)."""
         pairs, _ = self._decoder.decode(block, stream_id)
         stream = self._streams.get(stream_id)
         if stream is None or stream.state > HALF_CLOSED_LOCAL:
@@ -147,14 +147,14 @@ class ServerConnection(Connection):
         if body_limit >= 0:
             self._incoming.consumed += flow_bytes
             if end_stream and stream.body is None and len(payload) <= body_limit:
-                # The common case: the body came in one frame.
+                # The common case: the body is a single frame.
                 stream.state = HALF_CLOSED_REMOTE
                 self._events.append(RequestReceived(stream.stream_id, stream.head, payload))  # type: ignore[arg-type]
                 return
             self._gather(stream, payload)
         elif body_limit != DROPPED:
             if end_stream and stream.fresh_in == self._reads and stream.received == len(payload) and payload:
-                # All of it in one frame, in the read that brought the head: nobody has seen the event yet.
+                # The whole body arrived in the same read as the head, so the driver has not seen the event yet.
                 self._incoming.consumed += flow_bytes
                 stream.state = HALF_CLOSED_REMOTE
                 stream.fresh.body = payload
@@ -170,8 +170,10 @@ class ServerConnection(Connection):
             self._credit_stream(stream)
 
     def _add_data(self, stream_id: int, payload: bytes, flow_bytes: int) -> None:
-        """Small frames of one stream that come behind each other (messages sent one by one) are one event. Bounded,
-        since each is copied again with the next."""
+        """Report body bytes, appending them to the previous event if it is a small one for the same stream.
+
+        The size is limited because each append copies the data.
+        """
         events = self._events
         last = events[-1] if events else None
         if type(last) is DataReceived and last.stream_id == stream_id and len(last.data) <= JOINED_DATA_BYTES:
@@ -181,8 +183,10 @@ class ServerConnection(Connection):
             events.append(DataReceived(stream_id, payload, flow_bytes))
 
     def _gather(self, stream: Stream, payload: bytes) -> None:
-        """Adds to a body that comes in several frames. A growing buffer, not a list: a body cut into single bytes must
-        not cost forty times its size."""
+        """Append to a body that arrives in several frames.
+
+        A bytearray is used because a list of one-byte chunks would take 40 times the size of the body.
+        """
         if stream.received > stream.body_limit:
             start = (self._stop_gathering(stream, BODY_START_BYTES) + payload)[:BODY_START_BYTES]
             stream.body_limit = DROPPED
@@ -197,7 +201,7 @@ class ServerConnection(Connection):
             stream.body += payload
 
     def _stop_gathering(self, stream: Stream, at_most_bytes: int | None = None) -> bytes:
-        """Takes the body, or its first bytes, out of the stream."""
+        """Remove a stream's buffered body and return it, or only its first `at_most_bytes`."""
         body = stream.body
         if body is None:
             return b""
@@ -206,7 +210,7 @@ class ServerConnection(Connection):
         return bytes(body) if at_most_bytes is None else bytes(body[:at_most_bytes])
 
     def _peer_half_ended(self, stream: Stream, trailers: tuple[tuple[bytes, bytes], ...]) -> None:
-        """END_STREAM has come, with HEADERS, DATA or trailers."""
+        """Handle END_STREAM on a HEADERS or DATA frame."""
         if stream.content_length > 0 and stream.received != stream.content_length:
             raise Http2StreamError(stream.stream_id, ErrorCode.PROTOCOL_ERROR, "DATA and content-length differ")
         if stream.state == HALF_CLOSED_LOCAL:
@@ -227,14 +231,14 @@ class ServerConnection(Connection):
             del self._answered_early[stream.stream_id]
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
-        """Whether the client has not reset the stream, and has not got all of its answer."""
+        """Return whether the stream has been neither reset nor completely responded to."""
         stream = self._streams.get(stream_id)
         return stream is not None and stream.state != HALF_CLOSED_LOCAL
 
-    # --- Answers -------------------------------------------------------------------------------------------------
+    # --- Responses -----------------------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """A whole response. When nothing is in its way it is one piece of output and the stream is gone."""
+        """Send a complete response. In the common case it is written in one piece and the stream is removed."""
         stream = self._streams.get(stream_id)
         if stream is None:
             return
@@ -248,10 +252,10 @@ class ServerConnection(Connection):
             or stream.state != HALF_CLOSED_REMOTE
             or stream.head_sent
             or stream.is_head_method
-            or not size_bytes  # no DATA then
+            or not size_bytes  # there would be no DATA frame
             or size_bytes > outgoing.window
             or size_bytes > stream.send_window
-            or len(head_block) + size_bytes + len(trailers.block) > outgoing.frame_bytes  # then each of them fits
+            or len(head_block) + size_bytes + len(trailers.block) > outgoing.frame_bytes  # a frame might not fit
             or not outgoing.is_plain
         ):
             self._respond_in_steps(stream, head, body, trailers)
@@ -271,7 +275,7 @@ class ServerConnection(Connection):
             budgets.resets_left += 1
 
     def _respond_in_steps(self, stream: Stream, head: Fields, body: bytes, trailers: Fields | None) -> None:
-        """The same without hurry; it also makes the constant blocks."""
+        """Send a complete response by the general path, and encode its header blocks for the fast path."""
         if self._sendable(stream.stream_id) is None:
             return
         assert not stream.head_sent, "a response has one head"
@@ -296,7 +300,7 @@ class ServerConnection(Connection):
             self._our_half_ended(stream)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        """The head of a response whose body follows."""
+        """Send the head of a response whose body follows."""
         stream = self._sendable(stream_id)
         if stream is None:
             return
@@ -306,16 +310,21 @@ class ServerConnection(Connection):
         self._outgoing.write_headers(stream_id, head, 0, date_field(head, self._options.date))
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes, sent or queued. A client that lets too many gather loses the connection: the next call that looks
-        for events says so. Looked at beforehand, so that one message may have any size."""
+        """Send or queue body bytes. If too much is queued already, close the connection instead.
+
+        The next `receive` or `tick` reports that. The limit is checked first, so a single message may have any size.
+        """
         if self._outgoing.streamed_bytes > self._options.streamed_bytes:
             self._fail(Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, UNREAD))
             return
         super().send_data(stream_id, data, end)
 
     def _our_half_ended(self, stream: Stream) -> None:
-        """The response is complete. A client that is still sending is asked to stop (section 8.1). One that has a body
-        to send, not a stream of messages, has time for that first."""
+        """Finish a stream whose response is complete.
+
+        A client that is still sending is told to stop with RST_STREAM (section 8.1). If it is sending a body of known
+        length or an oversized one, it first gets time to finish.
+        """
         if stream.state == OPEN and (stream.content_length > 0 or stream.body_limit == DROPPED):
             self._drop_the_rest(stream)
         else:
@@ -327,7 +336,7 @@ class ServerConnection(Connection):
             budgets.resets_left += 1
 
     def _drop_the_rest(self, stream: Stream) -> None:
-        """Takes the rest of a body that nobody reads any more."""
+        """Accept and discard the rest of a request body."""
         stream.state = HALF_CLOSED_LOCAL
         stream.body_limit = DROPPED
         self._answered_early[stream.stream_id] = self._now

@@ -1,4 +1,4 @@
-"""Decides: SETTINGS (RFC 9113 section 6.5): what we announce, what the peer announces, and which values are lawful."""
+"""Encoding, parsing and validation of SETTINGS frames (RFC 9113 section 6.5)."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ _ENTRY: Final = Struct(">HI")
 
 
 def announce(options: Http2Options, is_client: bool) -> bytes:
-    """The payload of our SETTINGS. Defaults of the protocol are left out."""
+    """Return the payload of the initial SETTINGS frame."""
     entries = [(INITIAL_WINDOW_SIZE, options.stream_window_bytes), (MAX_HEADER_LIST_SIZE, options.header_list_bytes)]
     if options.frame_bytes != DEFAULT_FRAME_BYTES:
         entries.append((MAX_FRAME_SIZE, options.frame_bytes))
@@ -38,9 +38,10 @@ def announce(options: Http2Options, is_client: bool) -> bytes:
 
 
 def parse(payload: bytes, from_server: bool) -> dict[int, int]:
-    """The peer's values, the last one of each (it is as if they were set in order), every one checked.
+    """Validate the peer's settings and return the last value of each.
 
-    Of several table sizes the smallest counts: entries that it has pushed out do not come back (RFC 7541 section 4.2).
+    For the header table size, the smallest value is returned, because evicted entries stay evicted (RFC 7541 section
+    4.2).
     """
     if len(payload) % _ENTRY.size:
         raise frame_size_error(f"SETTINGS of {len(payload)} bytes")
@@ -52,7 +53,7 @@ def parse(payload: bytes, from_server: bool) -> dict[int, int]:
 
 
 def _check(name: int, value: int, from_server: bool) -> None:
-    """Section 6.5.2; unknown settings are ignored."""
+    """Validate one setting (section 6.5.2). Unknown settings are ignored."""
     if name == ENABLE_PUSH and (value > 1 or (value == 1 and from_server)):
         raise protocol_error(f"SETTINGS_ENABLE_PUSH of {value}")
     if name == INITIAL_WINDOW_SIZE and value > MAX_WINDOW:

@@ -1,15 +1,16 @@
-"""Decides: the states of a stream (RFC 9113 section 5.1) and, as one table, what each arriving frame means in each.
+"""The states of a stream (RFC 9113 section 5.1), and a table of how each frame type is handled in each state.
 
-A stream object exists while the stream is open or half-closed. The other states follow from the stream's number and a
-short memory of resets, so an ended stream costs nothing:
+A stream object exists only while the stream is open or half-closed. The other states follow from the stream ID and a
+short history of resets, so a finished stream takes no memory:
 
-* idle: the number is above every one used so far;
-* reset by us: frames for it may have been on their way; they are dropped (but header blocks are still decoded, since
-  they change the compression state of the connection, and DATA still counts against the connection's window);
-* reset by the peer: it promised silence, so more frames are its error, but the error of that stream only;
-* closed: both sides said END_STREAM. More DATA or HEADERS is a error of the connection.
+    idle           The ID is above every ID used so far.
+    reset locally  Frames may have been in flight, and are dropped. Header blocks are still decoded, because they
+                   change the compression state, and DATA still counts against the connection's window.
+    reset by peer  Further DATA or HEADERS is a stream error.
+    closed         Both sides sent END_STREAM. Further DATA or HEADERS is a connection error.
 
-The states are small ints in this order because the hot path asks `state <= HALF_CLOSED_LOCAL`: may the peer send?
+The states are ordered integers, so that the hot path can test whether the peer may send with `state <=
+HALF_CLOSED_LOCAL`.
 """
 
 from __future__ import annotations
@@ -37,37 +38,37 @@ NAMES: Final = (
     "reset",
 )
 
-#: The state after END_STREAM from the peer, and after ours.
+#: The next state after END_STREAM is received, and after it is sent.
 AFTER_PEER_END: Final = {OPEN: HALF_CLOSED_REMOTE, HALF_CLOSED_LOCAL: CLOSED}
 AFTER_OUR_END: Final = {OPEN: HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE: CLOSED}
 
-#: Verdicts. An error is (scope, code).
+#: The outcomes, as (action or scope of the error, error code).
 ACCEPT: Final = ("accept", ErrorCode.NO_ERROR)
 IGNORE: Final = ("ignore", ErrorCode.NO_ERROR)
-_IDLE_FAULT: Final = ("connection", ErrorCode.PROTOCOL_ERROR)
-_CLOSED_FAULT: Final = ("connection", ErrorCode.STREAM_CLOSED)
-_STREAM_FAULT: Final = ("stream", ErrorCode.STREAM_CLOSED)
+_IDLE_ERROR: Final = ("connection", ErrorCode.PROTOCOL_ERROR)
+_CLOSED_ERROR: Final = ("connection", ErrorCode.STREAM_CLOSED)
+_STREAM_ERROR: Final = ("stream", ErrorCode.STREAM_CLOSED)
 
-#: state -> frame type -> verdict. PRIORITY is lawful in every state; CONTINUATION is judged by the block it continues.
+#: The outcome by state and frame type. PRIORITY is valid in every state, and CONTINUATION belongs to its HEADERS.
 RECEIVED: Final = {
     IDLE: {
-        DATA: _IDLE_FAULT,
+        DATA: _IDLE_ERROR,
         HEADERS: ACCEPT,
-        RST_STREAM: _IDLE_FAULT,
-        WINDOW_UPDATE: _IDLE_FAULT,
+        RST_STREAM: _IDLE_ERROR,
+        WINDOW_UPDATE: _IDLE_ERROR,
     },
     OPEN: {DATA: ACCEPT, HEADERS: ACCEPT, RST_STREAM: ACCEPT, WINDOW_UPDATE: ACCEPT},
-    # We have ended our half; the peer may go on, and credit what it will never be sent.
+    # The local half has ended. The peer may keep sending, including window updates that are no longer needed.
     HALF_CLOSED_LOCAL: {DATA: ACCEPT, HEADERS: ACCEPT, RST_STREAM: ACCEPT, WINDOW_UPDATE: ACCEPT},
-    # The peer has ended its half: only control frames may follow.
+    # The peer's half has ended, so only control frames may follow.
     HALF_CLOSED_REMOTE: {
-        DATA: _STREAM_FAULT,
-        HEADERS: _STREAM_FAULT,
+        DATA: _STREAM_ERROR,
+        HEADERS: _STREAM_ERROR,
         RST_STREAM: ACCEPT,
         WINDOW_UPDATE: ACCEPT,
     },
-    # Credit and resets may cross our END_STREAM on the wire.
-    CLOSED: {DATA: _CLOSED_FAULT, HEADERS: _CLOSED_FAULT, RST_STREAM: IGNORE, WINDOW_UPDATE: IGNORE},
-    RESET_BY_PEER: {DATA: _STREAM_FAULT, HEADERS: _STREAM_FAULT, RST_STREAM: IGNORE, WINDOW_UPDATE: IGNORE},
+    # Window updates and resets may have crossed the local END_STREAM in transit.
+    CLOSED: {DATA: _CLOSED_ERROR, HEADERS: _CLOSED_ERROR, RST_STREAM: IGNORE, WINDOW_UPDATE: IGNORE},
+    RESET_BY_PEER: {DATA: _STREAM_ERROR, HEADERS: _STREAM_ERROR, RST_STREAM: IGNORE, WINDOW_UPDATE: IGNORE},
     RESET_BY_US: {DATA: IGNORE, HEADERS: IGNORE, RST_STREAM: IGNORE, WINDOW_UPDATE: IGNORE},
 }

@@ -1,4 +1,4 @@
-"""Decides: what a connection knows of one open stream. A record without methods: `Connection` is its only writer."""
+"""The state of one HTTP/2 stream. Only its connection modifies it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.http.native.flow import SendQueue
 
 
 class Stream:
-    """One open or half-closed stream."""
+    """An open or half-closed stream."""
 
     __slots__ = (
         "body",
@@ -42,34 +42,34 @@ class Stream:
     ) -> None:
         self.stream_id = stream_id
         self.state = state
-        #: Server role: the request. None in the client role.
+        #: The request head on a server, and None on a client.
         self.head = head
-        #: Greatest body to gather, or STREAMED, or DROPPED once it went over.
+        #: The largest body to buffer, or STREAMED, or DROPPED once the limit has been exceeded.
         self.body_limit = body_limit
-        #: What the peer promised to send, or UNKNOWN_LENGTH.
+        #: The length that the peer declared, or UNKNOWN_LENGTH.
         self.content_length = content_length
-        #: What we may send; negative after the peer lowered its initial window (section 6.9.2).
+        #: The send window. It can be negative after the peer lowers its initial window (section 6.9.2).
         self.send_window = send_window
-        #: What the peer may send.
+        #: The receive window.
         self.window_left = window_left
-        #: Body bytes received.
+        #: The number of body bytes received.
         self.received = 0
-        #: Flow-controlled bytes handed to the driver and not yet acknowledged (streamed), or not yet credited.
+        #: Flow-controlled bytes that were passed to the driver and not yet acknowledged.
         self.unacknowledged = 0
-        #: Gathered body: None, the one DATA frame it came in, or a growing buffer.
+        #: The buffered request body, or None.
         self.body: bytes | bytearray | None = None
-        #: The event that has told of it, which may still be added to as long as `fresh_in` is the read under way.
+        #: The stream's first event, which can still be extended while `fresh_in` equals the number of the current read.
         self.fresh: Any = None
         self.fresh_in = 0
-        #: What waits for windows.
+        #: Data that waits for a window.
         self.queue: SendQueue | None = None
         self.head_sent = False
-        #: The answer has no body whatever its fields say (HEAD).
+        #: Whether the request is HEAD, whose response has no body.
         self.is_head_method = False
-        #: Client role: the final response head has come.
+        #: Client only: whether the final response head has arrived.
         self.response_head = False
 
     @property
     def queued_bytes(self) -> int:
-        """Body bytes that wait for windows."""
+        """The number of body bytes that wait for a window."""
         return 0 if self.queue is None else self.queue.size_bytes

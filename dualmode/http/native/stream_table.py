@@ -1,4 +1,4 @@
-"""Decides: which streams a connection has, and the state of any stream number (RFC 9113 section 5.1)."""
+"""The streams of a connection, and the state of any stream ID (RFC 9113 section 5.1)."""
 
 from __future__ import annotations
 
@@ -10,30 +10,30 @@ from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError, 
 from dualmode.http.native.frames import HEADERS, NAMES
 from dualmode.http.native.stream import Stream
 
-#: Streams that one side reset: frames for them may still be on their way, and are judged by who reset. The oldest
-#: are forgotten first.
+#: The number of recent resets to remember. Frames still in flight for a reset stream are handled according to which
+#: side reset it.
 HTTP2_REMEMBERED_RESETS: Final = 4096
-#: Ranges of stream numbers that the peer left out (RFC 9113 section 5.1.1), remembered to name the error rightly.
+#: The number of skipped ID ranges to remember (RFC 9113 section 5.1.1), so that their reuse gets the right error.
 HTTP2_SKIPPED_RANGES: Final = 16
 
 
 class StreamTable:
-    """Open and half-closed streams by number (`live`), and what is left to know of the others.
+    """The open and half-closed streams by ID (`live`), and a short history of the others.
 
-    Only clients open streams here, for push is off: lawful numbers are odd and grow.
+    Server push is disabled, so only clients open streams, and valid IDs are odd and increasing.
     """
 
     __slots__ = ("_resets", "_skipped", "highest", "live")
 
     def __init__(self) -> None:
         self.live: dict[int, Stream] = {}
-        #: The greatest number used so far; -1 so that the next one is highest + 2.
+        #: The highest ID used so far. It starts at -1, so that the next ID is always `highest + 2`.
         self.highest = -1
         self._resets: OrderedDict[int, int] = OrderedDict()
         self._skipped: deque[range] = deque(maxlen=HTTP2_SKIPPED_RANGES)
 
     def state_of(self, stream_id: int) -> int:
-        """A state of states.py."""
+        """Return the state of a stream ID, as a constant from `states`."""
         stream = self.live.get(stream_id)
         if stream is not None:
             return stream.state
@@ -42,9 +42,9 @@ class StreamTable:
         return self._resets.get(stream_id, states.CLOSED)
 
     def judge(self, kind: int, stream_id: int) -> bool:
-        """Whether a frame of this type has its place on this stream now; False when it is to be ignored.
+        """Return True if a frame of this type is valid on the stream, and False if it should be ignored.
 
-        Raises Http2ConnectionError or Http2StreamError as the table of states.py says.
+        Raises Http2ConnectionError or Http2StreamError according to `states.RECEIVED`.
         """
         state = self.state_of(stream_id)
         scope, code = states.RECEIVED[state][kind]
@@ -60,7 +60,7 @@ class StreamTable:
         raise Http2ConnectionError(code, text)
 
     def use_number(self, stream_id: int) -> None:
-        """The client opens a stream, perhaps one that is refused at once. Numbers below are used up with it."""
+        """Record that the client opened a stream, even one that is refused. All lower IDs become unusable."""
         if stream_id % 2 == 0:
             raise protocol_error(f"a client opened stream {stream_id}")
         if stream_id != self.highest + 2:
@@ -68,7 +68,7 @@ class StreamTable:
         self.highest = stream_id
 
     def note_reset(self, stream_id: int, state: int) -> None:
-        """A stream ended by RESET_BY_US or RESET_BY_PEER."""
+        """Record a reset. `state` is RESET_BY_US or RESET_BY_PEER."""
         self._resets[stream_id] = state
         if len(self._resets) > HTTP2_REMEMBERED_RESETS:
             self._resets.popitem(last=False)

@@ -1,7 +1,7 @@
-"""Decides: a long message as JSON, piece by piece, without ever having the whole of it.
+"""Incremental conversion of a large protobuf message to JSON, without holding all of it in memory.
 
-Fields come in the order of their numbers, as serialisers write them. Those that are here are handed to protobuf
-together and encoded as always. A message within the message that is long itself is opened, and goes on the same way.
+Fields must arrive in field-number order, as serializers write them. Complete fields are parsed together and encoded as
+usual. A large nested message is opened and converted in the same way.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dualmode.rpc.gateway.json_encode import encode_fields
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_number
 from dualmode.runtime.varints import read_varint
 
-#: A message within the message that is longer is opened, if it has messages itself.
+#: A nested message is opened if it is larger than this and itself contains messages.
 OPENED_BYTES: Final = 64 * 1024
 
 _WIRE_TYPE_BITS: Final = 3
@@ -23,7 +23,7 @@ _LENGTH_DELIMITED: Final = 2
 
 
 class _Open:
-    """A message that is being written."""
+    """A message whose JSON has been started but not finished."""
 
     __slots__ = ("descriptor", "is_empty", "left_bytes", "open_list")
 
@@ -31,12 +31,12 @@ class _Open:
         self.descriptor = descriptor
         self.left_bytes = left_bytes
         self.is_empty = True
-        #: Prefix of the repeated field that may go on, else "".
+        #: The prefix of the repeated field whose array is still open, or "".
         self.open_list = ""
 
 
 class JsonChunks:
-    """One message of `size_bytes`. The texts that `take` gives are its JSON when they are put together."""
+    """A converter for one message of `size_bytes`. The results of `take`, concatenated, are its JSON."""
 
     def __init__(self, descriptor: Any, size_bytes: int, opened_bytes: int = OPENED_BYTES) -> None:
         self._opened_bytes = opened_bytes
@@ -46,7 +46,7 @@ class JsonChunks:
         self._close_ended()
 
     def take(self, piece: bytes) -> str:
-        """What can be said once these bytes have come."""
+        """Add the next chunk of the message, and return the JSON text that it completes."""
         data, position = self._unread + piece, 0
         while self._open:
             message = self._open[-1]
@@ -65,7 +65,7 @@ class JsonChunks:
         return text
 
     def _end_of_whole(self, message: _Open, data: bytes, position: int) -> int:
-        """Where the first field begins that is not whole, or is to be opened, or not of this message."""
+        """Return the offset of the first field that is incomplete, must be opened, or is outside `message`."""
         end = min(len(data), position + message.left_bytes)
         while position < end:
             try:
@@ -78,7 +78,7 @@ class JsonChunks:
         return position
 
     def _enter(self, message: _Open, data: bytes, position: int) -> int:
-        """Opens the message that begins here, if it is to be opened, and gives where its first field begins."""
+        """Open a large nested message and return the offset of its first field. Otherwise return `position`."""
         try:
             number, start, behind = _field_at(data, position)
         except IndexError:
@@ -124,10 +124,10 @@ def _is_message(field: JsonField) -> bool:
 
 
 def _field_at(data: bytes, position: int) -> tuple[int, int, int]:
-    """(number of the field, where its value begins, where it ends). Raises IndexError when that is not here yet."""
+    """Return a field's number and the start and end of its value. Raises IndexError if its header is incomplete."""
     tag, start = read_varint(data, position)
     if tag & _WIRE_TYPE == _LENGTH_DELIMITED:
         length, start = read_varint(data, start)
         return tag >> _WIRE_TYPE_BITS, start, start + length
-    # etcd's messages have no other numbers than varints.
+    # All numeric fields in etcd's messages are varints.
     return tag >> _WIRE_TYPE_BITS, start, read_varint(data, start)[1]

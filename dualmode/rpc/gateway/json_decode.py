@@ -1,4 +1,4 @@
-"""Decides: a message from JSON, strict in values and lenient in names (unknown fields are ignored, as etcd does)."""
+"""Decoding of protobuf messages from JSON. Values are checked strictly, and unknown fields are ignored as in etcd."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from typing import Any, Final, NoReturn
 from dualmode.errors import Code, RpcError
 from dualmode.rpc.gateway.json_fields import JsonField, Shape, by_json_name
 
-#: Messages within each other, the outermost included: what protobuf's parser takes, which the method reads them with.
+#: The maximum nesting depth, including the outermost message. It equals the limit of protobuf's binary parser.
 MESSAGE_DEPTH: Final = 101
 
-#: Numbers with more digits are beyond 64 bits.
+#: A number with more digits than this does not fit in 64 bits.
 _BEYOND_DIGITS: Final = 20
 _SPACE = " \t\r\n"
-#: What Go says of JSON that stops in the middle, and so etcd.
-_CUT = "unexpected EOF"
-#: The URL-safe alphabet as the other one, without line ends.
+#: The error text of Go, and so of etcd, for truncated JSON.
+_TRUNCATED = "unexpected EOF"
+#: Translates URL-safe base64 to the standard alphabet, and removes line breaks.
 _PLAIN_BASE64 = str.maketrans("-_", "+/", "\r\n")
 
 
@@ -29,7 +29,7 @@ def _refuse_constant(name: str) -> NoReturn:
 
 
 class _Repeating(dict[str, Any]):
-    """An object that names something twice."""
+    """A JSON object with duplicate names."""
 
     names: frozenset[str]
 
@@ -45,7 +45,7 @@ def _object(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 class _Decimal:
-    """A number with a point or an exponent, as it was written: a float would make another one of the id of a lease."""
+    """The text of a number with a fraction or an exponent. A float would lose digits of a lease ID."""
 
     __slots__ = ("_text",)
 
@@ -53,14 +53,17 @@ class _Decimal:
         self._text = text
 
     def whole(self) -> int | None:
-        """1.0 and 1e3 are whole numbers. None for others; what is beyond 64 bits may become any number that is."""
+        """Return the number if it is an integer, such as 1.0 or 1e3, and otherwise None.
+
+        A number that exceeds 64 bits may be returned as a different number that also exceeds them.
+        """
         mantissa, _, exponent = self._text.lower().partition("e")
         before, _, behind = mantissa.partition(".")
         digits, zeros = int(before + behind), int(exponent or "0") - len(behind)
         if zeros >= 0:
             power: int = 10 ** min(zeros, _BEYOND_DIGITS)
             return digits * power
-        if -zeros > len(mantissa):  # less than 1, and the power could be of any size
+        if -zeros > len(mantissa):  # less than 1; avoid computing a huge power
             return None if digits else 0
         whole, rest = divmod(digits, 10**-zeros)
         return None if rest else whole
@@ -70,7 +73,7 @@ _JSON = JSONDecoder(parse_float=_Decimal, parse_constant=_refuse_constant, objec
 
 
 class JsonError(ValueError):
-    """The JSON does not fit. `path` grows from the inside out."""
+    """JSON that does not match the message type. `path` locates the field."""
 
     def __init__(self, text: str, path: str = "") -> None:
         super().__init__(text)
@@ -78,32 +81,34 @@ class JsonError(ValueError):
         self.path = path
 
     def within(self, step: str) -> JsonError:
-        """The same fault seen from one level further out."""
+        """Return the same error with `step` prepended to its path."""
         return JsonError(self.text, f"{step}.{self.path}" if self.path else step)
 
 
 def decode(message_class: Any, text: bytes) -> Any:
-    """The message; no text at all is an empty one, and what follows the first value is not looked at (etcd reads no
-    further either). Raises `RpcError` INVALID_ARGUMENT, which names the field."""
+    """Parse JSON into a message, or raise `RpcError` INVALID_ARGUMENT naming the field.
+
+    Empty input is an empty message. As in etcd, anything after the first value is ignored.
+    """
     try:
         decoded = _text(text).lstrip(_SPACE)
         value = _JSON.raw_decode(decoded)[0] if decoded else {}
         return message_class(**_message(message_class.DESCRIPTOR, value, MESSAGE_DEPTH))
-    except JsonError as fault:
-        where = f"{fault.path}: " if fault.path else ""
-        raise RpcError(Code.INVALID_ARGUMENT, f"json: {where}{fault.text}") from None
+    except JsonError as error:
+        where = f"{error.path}: " if error.path else ""
+        raise RpcError(Code.INVALID_ARGUMENT, f"json: {where}{error.text}") from None
     except RecursionError:
         raise RpcError(Code.INVALID_ARGUMENT, "json: nested too deeply") from None
     except JSONDecodeError as error:
-        raise RpcError(Code.INVALID_ARGUMENT, _what_is_no_json(error)) from None
+        raise RpcError(Code.INVALID_ARGUMENT, _describe_syntax_error(error)) from None
     except ValueError as error:
         raise RpcError(Code.INVALID_ARGUMENT, f"json: {error}") from None
 
 
-def _what_is_no_json(error: JSONDecodeError) -> str:
-    """With the character that does not fit: it tells a comment, a comma too many or a web page's ``` at once."""
+def _describe_syntax_error(error: JSONDecodeError) -> str:
+    """Describe a syntax error. Quoting the unexpected character exposes comments and pasted Markdown fences."""
     if error.pos >= len(error.doc) or error.msg.startswith("Unterminated"):
-        return _CUT
+        return _TRUNCATED
     found = error.doc[error.pos]
     where = f"line {error.lineno} column {error.colno}"
     if found in "}]" and error.doc[: error.pos].rstrip(_SPACE).endswith(","):
@@ -112,14 +117,14 @@ def _what_is_no_json(error: JSONDecodeError) -> str:
 
 
 def _text(data: bytes) -> str:
-    """UTF-8, or what a byte order mark or the zeros of UTF-16 say. Raises `ValueError`."""
+    """Decode JSON text as UTF-8, or as the UTF-16 or UTF-32 that its first bytes indicate. Raises `ValueError`."""
     if data[:1] in (b"{", b"") and data[1:2] != b"\0":
         return data.decode("utf-8")
     return data.decode(detect_encoding(data))
 
 
 def _message(descriptor: Any, value: Any, depth: int) -> dict[str, Any]:
-    """What the message's constructor takes."""
+    """Convert a JSON object into the keyword arguments of a message's constructor."""
     if not isinstance(value, dict):
         raise JsonError(f"an object is expected, not {_kind(value)}")
     if depth <= 0:
@@ -138,8 +143,8 @@ def _message(descriptor: Any, value: Any, depth: int) -> dict[str, Any]:
             oneofs.add(field.oneof)
         try:
             arguments[field.name] = _content(field, content, depth - 1)
-        except JsonError as fault:
-            raise fault.within(name) from None
+        except JsonError as error:
+            raise error.within(name) from None
     return arguments
 
 
@@ -153,7 +158,7 @@ def _content(field: JsonField, content: Any, depth: int) -> Any:
 
 
 def _bytes(_: JsonField, value: Any, __: int) -> bytes:
-    """Both alphabets, with padding or without, and with the line ends that `base64` puts into a long value."""
+    """Decode base64 in either alphabet, with optional padding and the line breaks that `base64` inserts."""
     if not isinstance(value, str):
         raise JsonError(f"a base64 string is expected, not {_kind(value)}")
     with suppress(ValueError):
@@ -183,7 +188,7 @@ def _bool(_: JsonField, value: Any, __: int) -> bool:
 
 
 def _integer(field: JsonField, value: Any, _: int) -> int:
-    """A number or its text; 1.0 and 1e3 are whole numbers too."""
+    """Decode an integer from a number or a string. Forms such as 1.0 and 1e3 are accepted."""
     number = value
     if isinstance(value, str):
         try:
@@ -201,7 +206,7 @@ def _integer(field: JsonField, value: Any, _: int) -> int:
 
 
 def _enum(field: JsonField, value: Any, depth: int) -> int:
-    """By name or by number."""
+    """Decode an enum value from its name or its number."""
     if not isinstance(value, str):
         return _integer(field, value, depth)
     number = field.numbers.get(value)
@@ -211,7 +216,7 @@ def _enum(field: JsonField, value: Any, depth: int) -> int:
 
 
 def _kind(value: Any) -> str:
-    """What JSON calls it; a string is not repeated to the client, it may be long."""
+    """Describe the JSON type of a value for an error message. The value is not quoted, because it may be long."""
     kinds = {dict: "an object", list: "an array", str: "this string", bool: "true or false", type(None): "null"}
     return kinds.get(type(value), "this number")
 

@@ -1,4 +1,4 @@
-"""Decides: a message as JSON. Several times quicker than protobuf's own json_format, which it is tested against."""
+"""Encoding of protobuf messages as JSON. It is several times faster than json_format, and is tested against it."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Encode = Callable[[JsonField, Any], str]
 
 
 def _enum(field: JsonField, value: int) -> str:
-    """A number that has no name stays a number."""
+    """Encode an enum value by name, or as a number if it has no name."""
     name = field.names.get(value)
     return str(value) if name is None else f'"{name}"'
 
@@ -30,13 +30,13 @@ _ENCODERS: dict[Shape, Encode] = {
 }
 
 
-#: One field: its name, `"name":`, the encoder of a value, repeated, with presence, and the field itself.
+#: The field's name, its `"name":` prefix, its encoder, whether it repeats, whether it has presence, and the field.
 _Step = tuple[str, str, Encode, bool, bool, JsonField]
 
 
 @cache
 def _steps(descriptor: Any) -> tuple[_Step, ...]:
-    """What to do with each field of a message class."""
+    """Return the encoding steps for the fields of a message type."""
     return tuple(
         (field.name, field.prefix, _ENCODERS[field.shape], field.is_repeated, field.has_presence, field)
         for field in by_number(descriptor).values()
@@ -44,9 +44,9 @@ def _steps(descriptor: Any) -> tuple[_Step, ...]:
 
 
 def encode(message: Any) -> str:
-    """Compact JSON of a message (proto3). Depth is that of the message, which a protobuf parser has bounded.
+    """Return the compact proto3 JSON of a message. The protobuf parser has already limited its depth.
 
-    Asking for each field costs a quarter of `ListFields`, which makes an object for each.
+    Reading each field costs a quarter as much as `ListFields`, which allocates an object per field.
     """
     parts = []
     for name, prefix, encode_value, is_repeated, has_presence, field in _steps(message.DESCRIPTOR):
@@ -64,7 +64,7 @@ def encode(message: Any) -> str:
 
 
 def encode_fields(message: Any) -> list[tuple[str, bool, str]]:
-    """The fields that `encode` would have, by themselves: (`"name":`, whether it is a list, its elements or value)."""
+    """Return the fields that `encode` would write, each as (prefix, is a list, value or joined elements)."""
     found = []
     for name, prefix, encode_value, is_repeated, has_presence, field in _steps(message.DESCRIPTOR):
         if has_presence and not message.HasField(name):

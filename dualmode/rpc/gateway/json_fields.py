@@ -1,7 +1,7 @@
-"""Decides: what protobuf's JSON mapping needs to know of each message class, looked up once.
+"""Cached descriptions of message fields for the JSON mapping.
 
-The rules are those of etcd's gateway: original field names on output (`range_end`, `ID`), these and lowerCamelCase on
-input, bytes as base64, 64-bit integers as decimal strings, enums by name, defaults left out.
+The rules are those of etcd's gateway. Output uses the original field names (`range_end`, `ID`), and input also accepts
+lowerCamelCase. Bytes are base64, 64-bit integers are decimal strings, enums are names, and default values are omitted.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ from google.protobuf.descriptor import FieldDescriptor
 
 
 class Shape(IntEnum):
-    """How a value stands in JSON. etcd's messages have no floats and no maps."""
+    """The JSON representation of a value. etcd's messages have no floats or maps."""
 
     BYTES = auto()
     STRING = auto()
     BOOL = auto()
     INTEGER = auto()
-    #: 64 bits: a string, because JavaScript's numbers lose some of them.
+    #: A 64-bit integer, written as a string because JavaScript numbers would lose precision.
     LONG = auto()
     ENUM = auto()
     MESSAGE = auto()
@@ -50,23 +50,23 @@ _RANGES = {
 
 @dataclass(frozen=True, slots=True)
 class JsonField:
-    """One field of a message class."""
+    """One field of a message type."""
 
     name: str
-    #: `"name":`
+    #: The text `"name":`.
     prefix: str
     shape: Shape
     is_repeated: bool
-    #: Set or not, whatever its value: messages, members of a oneof.
+    #: Whether the field can be set independently of its value, as messages and members of a oneof can.
     has_presence: bool
-    #: Least and greatest value of integers and enums.
+    #: The minimum and maximum of an integer or enum.
     bounds: tuple[int, int]
-    #: Of an enum, both ways.
+    #: An enum's numbers by name, and its names by number.
     numbers: dict[str, int]
     names: dict[int, str]
-    #: Of a message.
+    #: The descriptor of a message field's type.
     message: Any
-    #: The oneof it belongs to, or "".
+    #: The name of the oneof that contains the field, or "".
     oneof: str
 
 
@@ -89,12 +89,12 @@ def _field(descriptor: Any) -> JsonField:
 
 @cache
 def by_number(descriptor: Any) -> dict[int, JsonField]:
-    """The fields of a message descriptor. As many entries as there are message classes."""
+    """Return the fields of a message type by number."""
     return {field.number: _field(field) for field in descriptor.fields}
 
 
 @cache
 def by_json_name(descriptor: Any) -> dict[str, JsonField]:
-    """The same by the names that are understood on input."""
+    """Return the fields of a message type by each name that is accepted on input."""
     fields = by_number(descriptor)
     return {name: fields[field.number] for field in descriptor.fields for name in (field.name, field.json_name)}

@@ -1,6 +1,6 @@
-"""Decides: the JSON values of a body that holds one after the other, cut anywhere.
+"""Splitting of a body into consecutive JSON objects, wherever its chunks end.
 
-Only strings and brackets are looked at; whether a value is JSON is the decoder's to say.
+Only strings and brackets are examined. The decoder checks that each object is valid JSON.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.rpc.grpc.framing import too_large
 
 _SPACE: Final = b" \t\r\n"
-#: A byte order mark counts as one.
+#: A byte order mark counts as white space.
 _SPACES: Final = re.compile(rb"(?:[ \t\r\n]|\xef\xbb\xbf)*")
 _OUTSIDE: Final = re.compile(rb'["{}\[\]]')
 _INSIDE: Final = re.compile(rb'["\\]')
@@ -22,7 +22,7 @@ _NO_OBJECT: Final = RpcError(Code.INVALID_ARGUMENT, "json: an object is expected
 
 
 class JsonSplitter:
-    """An `rpc.inbox.Splitter` of JSON objects. A value is scanned once, whatever pieces it comes in."""
+    """An `rpc.inbox.Splitter` for JSON objects. It scans each byte once, however the body is chunked."""
 
     __slots__ = ("_buffer", "_depth", "_is_in_string", "_limit_bytes", "_position")
 
@@ -32,31 +32,31 @@ class JsonSplitter:
         self._begin()
 
     def _begin(self) -> None:
-        #: Up to here the value at the start of the buffer is scanned.
+        #: How far the object at the start of the buffer has been scanned.
         self._position = 0
         self._depth = 0
         self._is_in_string = False
 
     def feed(self, data: bytes) -> None:
-        """More of the body."""
+        """Add a chunk of the body."""
         self._buffer += data
 
     def whole(self, data: bytes) -> list[bytes]:
-        """See inbox.Splitter. JSON is not worth a short way."""
+        """Return no messages: JSON has no fast path, so all data goes through `feed`."""
         return []
 
     @property
     def buffered_bytes(self) -> int:
-        """What was fed and not yet taken."""
+        """The number of bytes fed but not yet taken."""
         return len(self._buffer)
 
     def take(self) -> bytes | None:
-        """The next object as text, None if more has to come first. Raises `RpcError`."""
+        """Remove and return the next object's text, or None if it is incomplete. Raises `RpcError`."""
         buffer = self._buffer
         if self._position == 0:
             space = _SPACES.match(buffer)
             assert space is not None, "it matches nothing as well"
-            del buffer[: space.end()]  # cheap: a bytearray moves its start
+            del buffer[: space.end()]  # a bytearray drops a prefix without copying
             if not buffer:
                 return None
             if buffer[0] != ord("{"):
@@ -72,12 +72,12 @@ class JsonSplitter:
         return value
 
     def _scan(self) -> int:
-        """Goes on to the end of the value and gives its place; 0 when it is not there yet."""
+        """Scan on and return the offset after the current object, or 0 if it is incomplete."""
         buffer = self._buffer
         while True:
             match = (_INSIDE if self._is_in_string else _OUTSIDE).search(buffer, self._position)
             if match is None:
-                self._position = max(self._position, len(buffer))  # an escape may reach beyond
+                self._position = max(self._position, len(buffer))  # an escape may have skipped past the end
                 return 0
             sign = buffer[match.start()]
             self._position = match.end()
@@ -93,6 +93,6 @@ class JsonSplitter:
                     return self._position
 
     def check_end(self) -> None:
-        """The body is complete: raises `RpcError` when a value is not."""
+        """Raise `RpcError` if the body has ended in the middle of an object."""
         if self._buffer.strip(_SPACE):
             raise _UNEXPECTED_END

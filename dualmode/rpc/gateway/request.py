@@ -1,4 +1,4 @@
-"""Decides: a call's metadata and message from an HTTP request of the JSON gateway."""
+"""Conversion of a JSON gateway request into a call's metadata and message."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _AS_THEY_ARE = (b"authorization", _TIMEOUT)
 
 
 def json_metadata(head: RequestHead) -> CallMetadata:
-    """HTTP headers as metadata, with the names that grpc-gateway gives them; made once per head."""
+    """Return the HTTP headers as metadata, named as grpc-gateway names them. The result is cached in the head."""
     metadata = head.metadata
     if not isinstance(metadata, CallMetadata):
         pairs = tuple(
@@ -34,12 +34,12 @@ def json_metadata(head: RequestHead) -> CallMetadata:
 
 
 def _is_endless(name: bytes, value: bytes) -> bool:
-    """No text and a timeout of 0 are none here; in gRPC itself the one is a fault, the other over at once."""
+    """Return whether a header is an empty or zero `grpc-timeout`, which the gateway, unlike gRPC, treats as absent."""
     return name == _TIMEOUT and len(value) != 1 and not value[:-1].strip(b"0")
 
 
 def serialised(message_class: Any, text: bytes, limit_bytes: int) -> bytes:
-    """A request message from its JSON. Raises `RpcError`, also where gRPC would find the message too large."""
+    """Convert JSON to a serialized request. Raises `RpcError` if it is invalid or exceeds gRPC's size limit."""
     message = cast(bytes, decode(message_class, text).SerializeToString())
     if len(message) > limit_bytes:
         raise too_large(len(message), limit_bytes)

@@ -1,7 +1,7 @@
-"""Decides: how the outcome of a call stands in JSON and HTTP, for readers of both generations of etcd's gateway.
+"""The JSON and HTTP form of responses and errors, compatible with both generations of etcd's gateway.
 
-etcd up to 3.5 writes `{"error": text, "message": text, "code": n}`, from 3.6 on `{"code": n, "message": text,
-"details": []}`. Ours has all of it.
+etcd 3.5 and earlier write `{"error": text, "message": text, "code": n}`. Since 3.6, it writes `{"code": n, "message":
+text, "details": []}`. dualmode includes all of these fields.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from dualmode.rpc.retry_hints import http_hints
 
 _CONTENT_TYPE: Final = (b"content-type", b"application/json")
 _GRPC_CONTENT_TYPE: Final = (b"grpc-metadata-content-type", b"application/grpc")
-#: What net/http calls a status that nginx made up.
+#: nginx's non-standard status for a cancelled request, which has no reason phrase.
 _CLIENT_CLOSED_REQUEST: Final = 499
 
 OK_HEAD: Final = Fields((b":status", b"200"), _CONTENT_TYPE, _GRPC_CONTENT_TYPE)
@@ -35,7 +35,7 @@ _ERROR_HEADS: Final = {
 
 
 def error_head(error: RpcError) -> Fields:
-    """The head of an answer that is an error."""
+    """Return the response head for an error."""
     head = _ERROR_HEADS[HTTP_STATUS[error.code]]
     if error.code is Code.UNAUTHENTICATED:
         return head.plus((b"www-authenticate", encode_message(error.message)))
@@ -44,24 +44,27 @@ def error_head(error: RpcError) -> Fields:
 
 
 def error_body(error: RpcError) -> bytes:
-    """The body of a unary call's error."""
+    """Return the response body for a unary call's error."""
     body = {"error": error.message, "message": error.message, "code": error.code, "details": []}
     return json.dumps(body, separators=(",", ":")).encode()
 
 
 def stream_line(text: str) -> bytes:
-    """One message of a stream."""
+    """Return the line for one message of a stream."""
     return b'{"result":%b}\n' % text.encode()
 
 
 def stream_error_line(error: RpcError) -> bytes:
-    """The last line of a stream that ends with an error."""
+    """Return the last line of a stream that ends with an error."""
     return _line({"error": _stream_error(error)})
 
 
 def stream_refusal_line(error: RpcError) -> bytes:
-    """The only line of a stream that never began. etcd says so as in a unary call, or as in a stream, according to
-    which part of its gateway refuses; readers of either find their fields."""
+    """Return the only line of a stream that fails before its first message.
+
+    etcd uses either the unary or the streaming format here, depending on where the error arises, so the line has the
+    fields of both.
+    """
     return _line({"error": _stream_error(error), "message": error.message, "code": error.code, "details": []})
 
 
@@ -82,7 +85,7 @@ def _line(body: dict[str, Any]) -> bytes:
 
 
 def as_json(message_class: Any, message: bytes) -> str:
-    """An answer as JSON. Raises `RpcError` when it is none, which is our fault."""
+    """Convert a serialized response to JSON. Raises `RpcError` INTERNAL if it cannot be parsed."""
     try:
         return encode(message_class.FromString(message))
     except DecodeError as error:
@@ -90,12 +93,12 @@ def as_json(message_class: Any, message: bytes) -> str:
 
 
 def refusal_of_size(head: RequestHead, limit_bytes: int) -> RpcError:
-    """For a text that was dropped unread: with the size that was announced, else the least that it must have."""
+    """Return the error for an oversized body, with its declared size or else the smallest size that it can have."""
     announced = head.get(b"content-length")
     size = int(announced[:16]) if announced is not None and announced.isdigit() else 0
     return too_large(max(size, limit_bytes + 1), limit_bytes)
 
 
 def refuse(link: Link, stream_id: int, error: RpcError) -> None:
-    """Answers with an error before there is a call."""
+    """Respond to a request with an error."""
     link.respond(stream_id, error_head(error), error_body(error))

@@ -1,6 +1,7 @@
-"""Decides: the JSON gateway: POSTs of JSON as calls of the same methods that gRPC has, without a gRPC hop.
+"""The routes of the JSON gateway, which call the same handlers as gRPC without an internal gRPC connection.
 
-Unary: one JSON object in, one out. Streams: the request body is a sequence of objects, the answer one line per message.
+A unary call takes one JSON object and returns one. A streaming call takes a sequence of objects and returns one line
+per message.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from dualmode.rpc.method_table import MethodTable
 
 
 def json_routes(table: MethodTable) -> dict[bytes, Route]:
-    """What a mux takes: the exact paths (all three prefixes) and their routes."""
+    """Return the route for each gateway path, under all three prefixes."""
     routes: dict[bytes, Route] = {}
     for entry in table.entries.values():
         route: Route = JsonUnaryRoute(entry) if entry.method.kind is Kind.UNARY else JsonStreamRoute(entry)
@@ -29,19 +30,19 @@ def json_routes(table: MethodTable) -> dict[bytes, Route]:
 
 
 def upgraded(route: Route) -> Route | None:
-    """An `access_guard.Upgrade`: the gateway's routes, and only those, can be spoken to through a WebSocket."""
+    """Return a WebSocket route around a gateway route, or None for any other route. An `access_guard.Upgrade`."""
     served: Any = route
-    while hasattr(served, "behind"):  # a guard's
+    while hasattr(served, "behind"):  # unwrap guards
         served = served.behind
     if not isinstance(served, JsonUnaryRoute | JsonStreamRoute | JsonNotFoundRoute):
         return None
-    from dualmode.rpc.gateway.websocket import WebSocketRoute  # few clients ask for one, and every start would pay
+    from dualmode.rpc.gateway.websocket import WebSocketRoute  # slow to import and rarely used
 
     return WebSocketRoute(route)
 
 
 class JsonNotFoundRoute:
-    """Under the gateway's prefixes, where nothing is: 404 in JSON."""
+    """The route for unknown paths under the gateway's prefixes, which responds with a JSON 404."""
 
     body_limit = 0
 
@@ -49,5 +50,5 @@ class JsonNotFoundRoute:
         refuse(link, stream_id, NOT_FOUND)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Whatever came with it, there is nothing here."""
+        """Respond with 404, ignoring the request body."""
         refuse(link, stream_id, NOT_FOUND)

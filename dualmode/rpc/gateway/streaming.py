@@ -1,4 +1,4 @@
-"""Decides: streaming methods over JSON."""
+"""Streaming methods over JSON."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from dualmode.rpc.stream import StreamBase
 
 
 class _MessageSplitter(JsonSplitter):
-    """JSON objects of a body as serialised messages."""
+    """A splitter that converts the JSON objects of a body to serialized messages."""
 
     __slots__ = ("_message_class", "_message_limit_bytes")
 
@@ -43,7 +43,7 @@ class _MessageSplitter(JsonSplitter):
 
 
 class JsonStream(StreamBase):
-    """`rpc.calls.ServerStream` over JSON."""
+    """An `rpc.calls.ServerStream` over JSON."""
 
     __slots__ = ("_has_started",)
 
@@ -55,7 +55,7 @@ class JsonStream(StreamBase):
     def _send_message(self, message: bytes) -> None:
         try:
             line = stream_line(as_json(self.entry.method.response, message))
-        except RpcError as error:  # a fault of ours, which whoever pushes to many streams must not feel
+        except RpcError as error:  # a bug, which must not affect a sender's other streams
             self.end(error)
             return
         if not self._has_started:
@@ -75,7 +75,7 @@ class JsonStream(StreamBase):
 
 
 class JsonStreamRoute:
-    """The Route of one streaming method's paths. Where the request is one message, the body is read as a whole."""
+    """The route of a streaming method. If its request is a single message, the connection buffers it."""
 
     def __init__(self, entry: Entry) -> None:
         self.entry = entry

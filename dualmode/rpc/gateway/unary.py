@@ -1,4 +1,4 @@
-"""Decides: unary methods over JSON."""
+"""Unary methods over JSON."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dualmode.rpc.unary import UnaryBase
 
 
 class JsonCall(UnaryBase):
-    """`rpc.calls.UnaryCall` over JSON."""
+    """An `rpc.calls.UnaryCall` over JSON."""
 
     __slots__ = ()
 
@@ -49,7 +49,7 @@ class JsonCall(UnaryBase):
 
 
 class _LongBody:
-    """`long_reply.LongBody` over JSON."""
+    """A `large_response.LongBody` over JSON."""
 
     __slots__ = ("_json", "_link", "_stream_id")
 
@@ -69,12 +69,12 @@ class _LongBody:
     def end(self, error: RpcError | None) -> None:
         if error is None:
             self._link.end_stream(self._stream_id)
-        else:  # the status was said in front: what is left is to show that the text is not whole
+        else:  # the status has been sent, so a reset is the only way to signal the failure
             self._link.reset_stream(self._stream_id, ErrorCode.INTERNAL_ERROR)
 
 
 class JsonUnaryRoute:
-    """The Route of one unary method's paths."""
+    """The route of a unary method."""
 
     def __init__(self, entry: Entry) -> None:
         self.entry = entry

@@ -1,7 +1,7 @@
-"""Decides: a WebSocket (RFC 6455) in front of a route of the JSON gateway, so that pages in browsers can watch.
+"""WebSockets (RFC 6455) for the routes of the JSON gateway, so that web pages can watch.
 
-An upgrade of a gateway path becomes one POST: each message that comes is the next object of its body, each line of the
-answer is a text message. The socket closes with the answer, and closing the socket cancels the call.
+An upgrade request becomes one POST. Each incoming message is the next object of its body, and each line of the response
+is a text message. The socket closes when the response ends, and closing the socket cancels the call.
 """
 
 from __future__ import annotations
@@ -19,16 +19,16 @@ from dualmode.http.interface import STREAMED, ErrorCode, Fields, Pairs, RequestH
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.rpc.gateway.websocket_handshake import BAD_HANDSHAKE, accepted, as_post, is_whole
 
-#: One message of a stream that is a WebSocket: JSON_SIZE_FACTOR times the largest request by default, rounded up.
+#: The size limit for a message on a streaming call: JSON_SIZE_FACTOR times the default request limit, rounded up.
 WEBSOCKET_MESSAGE_BYTES: Final = 4 * 1024 * 1024
-#: Above so many bytes of messages that the call has not read, the client is not read from.
+#: Reading from the client pauses while the call has more than this left to consume.
 WEBSOCKET_HELD_BYTES: Final = 256 * 1024
 
 _KEY: Final = b"sec-websocket-key"
 
 
 class WebSocketRoute:
-    """The Route of upgrade requests to the path of another one."""
+    """The route that upgrades a request to a WebSocket and passes its messages to another route."""
 
     body_limit = STREAMED
 
@@ -44,12 +44,12 @@ class WebSocketRoute:
         return WebSocket(link, stream_id, as_post(head), self._route).begin()
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """See routing.Route. Never called: the body is streamed."""
+        """Respond with 400. This is not expected to be called, because the body is streamed."""
         link.respond(stream_id, *BAD_HANDSHAKE)
 
 
 class WebSocket:
-    """The Sink of what the client sends, and the Link of the route behind: frames on one side, JSON on the other."""
+    """An adapter between WebSocket frames and JSON: the Sink of the client's data, and the Link of the inner route."""
 
     def __init__(self, link: Link, stream_id: int, head: RequestHead, route: Route) -> None:
         self.peer: PeerIdentity = link.peer
@@ -59,20 +59,23 @@ class WebSocket:
         self._route = route
         self._frames = Connection(ConnectionType.SERVER)
         self._message_limit = WEBSOCKET_MESSAGE_BYTES if route.body_limit == STREAMED else route.body_limit
-        #: The sink of the call behind; None before it begins and after it ends.
+        #: The Sink of the inner call, or None before it starts and after it ends.
         self._sink: Sink | None = None
-        #: An answer has begun that comes in pieces.
-        self._is_cut = False
+        #: Whether a fragmented message has been started.
+        self._is_fragmented = False
         self._has_called = False
         self._is_over = False
         self._pieces: list[bytes] = []
         self._piece_bytes = 0
-        #: Bytes of messages that the call has not taken yet, and bytes of the wire not credited to the client yet.
+        #: Message bytes that the call has not consumed, and received bytes that have not been credited to the client.
         self._held_bytes = 0
         self._owed_bytes = 0
 
     def begin(self) -> Sink | None:
-        """Starts a call that does not wait for its first message."""
+        """Start the call, unless it needs its first message as the body.
+
+        Return the Sink, or None if the call is over.
+        """
         if self._route.body_limit == STREAMED or self._route.body_limit == 0:
             self._call(b"")
         return None if self._is_over else self
@@ -86,7 +89,7 @@ class WebSocket:
     # --- routing.Sink ----------------------------------------------------------------------------------------
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """See routing.Sink. Frames in any cut."""
+        """Process WebSocket frames, which may be split anywhere."""
         self._owed_bytes += flow_bytes
         if self._is_over:
             return
@@ -102,7 +105,7 @@ class WebSocket:
         self._credit()
 
     def _handle(self, event: Event) -> bool:
-        """Whether there is anybody left for the next one."""
+        """Handle one WebSocket event, and return whether the socket is still open."""
         if isinstance(event, Message):
             self._take(event)
         elif isinstance(event, Ping):
@@ -112,7 +115,7 @@ class WebSocket:
         return not self._is_over
 
     def _take(self, event: Message[Any]) -> None:
-        """A piece of a message; etcd takes binary ones for text as well."""
+        """Handle a fragment of a message. As in etcd, binary messages are treated as text."""
         data = event.data
         piece = data.encode() if isinstance(data, str) else bytes(data)
         self._piece_bytes += len(piece)
@@ -130,11 +133,11 @@ class WebSocket:
             if self._sink is not None:
                 self._held_bytes += len(message)
                 self._sink.on_data(message, len(message))
-        elif not self._has_called:  # one request is all that a unary call takes
+        elif not self._has_called:  # a unary call takes only one request
             self._call(message)
 
     def on_end(self, trailers: Pairs) -> None:
-        """See routing.Sink. The end of the upgrade request's body, which has none."""
+        """Do nothing: this is only the end of the upgrade request's empty body."""
 
     def on_drained(self) -> None:
         self._credit()
@@ -142,39 +145,39 @@ class WebSocket:
             self._sink.on_drained()
 
     def on_reset(self, error_code: int) -> None:
-        """See routing.Sink. The connection is gone."""
+        """Cancel the call because the connection has closed."""
         self._is_over = True
         self._end_call(error_code)
 
     # --- routing.Link ----------------------------------------------------------------------------------------
 
     def respond(self, stream_id: int, head: Fields, body: bytes, trailers: Fields | None = None) -> None:
-        """See routing.Link. The status stays here: an answer that is an error says so itself."""
-        self._say(body)
+        """Send the body and close the socket. The status is not sent, because an error body describes itself."""
+        self._send_lines(body)
         self._sink = None
         self._close(CloseReason.NORMAL_CLOSURE)
 
     def start_response(self, stream_id: int, head: Fields) -> None:
-        """See routing.Link."""
+        """Do nothing: a WebSocket has no response head."""
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """See routing.Link. Whole lines; an answer that comes in pieces has no line's end, and is one message."""
+        """Send each line as a message. Data without a final newline is a fragment of one large message."""
         if data.endswith(b"\n"):
-            self._say(data)
+            self._send_lines(data)
         else:
-            self._is_cut = True
+            self._is_fragmented = True
             self._send(TextMessage(data=data.decode(), message_finished=False))
         if end:
             self.end_stream(stream_id)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        if self._is_cut:
+        if self._is_fragmented:
             self._send(TextMessage(data=""))
         self._sink = None
         self._close(CloseReason.NORMAL_CLOSURE)
 
     def reset_stream(self, stream_id: int, error_code: int) -> None:
-        """See routing.Link. A call that failed by a fault of ours."""
+        """Close the socket with INTERNAL_ERROR."""
         self._sink = None
         self._close(CloseReason.INTERNAL_ERROR)
 
@@ -197,9 +200,9 @@ class WebSocket:
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         self._link.spawn(function, *args)
 
-    # --- Inside ----------------------------------------------------------------------------------------------
+    # --- Helpers ---------------------------------------------------------------------------------------------
 
-    def _say(self, body: bytes) -> None:
+    def _send_lines(self, body: bytes) -> None:
         for line in body.split(b"\n"):
             if line:
                 self._send(TextMessage(data=line.decode()))
@@ -209,8 +212,7 @@ class WebSocket:
             self._link.send_data(self._stream_id, self._frames.send(event))
 
     def _credit(self) -> None:
-        """Lets the client send on, unless the call does not read, or the client does not (it may ask for any number of
-        pongs)."""
+        """Credit the client, unless the call or the client is not reading. A client can request any number of pongs."""
         if self._held_bytes > WEBSOCKET_HELD_BYTES or self.unsent_bytes(0) > limits.STREAM_UNSENT_BYTES:
             return
         owed, self._owed_bytes = self._owed_bytes, 0
@@ -218,12 +220,12 @@ class WebSocket:
             self._link.acknowledge(self._stream_id, owed)
 
     def _close(self, code: int) -> None:
-        """Says goodbye, or answers the client's, and ends the connection; a call that is under way is cancelled."""
+        """Send a close frame, cancel any call in progress, and end the stream."""
         if self._is_over:
             return
         try:
             self._send(CloseConnection(code=code))
-        except LocalProtocolError:  # a code that has no place in a frame: the client's goodbye had none either
+        except LocalProtocolError:  # the client's close frame had no code that can be echoed
             self._send(CloseConnection(code=CloseReason.NORMAL_CLOSURE))
         self._is_over = True
         self._end_call(ErrorCode.CANCEL)

@@ -1,8 +1,8 @@
-"""Decides: the opening handshake of a WebSocket (RFC 6455 section 4.2): what is an upgrade, who asks, what is answered.
+"""The WebSocket opening handshake (RFC 6455 section 4.2), and the extraction of its token.
 
-Scripts in browsers cannot set headers on it, so a token comes as a subprotocol, `Sec-WebSocket-Protocol: Bearer, TOKEN`
-(as in etcd), or in the cookie `token`. A cookie goes along whichever page asks, so it counts for the server's own pages
-only.
+Browser scripts cannot set headers on the handshake. The token therefore comes as a subprotocol,
+`Sec-WebSocket-Protocol: Bearer, TOKEN`, as in etcd, or in the cookie `token`. Browsers send cookies for pages of any
+origin, so the cookie is accepted only from the server's own pages.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _PREFIX: Final = b"sec-websocket-"
 _BEARER: Final = b"Bearer"
 _KEY_BYTES: Final = 16
 
-#: Head and body for a handshake that is none.
+#: The head and body of the response to an invalid handshake.
 BAD_HANDSHAKE: Final = (
     Fields(
         (b":status", b"400"),
@@ -33,13 +33,13 @@ BAD_HANDSHAKE: Final = (
 
 
 def wants_websocket(head: RequestHead) -> bool:
-    """Whether a request asks to become a WebSocket. Only HTTP/1.1 has this form of asking."""
+    """Return whether a request asks for a WebSocket upgrade, which is possible only in HTTP/1.1."""
     asked = head.get(_UPGRADE)
     return asked is not None and head.version == b"1.1" and _WEBSOCKET in _words(asked.lower())
 
 
 def is_whole(head: RequestHead) -> bool:
-    """Whether an upgrade has all that it needs."""
+    """Return whether an upgrade request has the required method, version and key."""
     if head.method != b"GET" or head.get(_PREFIX + b"version") != _VERSION:
         return False
     try:
@@ -50,7 +50,7 @@ def is_whole(head: RequestHead) -> bool:
 
 
 def accepted(head: RequestHead, accept_token: bytes) -> Fields:
-    """The head of the answer, 101."""
+    """Return the head of the 101 response."""
     fields = [
         (b":status", b"101"),
         (b"upgrade", _WEBSOCKET),
@@ -63,7 +63,7 @@ def accepted(head: RequestHead, accept_token: bytes) -> Fields:
 
 
 def as_post(head: RequestHead) -> RequestHead:
-    """The request that the route behind is to see."""
+    """Return the POST request that the inner route sees, with the token as its `authorization`."""
     kept: Pairs = tuple(pair for pair in head.fields if pair[0] != _UPGRADE and not pair[0].startswith(_PREFIX))
     token = _token_of(head)
     if token:

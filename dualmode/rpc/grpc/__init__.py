@@ -1,1 +1,1 @@
-"""gRPC over HTTP/2: messages in frames, the outcome in trailers."""
+"""gRPC over HTTP/2: length-prefixed messages, with the status in trailers."""

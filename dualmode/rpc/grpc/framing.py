@@ -1,6 +1,7 @@
-"""Decides: gRPC's length-prefixed messages: one flag byte, four bytes of length, the message.
+"""gRPC message framing: a flag byte, a 4-byte length, and the message.
 
-The bounds are checked on the prefix, before anything is gathered or decompressed. Texts are grpc-go's.
+Size limits are checked on the prefix, before a message is decompressed. Where grpc-go has an equivalent error, its text
+is used.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from dualmode.errors import Code, RpcError
 
 PREFIX_BYTES: Final = 5
 _PREFIX: Final = struct.Struct(">BI")
-#: (flag, length of the message) at an offset.
+#: Unpacks (flag, message length) at an offset.
 _read_prefix: Final[Callable[[bytes | bytearray, int], tuple[int, int]]] = _PREFIX.unpack_from
 _GZIP_WINDOW: Final = 16 + zlib.MAX_WBITS
 
@@ -28,25 +29,30 @@ _FLAG_WITHOUT_ENCODING: Final = RpcError(Code.INTERNAL, "grpc: compressed flag s
 
 
 def prefix(size_bytes: int) -> bytes:
-    """What stands in front of a message that is not compressed. The flag is 0: all five bytes are the length."""
+    """Return the prefix of an uncompressed message. The flag is 0, so all five bytes can encode the length."""
     return size_bytes.to_bytes(PREFIX_BYTES, "big")
 
 
 def frame(message: bytes) -> bytes:
-    """The message with its prefix, not compressed."""
+    """Return an uncompressed message with its prefix."""
     return len(message).to_bytes(PREFIX_BYTES, "big") + message
 
 
 def frames_around(head: bytes, middles: Sequence[bytes], tail: bytes) -> bytes:
-    """Messages that differ in their middle only, and not in its length, each with its prefix, behind each other. It is
-    one call of C for however many: what makes a thousand watchers cheap."""
+    """Return the framed messages `head + middle + tail` for middles of equal length, concatenated.
+
+    This is a single `join` however many there are, which makes large numbers of watchers cheap.
+    """
     start = _PREFIX.pack(0, len(head) + len(middles[0]) + len(tail)) + head
     return start + (tail + start).join(middles) + tail
 
 
 class SharedMessage:
-    """A message for many, who hear the same but for its middle: an id of their own. Those who follow upon each other
-    mostly have the same ids, since clients count from the same number on, and then get the very same bytes."""
+    """A message for many recipients that differs only in an ID field in its middle.
+
+    Consecutive recipients usually have the same IDs, because clients number from the same start, and then share the
+    same bytes.
+    """
 
     __slots__ = ("_frames", "_middles", "head", "tail")
 
@@ -57,7 +63,7 @@ class SharedMessage:
         self._frames = b""
 
     def frames_for(self, middles: list[list[bytes]]) -> bytes:
-        """It with each of these middles, framed, behind each other. They come from `by_length`, and do not change."""
+        """Return the framed message for each of `middles`, which come from `by_length` and must not be modified."""
         if middles is not self._middles and middles != self._middles:
             frames = [frames_around(self.head, alike, self.tail) for alike in middles]
             self._frames = frames[0] if len(frames) == 1 else b"".join(frames)
@@ -66,7 +72,7 @@ class SharedMessage:
 
 
 def unframed(data: bytes) -> Iterator[bytes]:
-    """The messages of frames of our own making: whole ones, not compressed."""
+    """Yield the messages in data that this process framed: complete and uncompressed."""
     start = 0
     while start < len(data):
         end = start + PREFIX_BYTES + _read_prefix(data, start)[1]
@@ -75,7 +81,7 @@ def unframed(data: bytes) -> Iterator[bytes]:
 
 
 def by_length(fields: Iterable[bytes]) -> list[list[bytes]]:
-    """Fields of one length together, as `frames_around` takes them."""
+    """Group fields by length, as `frames_around` requires."""
     found: dict[int, list[bytes]] = {}
     for field in fields:
         found.setdefault(len(field), []).append(field)
@@ -85,30 +91,30 @@ def by_length(fields: Iterable[bytes]) -> list[list[bytes]]:
 
 @lru_cache(maxsize=1024)
 def _alone(field: bytes) -> list[list[bytes]]:
-    """One list for all who have this field and no other: so that they are alike is seen at once."""
+    """Return a shared list for a single field, so that `SharedMessage` can compare it by identity."""
     return [[field]]
 
 
 def too_large(size_bytes: int, limit_bytes: int) -> RpcError:
-    """What the sender of too large a message is told."""
+    """Return the error for a message that exceeds the size limit."""
     return RpcError(Code.RESOURCE_EXHAUSTED, f"grpc: received message larger than max ({size_bytes} vs. {limit_bytes})")
 
 
 def refusal_of_size(start: bytes, limit_bytes: int) -> RpcError:
-    """For a body that was dropped because no message within the limit fills it: its first bytes say the size."""
+    """Return the error for an oversized unary body, given its first bytes, which hold the message length."""
     length = _read_prefix(start, 0)[1] if len(start) >= PREFIX_BYTES else limit_bytes + 1
     return too_large(length, limit_bytes) if length > limit_bytes else _SECOND_MESSAGE
 
 
 def check_encoding(encoding: bytes | None) -> None:
-    """Raises UNIMPLEMENTED for a `grpc-encoding` that we cannot undo. Messages that do not use it are no matter."""
+    """Raise UNIMPLEMENTED for a `grpc-encoding` that is not supported."""
     if encoding not in (None, b"identity", b"gzip"):
         name = encoding.decode("latin-1")
         raise RpcError(Code.UNIMPLEMENTED, f'grpc: Decompressor is not installed for grpc-encoding "{name}"')
 
 
 def _inflate(data: bytes, encoding: bytes | None, limit_bytes: int) -> bytes:
-    """A gzip member, never unpacked beyond the limit."""
+    """Decompress a gzip message, stopping as soon as it exceeds the limit."""
     check_encoding(encoding)
     if encoding != b"gzip":
         raise _FLAG_WITHOUT_ENCODING
@@ -128,7 +134,7 @@ def _inflate(data: bytes, encoding: bytes | None, limit_bytes: int) -> bytes:
 
 
 def only_message(body: bytes, encoding: bytes | None, limit_bytes: int) -> bytes:
-    """The one message of a whole request body. Raises `RpcError`."""
+    """Return the single message in a complete request body. Raises `RpcError`."""
     size = len(body) - PREFIX_BYTES
     if size < 0:
         raise _INCOMPLETE if body else _NO_MESSAGE
@@ -149,10 +155,9 @@ def _content(flag: int, data: bytes, encoding: bytes | None, limit_bytes: int) -
 
 
 class Unframer:
-    """Messages out of a body that comes in pieces, cut anywhere.
+    """A splitter for gRPC messages in a body that arrives in arbitrary chunks.
 
-    Bytes are kept as they came and taken apart when somebody asks, so that a flood of empty messages costs no more
-    memory than the flow-control window it came through.
+    Bytes are parsed only on demand, so a flood of empty messages takes no more memory than the flow-control window.
     """
 
     __slots__ = ("_buffer", "_encoding", "_limit_bytes")
@@ -163,17 +168,19 @@ class Unframer:
         self._limit_bytes = limit_bytes
 
     def feed(self, data: bytes) -> None:
-        """More of the body."""
+        """Add a chunk of the body."""
         self._buffer += data
 
     @property
     def buffered_bytes(self) -> int:
-        """What was fed and not yet taken."""
+        """The number of bytes fed but not yet taken."""
         return len(self._buffer)
 
     def whole(self, data: bytes) -> list[bytes]:
-        """The messages of a piece of the body that is nothing but whole, plain messages; none for any other piece,
-        which is then to be fed. Only while nothing is buffered."""
+        """Return the messages in a chunk that consists only of complete, uncompressed messages.
+
+        For any other chunk, return none; it must then be passed to `feed`. Call this only while nothing is buffered.
+        """
         found: list[bytes] = []
         position, end = 0, len(data)
         while end - position >= PREFIX_BYTES:
@@ -186,7 +193,7 @@ class Unframer:
         return found if position == end else []
 
     def take(self) -> bytes | None:
-        """The next message, None if more has to come first. Raises `RpcError`; after that the body is of no use."""
+        """Remove and return the next message, or None if it is incomplete. An `RpcError` makes the body unusable."""
         buffer = self._buffer
         if len(buffer) < PREFIX_BYTES:
             return None
@@ -202,8 +209,10 @@ class Unframer:
         return _content(flag, data, self._encoding, self._limit_bytes)
 
     def lend(self, least_bytes: int) -> bytearray | None:
-        """A plain message of at least so many bytes that is all there is, as the buffer itself: to copy a hundred
-        megabytes takes 50 ms. None: `take` has what there is."""
+        """Hand over the buffer itself if it holds exactly one uncompressed message of at least `least_bytes`.
+
+        This avoids a copy, which takes 50 ms for 100 MB. Otherwise return None, and the caller uses `take`.
+        """
         buffer = self._buffer
         if len(buffer) < least_bytes + PREFIX_BYTES:
             return None
@@ -211,10 +220,10 @@ class Unframer:
         if flag or len(buffer) != length + PREFIX_BYTES or length > self._limit_bytes:
             return None
         self._buffer = bytearray()
-        del buffer[:PREFIX_BYTES]  # its beginning moves, and nothing else does
+        del buffer[:PREFIX_BYTES]  # a bytearray drops a prefix without copying
         return buffer
 
     def check_end(self) -> None:
-        """The body is complete: raises `RpcError` when a message is not."""
+        """Raise `RpcError` if the body has ended in the middle of a message."""
         if self._buffer:
             raise _INCOMPLETE

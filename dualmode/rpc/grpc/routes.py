@@ -1,4 +1,4 @@
-"""Decides: gRPC requests to routes: one per method of a table, and one for everything else."""
+"""The gRPC routes of a method table, and the route for unknown methods."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ _POST: Final = b"POST"
 
 
 def grpc_routes(table: MethodTable) -> dict[bytes, Route]:
-    """What a mux takes: the `:path` of each method and its route."""
+    """Return the route of each method by its `:path`."""
     return {
         path: GrpcUnaryRoute(entry) if entry.method.kind is Kind.UNARY else GrpcStreamRoute(entry)
         for path, entry in table.entries.items()
@@ -27,7 +27,7 @@ def grpc_routes(table: MethodTable) -> dict[bytes, Route]:
 
 
 class UnknownMethodRoute:
-    """The route of gRPC requests that no method takes. Answers at the head, whatever body follows."""
+    """The route for gRPC requests that match no method. It responds without reading the body."""
 
     body_limit = STREAMED
 
@@ -48,4 +48,4 @@ class UnknownMethodRoute:
         link.respond(stream_id, error_only(error, http_status), b"")
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        """Never called: the body is streamed, and nobody reads it."""
+        """Do nothing: a streamed body has no size limit, so this is never called."""

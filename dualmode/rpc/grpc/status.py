@@ -1,4 +1,4 @@
-"""Decides: how the outcome of a call stands in HTTP/2 headers and trailers (gRPC over HTTP/2, "Responses")."""
+"""The HTTP/2 headers and trailers that carry a call's status (gRPC over HTTP/2, "Responses")."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from dualmode.rpc.retry_hints import grpc_hints
 
 CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
 
-#: Constant objects: connections send the block that is kept in them.
+#: These are constants so that their HPACK encoding is cached.
 HEAD: Final = Fields((b":status", b"200"), CONTENT_TYPE)
 OK_TRAILERS: Final = Fields((b"grpc-status", b"0"))
-#: A call that ends well without having said anything: one header block, which ends the stream ("trailers-only").
+#: The trailers-only response of a call that succeeds without sending a message.
 OK_ONLY: Final = Fields((b":status", b"200"), CONTENT_TYPE, (b"grpc-status", b"0"))
 
 _PLAIN: Final = frozenset(range(0x20, 0x7F)) - {ord("%")}
 
 
 def encode_message(text: str) -> bytes:
-    """`grpc-message`: UTF-8 with everything but printable ASCII percent-encoded."""
+    """Encode `grpc-message`: UTF-8, with everything except printable ASCII percent-encoded."""
     data = text.encode("utf-8", "surrogateescape")
     if _PLAIN.issuperset(data):
         return data
@@ -31,7 +31,7 @@ def encode_message(text: str) -> bytes:
 
 
 def decode_message(value: bytes) -> str:
-    """The reverse; a value that is not encoded well is taken as it stands."""
+    """Decode `grpc-message`, leaving invalid escapes as they are."""
     return unquote_to_bytes(value).decode("utf-8", "replace")
 
 
@@ -51,13 +51,13 @@ def _error_trailers(code: Code, message: str) -> Fields:
 
 
 def error_only(error: RpcError, http_status: int = 200) -> Fields:
-    """Head of an answer that is an error and nothing else."""
+    """Return the trailers-only response for an error."""
     fields, hints = _error_only(error.code, error.message, http_status), grpc_hints(error)
     return fields.plus(*hints) if hints else fields
 
 
 def error_trailers(error: RpcError | None) -> Fields:
-    """Trailers after messages; None is OK."""
+    """Return the trailers that follow a call's messages. None means OK."""
     if error is None:
         return OK_TRAILERS
     fields, hints = _error_trailers(error.code, error.message), grpc_hints(error)

@@ -1,4 +1,4 @@
-"""Decides: streaming gRPC methods: messages in frames, the outcome in trailers."""
+"""Streaming methods over gRPC."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from dualmode.rpc.stream import StreamBase
 
 
 class GrpcStream(StreamBase):
-    """`rpc.calls.ServerStream` over gRPC."""
+    """An `rpc.calls.ServerStream` over gRPC."""
 
     __slots__ = ("_has_started",)
 
@@ -31,7 +31,7 @@ class GrpcStream(StreamBase):
         self.link.send_data(self.stream_id, framing.frame(message))
 
     def send_frames(self, data: bytes, count: int) -> None:
-        """See calls.ServerStream. They leave as they are."""
+        """Queue `count` framed messages unchanged."""
         if not self.is_open:
             return
         if not self._has_started:
@@ -48,7 +48,7 @@ class GrpcStream(StreamBase):
 
 
 class GrpcStreamRoute:
-    """The Route of one streaming method. A request of one message is gathered as a whole by the connection."""
+    """The route of a streaming method. If its request is a single message, the connection buffers it."""
 
     def __init__(self, entry: Entry) -> None:
         self.entry = entry

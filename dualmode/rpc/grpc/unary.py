@@ -1,7 +1,8 @@
-"""Decides: a unary gRPC method from request to answer. The hot path of the program.
+"""Unary methods over gRPC, which are the server's hot path.
 
-One small object per call, constant head and trailers, no task. An answer that is given while the handler runs leaves
-with the read that brought the request; a later one (the entry was applied) finds the call parked with whoever answers.
+A call is one small object, with constant headers and trailers and no task. A response given while the handler runs is
+written after the current read. Otherwise the call is kept by the code that responds later, for example when its entry
+is applied.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _PREFIX_BYTES: Final = framing.PREFIX_BYTES
 
 
 class GrpcCall(UnaryBase):
-    """`rpc.calls.UnaryCall` over gRPC."""
+    """An `rpc.calls.UnaryCall` over gRPC."""
 
     __slots__ = ()
 
@@ -57,7 +58,7 @@ class GrpcCall(UnaryBase):
 
 
 class _LongBody:
-    """`long_reply.LongBody` over gRPC."""
+    """A `large_response.LongBody` over gRPC."""
 
     __slots__ = ("_link", "_size_bytes", "_stream_id")
 
@@ -78,7 +79,7 @@ class _LongBody:
 
 
 class GrpcUnaryRoute:
-    """The Route of one unary method."""
+    """The route of a unary method."""
 
     def __init__(self, entry: Entry) -> None:
         self.entry = entry
@@ -94,7 +95,7 @@ class GrpcUnaryRoute:
         try:
             if metadata.refusal is not None:
                 raise metadata.refusal
-            # The flag in front of the length is 0: then all five bytes together are the length.
+            # For an uncompressed message the flag is 0, so all five prefix bytes equal the length.
             if metadata.encoding is None and int.from_bytes(body[:5], "big") == len(body) - 5:
                 message = body[5:]
             else:
