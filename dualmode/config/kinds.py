@@ -2,19 +2,44 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Any, Final
 
 from dualmode.config.durations import format_duration, parse_duration
-from dualmode.config.numbers import parse_integer
 from dualmode.config.urls import parse_initial_cluster, parse_origins, parse_urls
 from dualmode.urls import Url, parse_endpoint
+
+_DECIMAL: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
+#: Limits that keep the arithmetic cheap on hostile input.
+_TEXT_CHARACTERS: Final = 40
+_LARGEST_EXPONENT: Final = 20
 
 #: The boolean spellings of Go's flag package and of YAML, in lower case.
 _BOOLEANS: Final = dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True) | dict.fromkeys(
     ("0", "f", "false", "n", "no", "off"), False
 )
+
+
+def parse_integer(text: str) -> int:
+    """Parse an integer such as 5000, 1_000, 0x10 or 8.589934592e+09, which is how Helm writes large numbers.
+
+    Raises ValueError if `text` is not an integer, or has a leading zero, which etcd reads as octal.
+    """
+    text = text.strip()
+    if re.fullmatch(r"[+-]?0[0-9_]+", text) and text.strip("+-0_"):
+        raise ValueError(f'"{text[:_TEXT_CHARACTERS]}" has a leading zero, which etcd reads as octal; remove it')
+    try:
+        return int(text, 0)
+    except ValueError:
+        pass
+    if len(text) <= _TEXT_CHARACTERS and _DECIMAL.fullmatch(text):
+        number = Decimal(text)
+        if number.adjusted() <= _LARGEST_EXPONENT and number == number.to_integral_value():
+            return int(number)
+    raise ValueError(f'"{text[:_TEXT_CHARACTERS]}" is not an integer')
 
 
 @dataclass(frozen=True, slots=True)

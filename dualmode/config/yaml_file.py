@@ -13,7 +13,7 @@ import yaml
 
 from dualmode.config.file_text import lookalike
 from dualmode.config.given import Given, Reading, Source, hint
-from dualmode.config.numbers import parse_integer
+from dualmode.config.kinds import parse_integer
 from dualmode.config.option import Option
 from dualmode.config.options import BY_PLACE, YAML_GROUPS
 

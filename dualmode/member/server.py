@@ -31,9 +31,8 @@ from dualmode.member.lease.expiry import LeaseExpiry
 from dualmode.member.lease.lessor import AppliedLeases, Lessor, minimum_ttl_seconds
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.maintenance import alarm_log
-from dualmode.member.maintenance.auto_compaction import AutoCompactor
+from dualmode.member.maintenance.auto_compaction import AutoCompactor, make_plan
 from dualmode.member.maintenance.compaction import CompactionPace, Compactor
-from dualmode.member.maintenance.compaction_plans import make_plan
 from dualmode.member.maintenance.service import MaintenanceService
 from dualmode.member.maintenance.space_guard import SpaceGuard
 from dualmode.member.quotas.guard import PrefixQuotas

@@ -1,16 +1,29 @@
-"""The /health endpoint, which predates /livez and /readyz and reports one result with its reason."""
+"""The health endpoints.
+
+/health reports one result with its reason. The newer /livez and /readyz run named checks in the style of Kubernetes'
+probes, each of which also has its own subpath.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Collection
+from collections.abc import Awaitable, Callable, Collection
+from functools import partial
+from typing import Final
 
 from dualmode.errors import RpcError
-from dualmode.status.answers import TEXT, Answer, Query
+from dualmode.status.answers import TEXT, Answer, Query, http_error
 from dualmode.status.facts import ServerFacts
+from dualmode.status.prometheus_text import Labels
+
+#: A check returns "" if it passes, or else the reason for the failure.
+Check = Callable[[], Awaitable[str]]
+Page = Callable[[Query], Awaitable[Answer]]
+
+_NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
-def fault(facts: ServerFacts, excluded_alarms: Collection[str], is_serializable: bool) -> str:
+def unhealthy_reason(facts: ServerFacts, excluded_alarms: Collection[str], is_serializable: bool) -> str:
     """Return the reason for being unhealthy that is evident without a read, or "" if there is none."""
     for alarm in facts.alarms:
         if alarm not in excluded_alarms:
@@ -31,7 +44,7 @@ class HealthPage:
     async def answer(self, query: Query) -> Answer:
         """Check health. `exclude=ALARM` ignores an alarm, and `serializable=true` checks only the local server."""
         is_serializable = query.get("serializable", [""])[0] == "true"
-        reason = fault(self._facts, query.get("exclude", ()), is_serializable)
+        reason = unhealthy_reason(self._facts, query.get("exclude", ()), is_serializable)
         if not reason:
             try:
                 await (self._facts.serializable_read() if is_serializable else self._facts.linearizable_read())
@@ -43,3 +56,74 @@ class HealthPage:
             self.successes += 1
         body = {"health": "false" if reason else "true", "reason": reason}
         return Answer(503 if reason else 200, json.dumps(body, separators=(",", ":")).encode(), TEXT)
+
+
+def render_checks(results: dict[str, str], is_verbose: bool) -> Answer:
+    """Format the results of checks, by name. Each check is listed if any failed or `is_verbose` is true."""
+    lines = [f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n" for name, reason in results.items()]
+    if any(results.values()):
+        return http_error(503, "".join(lines))
+    body = "".join(lines) + "ok\n" if is_verbose else "ok\n"
+    return Answer(200, body.encode(), TEXT, (_NO_SNIFFING,))
+
+
+class HealthChecks:
+    """The liveness and readiness checks of one server, with their results for the metrics."""
+
+    def __init__(self, facts: ServerFacts) -> None:
+        self._facts = facts
+        read_here: Check = partial(_read, facts.serializable_read)
+        self._checks: dict[str, dict[str, Check]] = {
+            "livez": {"serializable_read": read_here},
+            "readyz": {
+                "data_corruption": self._data_corruption,
+                "serializable_read": read_here,
+                "linearizable_read": partial(_read, facts.linearizable_read),
+                "non_learner": self._non_learner,
+            },
+        }
+        #: By (type, name): 1 if the last check passed, else 0.
+        self.last: dict[Labels, int] = {}
+        #: By (type, name, "success" or "error"): the number of such results.
+        self.totals: dict[Labels, int] = {}
+        for kind, checks in self._checks.items():
+            for name in checks:
+                self.last[kind, name] = 0
+                self.totals[kind, name, "success"] = self.totals[kind, name, "error"] = 0
+
+    def pages(self) -> dict[str, Page]:
+        """Return the handler of each path."""
+        pages: dict[str, Page] = {}
+        for kind, checks in self._checks.items():
+            pages[f"/{kind}"] = partial(self._all, kind)
+            for name in checks:
+                pages[f"/{kind}/{name}"] = partial(self._one, kind, name)
+        return pages
+
+    async def _all(self, kind: str, query: Query) -> Answer:
+        """Run all checks of `kind` except those named by `exclude` parameters. `verbose` lists the results."""
+        names = [name for name in self._checks[kind] if name not in query.get("exclude", ())]
+        return render_checks({name: await self._run(kind, name) for name in names}, "verbose" in query)
+
+    async def _one(self, kind: str, name: str, query: Query) -> Answer:
+        return render_checks({name: await self._run(kind, name)}, "verbose" in query)
+
+    async def _run(self, kind: str, name: str) -> str:
+        reason = await self._checks[kind][name]()
+        self.last[kind, name] = 0 if reason else 1
+        self.totals[kind, name, "error" if reason else "success"] += 1
+        return reason
+
+    async def _data_corruption(self) -> str:
+        return "alarm activated: CORRUPT" if "CORRUPT" in self._facts.alarms else ""
+
+    async def _non_learner(self) -> str:
+        return "not supported for learner" if self._facts.is_learner else ""
+
+
+async def _read(read: Callable[[], Awaitable[None]]) -> str:
+    try:
+        await read()
+    except RpcError as error:
+        return error.forget_raising().message
+    return ""

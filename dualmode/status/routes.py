@@ -10,9 +10,8 @@ from typing import Any
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link, Route, Sink
 from dualmode.status.answers import JSON, Answer, Query, not_allowed, query_of
-from dualmode.status.checks import HealthChecks
 from dualmode.status.facts import ServerFacts, Versions
-from dualmode.status.health import HealthPage
+from dualmode.status.health import HealthChecks, HealthPage
 from dualmode.status.metrics import MetricsPage
 
 _GET = (b"GET",)

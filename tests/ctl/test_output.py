@@ -7,15 +7,21 @@ import json
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.output import accounts, leases, members
+from dualmode.ctl.commands import leases, members
+from dualmode.ctl.commands.snapshots import format_summary
+from dualmode.ctl.output import accounts
 from dualmode.ctl.output.endpoints import hashes, statuses
 from dualmode.ctl.output.go_strings import format_size
-from dualmode.ctl.output.snapshots import summary
 from dualmode.storage.bbolt.summary import Summary
 
 
 def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
-    lines = summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False).written("table").decode().splitlines()
+    lines = (
+        format_summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False)
+        .written("table")
+        .decode()
+        .splitlines()
+    )
     assert lines[1] == "| HASH |  REVISION   | TOTAL KEYS | TOTAL SIZE |"
     assert lines[3] == "|   1f | 12345678901 |          1 |        0 B |"
 
@@ -91,10 +97,10 @@ def test_a_hash_says_of_which_revision_it_is() -> None:
 
 def test_ids_in_hexadecimal_digits() -> None:
     """A lease has sixteen of them; JSON has them where it is about members."""
-    grant = leases.granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).written("fields", in_hex=True)
+    grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).written("fields", in_hex=True)
     assert grant.startswith(b'"ClusterID" : 1f\n"MemberID" : ab\n"Revision" : 9\n')
     assert b'"ID" : 0000000000001234\n' in grant
     response = pb.MemberAddResponse(header=HEADER, member={"ID": 0xCD}, members=[{"ID": 0xCD}, {"ID": 0xAB}])
-    added = json.loads(members.added(response, "new").written("json", in_hex=True))
+    added = json.loads(members.format_added(response, "new").written("json", in_hex=True))
     assert (added["header"]["cluster_id"], added["member"]["ID"]) == ("1f", "cd")
     assert [member["ID"] for member in added["members"]] == ["cd", "ab"]

@@ -15,7 +15,7 @@ from dualmode.main import main
 from dualmode.member.snapshots.restoring import RestorePlan, restore_snapshot
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.files import open_mapped
-from dualmode.storage.bbolt.history_hash import hash_history
+from dualmode.storage.bbolt.summary import hash_history
 from dualmode.storage.mvcc import rows
 from dualmode.storage.mvcc.store import Store
 from tests.interop.grpc_client import connect

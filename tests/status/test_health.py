@@ -8,8 +8,7 @@ import pytest
 
 from dualmode import errors
 from dualmode.status.answers import Answer, query_of
-from dualmode.status.checks import HealthChecks
-from dualmode.status.health import HealthPage
+from dualmode.status.health import HealthChecks, HealthPage
 from tests.rpc.fake_link import grpc_head
 from tests.status.fake_facts import FakeFacts
 

@@ -9,11 +9,31 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.errors import check_count
-from dualmode.ctl.output import alarms as output
+from dualmode.ctl.output.reply import Fields, Id, Reply, header_fields
 from dualmode.ctl.session import Session, command
+
+#: The names of `AlarmType` values.
+ALARMS: Final = {0: "NONE", 1: "NOSPACE", 2: "CORRUPT"}
 
 #: Values of `AlarmRequest.AlarmAction`.
 _GET, _DISARM = 0, 2
+
+
+def format_alarms(response: pb.AlarmResponse) -> Reply:
+    """Format a list of alarms."""
+
+    def simple() -> bytes:
+        return "".join(
+            f"memberID:{one.memberID} alarm:{ALARMS.get(one.alarm, one.alarm)} \n" for one in response.alarms
+        ).encode()
+
+    def fields() -> Fields:
+        lines = header_fields(response.header)
+        for one in response.alarms:
+            lines += [("MemberID", Id(one.memberID)), ("AlarmType", ALARMS.get(one.alarm, "")), ("", "")]
+        return lines
+
+    return Reply(simple, response, fields)
 
 
 async def _call(etcd: EtcdClient, action: int, member_id: int = 0, alarm: int = 0) -> pb.AlarmResponse:
@@ -32,7 +52,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
     """List the active alarms of all members."""
     check_count(words, 0, "alarm list command accepts no arguments")
     async with session.client() as etcd:
-        session.show(output.alarms(await _call(etcd, _GET)))
+        session.show(format_alarms(await _call(etcd, _GET)))
 
 
 @command
@@ -43,7 +63,7 @@ async def disarm(session: Session, words: tuple[str, ...]) -> None:
     async with session.client() as etcd:
         for one in await raised_alarms(etcd):
             ended.alarms.extend((await _call(etcd, _DISARM, one.memberID, one.alarm)).alarms)
-    session.show(output.alarms(ended))
+    session.show(format_alarms(ended))
 
 
 ALARM: Final = Command(

@@ -12,10 +12,9 @@ from dualmode.client.etcd import EtcdClient
 from dualmode.client.status import CallError
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, number
-from dualmode.ctl.commands.alarms import raised_alarms
+from dualmode.ctl.commands.alarms import ALARMS, raised_alarms
 from dualmode.ctl.errors import CommandError, Exit, as_command_error
 from dualmode.ctl.output import endpoints as output
-from dualmode.ctl.output.alarms import ALARMS
 from dualmode.ctl.output.endpoints import Health
 from dualmode.ctl.session import Session, command
 from dualmode.errors import Code

@@ -1,23 +1,78 @@
 """The `get` command.
 
-Scripts call it in loops, so the default output format avoids importing protobuf, which would dominate its run time.
+Scripts call it in loops, and importing protobuf would dominate its run time. For the default output format, this module
+therefore encodes the request and decodes the response itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, number, text
-from dualmode.ctl.commands import light_ranges
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
+from dualmode.runtime.varints import read_varint, varint
+
+#: The request's field names in order of field number, starting at 1.
+_REQUEST_FIELDS: Final = (
+    "key",
+    "range_end",
+    "limit",
+    "revision",
+    "sort_order",
+    "sort_target",
+    "serializable",
+    "keys_only",
+    "count_only",
+    "min_mod_revision",
+    "max_mod_revision",
+    "min_create_revision",
+    "max_create_revision",
+)
+#: The field numbers of `RangeResponse.kvs`, `KeyValue.key` and `KeyValue.value`.
+_KVS, _KEY, _VALUE = 2, 1, 5
+#: Protobuf wire types.
+_VARINT, _BYTES = 0, 2
 
 _RANGE: Final = "/etcdserverpb.KV/Range"
 _ORDERS: Final = {"": 0, "ASCEND": 1, "DESCEND": 2}
 _TARGETS: Final = {"": 0, "KEY": 0, "VERSION": 1, "CREATE": 2, "MODIFY": 3, "VALUE": 4}
+
+
+def encode_request(fields: Mapping[str, bytes | int]) -> bytes:
+    """Serialize a RangeRequest with the given fields."""
+    parts = []
+    for field_number, name in enumerate(_REQUEST_FIELDS, 1):
+        value = fields[name]
+        if isinstance(value, bytes) and value:
+            parts += [varint(field_number << 3 | _BYTES), varint(len(value)), value]
+        elif not isinstance(value, bytes) and value:
+            parts += [varint(field_number << 3 | _VARINT), varint(value)]
+    return b"".join(parts)
+
+
+def format_response(response: bytes, value_only: bool) -> bytes:
+    """Format the keys and values of a serialized RangeResponse, one per line."""
+    lines = []
+    for field_number, kv in _length_delimited_fields(response):
+        if field_number == _KVS:
+            pair = dict(_length_delimited_fields(kv))
+            lines += [pair.get(_VALUE, b"")] if value_only else [pair.get(_KEY, b""), pair.get(_VALUE, b"")]
+    return b"".join(line + b"\n" for line in lines)
+
+
+def _length_delimited_fields(message: bytes) -> Iterator[tuple[int, bytes]]:
+    """Yield the number and contents of each length-delimited field in `message`."""
+    position = 0
+    while position < len(message):
+        tag, position = read_varint(message, position)
+        size, position = read_varint(message, position)  # for a varint field, this is its value
+        if tag & 7 == _BYTES:
+            yield tag >> 3, message[position : position + size]
+            position += size
 
 
 def range_fields(words: Sequence[str], **flags: Any) -> dict[str, Any]:
@@ -62,8 +117,8 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
         raise bad_arguments("print-value-only is only for `--write-out=simple`")
     cluster = session.cluster(BLOCKING_LINK)
     if form == "simple" and not in_hex:
-        encoded = await cluster.call_raw(_RANGE, light_ranges.request(fields), repeatable=True)
-        session.write(light_ranges.printed(encoded, print_value_only))
+        encoded = await cluster.call_raw(_RANGE, encode_request(fields), repeatable=True)
+        session.write(format_response(encoded, print_value_only))
         return
     from dualmode.api import etcdserverpb as pb
     from dualmode.ctl.output import keys as output

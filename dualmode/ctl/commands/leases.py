@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Final
+from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -15,14 +15,80 @@ from dualmode.ctl.command_line.flags import boolean
 from dualmode.ctl.command_line.numbers import parse_int
 from dualmode.ctl.commands.keys import lease_id
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
-from dualmode.ctl.output import leases as output
-from dualmode.ctl.output.reply import line
+from dualmode.ctl.output.go_json import as_struct, in_base64
+from dualmode.ctl.output.go_strings import quoted
+from dualmode.ctl.output.reply import Fields, LeaseId, Reply, header_fields, line
 from dualmode.ctl.session import BLOCKING_LINK, Session, command
 from dualmode.errors import Code
 
 #: The number of renewals per TTL, and the delay before retrying a failed one.
 _RENEWALS: Final = 3
 _RETRY_SECONDS: Final = 0.2
+
+
+def format_granted(response: pb.LeaseGrantResponse) -> Reply:
+    """Format the response to `lease grant`."""
+    return Reply(
+        line(f"lease {response.ID:016x} granted with TTL({response.TTL}s)"),
+        response.header,
+        lambda: [*header_fields(response.header), ("ID", LeaseId(response.ID)), ("TTL", response.TTL)],
+        struct=lambda: as_struct(response.header) | {"ID": response.ID, "TTL": response.TTL, "Error": response.error},
+    )
+
+
+def format_revoked(response: pb.LeaseRevokeResponse, lease_id: int) -> Reply:
+    """Format the response to `lease revoke`."""
+    return Reply(line(f"lease {lease_id:016x} revoked"), response, lambda: header_fields(response.header))
+
+
+def format_kept_alive(response: pb.LeaseKeepAliveResponse) -> Reply:
+    """Format the response to a lease renewal."""
+    return Reply(
+        line(f"lease {response.ID:016x} keepalived with TTL({response.TTL})"),
+        response.header,
+        lambda: [*header_fields(response.header), ("ID", LeaseId(response.ID)), ("TTL", response.TTL)],
+        struct=lambda: as_struct(response.header) | {"ID": response.ID, "TTL": response.TTL},
+    )
+
+
+def format_time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -> Reply:
+    """Format the response to `lease timetolive`."""
+
+    def simple() -> bytes:
+        name = f"lease {response.ID:016x}"
+        if response.grantedTTL == 0 and response.TTL == -1:
+            return f"{name} already expired\n".encode()
+        text = f"{name} granted with TTL({response.grantedTTL}s), remaining({response.TTL}s)".encode()
+        if with_keys:
+            text += b", attached keys([" + b" ".join(response.keys) + b"])"
+        return text + b"\n"
+
+    def fields() -> Fields:
+        lines = header_fields(response.header)
+        lines += [("ID", LeaseId(response.ID)), ("TTL", response.TTL), ("GrantedTTL", response.grantedTTL)]
+        return lines + [("Key", quoted(key)) for key in response.keys]
+
+    def struct() -> Any:
+        keys = [in_base64(key) for key in response.keys] or None
+        return as_struct(response.header) | {
+            "id": response.ID,
+            "ttl": response.TTL,
+            "granted-ttl": response.grantedTTL,
+            "keys": keys,
+        }
+
+    return Reply(simple, response.header, fields, struct=struct)
+
+
+def format_leases(response: pb.LeaseLeasesResponse) -> Reply:
+    """Format the response to `lease list`."""
+    ids = [lease.ID for lease in response.leases]
+    return Reply(
+        lambda: "".join([f"found {len(ids)} leases\n", *(f"{one:016x}\n" for one in ids)]).encode(),
+        response.header,
+        lambda: [*header_fields(response.header), *(("ID", LeaseId(one)) for one in ids)],
+        struct=lambda: as_struct(response.header) | {"leases": [{"id": one} for one in ids]},
+    )
 
 
 @command
@@ -38,7 +104,7 @@ async def grant(session: Session, words: tuple[str, ...]) -> None:
             response = await etcd.grant(ttl_seconds)
         except CallError as error:
             raise CommandError(f"failed to grant lease ({error.message})") from None
-    session.show(output.granted(response))
+    session.show(format_granted(response))
 
 
 @command
@@ -51,7 +117,7 @@ async def revoke(session: Session, words: tuple[str, ...]) -> None:
             response = await etcd.revoke(wanted)
         except CallError as error:
             raise CommandError(f"failed to revoke lease ({error.message})") from None
-    session.show(output.revoked(response, wanted))
+    session.show(format_revoked(response, wanted))
 
 
 @command
@@ -59,7 +125,7 @@ async def time_to_live(session: Session, words: tuple[str, ...], keys: bool) -> 
     """Print a lease's remaining TTL."""
     check_count(words, 1, "lease timetolive command needs lease ID as argument")
     async with session.client() as etcd:
-        session.show(output.time_to_live(await etcd.time_to_live(lease_id(words[0], "lease ID arg"), keys), keys))
+        session.show(format_time_to_live(await etcd.time_to_live(lease_id(words[0], "lease ID arg"), keys), keys))
 
 
 @command
@@ -67,7 +133,7 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
     """List all leases."""
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.Lease/LeaseLeases", pb.LeaseLeasesRequest(), pb.LeaseLeasesResponse)
-    session.show(output.listed(response))
+    session.show(format_leases(response))
 
 
 @command
@@ -78,7 +144,7 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     cluster = session.cluster(BLOCKING_LINK)
     expires_at = time.monotonic() + session.options.command_timeout
     while (response := await _renewal(cluster, wanted, expires_at)) is not None:
-        session.show(output.kept_alive(response))
+        session.show(format_kept_alive(response))
         if once:
             return
         expires_at = time.monotonic() + response.TTL

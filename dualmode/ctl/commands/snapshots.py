@@ -14,19 +14,48 @@ from dualmode.config.urls import parse_initial_cluster, parse_urls
 from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import UsageError, boolean, number, path, text
-from dualmode.ctl.data_dirs import DataDirs
+from dualmode.ctl.data_dirs import DataDirs, offline
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
-from dualmode.ctl.offline_commands import offline
-from dualmode.ctl.output import snapshots as output
+from dualmode.ctl.output.go_strings import format_size
+from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.progress import Progress, tell
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import open_mapped
-from dualmode.storage.bbolt.history_hash import hash_history
-from dualmode.storage.bbolt.summary import summarise
+from dualmode.storage.bbolt.summary import HistoryHash, Summary, hash_history, summarise
+
+#: Column headings, field names and JSON names. The last of each was added in etcd 3.6.
+_HEADINGS: Final = ("HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION")
+_FIELDS: Final = ("Hash", "Revision", "Keys", "Size", "Version")
+_JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 
 #: A larger bump would leave too few 64-bit revisions for later writes.
 _HIGHEST_BUMP: Final = 1 << 62
+
+
+def format_summary(found: Summary, with_new_columns: bool) -> Reply:
+    """Format a snapshot's summary. `with_new_columns` includes its storage version."""
+    values = (found.hash, found.revision, found.total_keys, found.total_bytes, found.version)[: 4 + with_new_columns]
+    row = [f"{found.hash:x}", *map(str, values[1:3]), format_size(found.total_bytes), *values[4:]]
+    return Reply(
+        line(", ".join(map(str, row))),
+        None,
+        lambda: list(zip(_FIELDS, values, strict=False)),
+        lambda: (_HEADINGS[: len(row)], [[str(cell) for cell in row]]),
+        lambda: dict(zip(_JSON, values, strict=False)),
+    )
+
+
+def format_history_hash(found: HistoryHash) -> Reply:
+    """Format the hash of a snapshot's key history."""
+    row = [str(number) for number in found]
+    return Reply(
+        line(", ".join(row)),
+        None,
+        lambda: list(zip(("Hash", "Hash revision", "Compact revision"), found, strict=True)),
+        lambda: (("HASH", "HASH REVISION", "COMPACT REVISION"), [row]),
+        lambda: dict(zip(("hash", "hashRevision", "compactRevision"), found, strict=True)),
+    )
 
 
 def _one_file(command: str, words: tuple[str, ...]) -> Path:
@@ -65,7 +94,7 @@ def _status(call: Call, words: tuple[str, ...]) -> None:
         found = summarise(mapped.bbolt, lambda count: progress("hashing", count), counts_live_keys)
     if counts_live_keys:
         found = found._replace(total_keys=found.live_keys)
-    sys.stdout.buffer.write(output.summary(found, options.prints_as_3_7).written(form))
+    sys.stdout.buffer.write(format_summary(found, options.prints_as_3_7).written(form))
 
 
 def _hash_kv(call: Call, words: tuple[str, ...], rev: int) -> None:
@@ -74,7 +103,7 @@ def _hash_kv(call: Call, words: tuple[str, ...], rev: int) -> None:
     form, progress = call.options.form, Progress()
     with open_mapped(Path(words[0])) as mapped:
         found = hash_history(mapped.bbolt, rev, lambda count: progress("hashing", count))
-    sys.stdout.buffer.write(output.history_hash(found).written(form))
+    sys.stdout.buffer.write(format_history_hash(found).written(form))
 
 
 @offline

@@ -2,11 +2,15 @@
 
 The leader compares all members and raises the CORRUPT alarm for those that differ, which stops all writes until an
 operator intervenes. A starting member compares itself with its peers and refuses to serve if it differs.
+
+Hashes are comparable only if they have the same revision and compacted revision. The majority of all members is taken
+to be right. Without a majority, the corrupt member is unknown (as in etcd 3.6's `CompactHashCheck`).
 """
 
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Final, TypeVar
 
@@ -14,7 +18,6 @@ import trio
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import PeerError, RpcError, StartError
-from dualmode.member.cluster.hash_comparison import UNKNOWN_MEMBER, ahead, differing, outvoted
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
@@ -25,6 +28,9 @@ from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.storage.mvcc.hashing import StoreHash
+
+#: Used instead of a member ID when the data differs but there is no majority.
+UNKNOWN_MEMBER: Final = 0
 
 #: The first delay before a periodic check that missed a member is repeated. It doubles up to the check interval.
 RETRY_SECONDS: Final = 60.0
@@ -38,6 +44,37 @@ _log = log.get("member")
 _ACTIVATE: Final = 1
 
 Result = TypeVar("Result")
+
+
+def differing(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
+    """Return the IDs of the outvoted members, among those that have the same compacted revision as this one."""
+    hashes = {own_id: own.hash} | {
+        one: response.hash for one, response in others.items() if response.compact_revision == own.compact_revision
+    }
+    return outvoted(hashes, members)
+
+
+def outvoted(values: Mapping[int, int], members: int) -> list[int]:
+    """Return the IDs whose value differs from the majority's; `[UNKNOWN_MEMBER]` if no value has a majority."""
+    counts = Counter(values.values())
+    if len(counts) < 2:
+        return []
+    (most, count), *_ = counts.most_common(1)
+    if count < members // 2 + 1:
+        return [UNKNOWN_MEMBER]
+    return sorted(one for one, found in values.items() if found != most)
+
+
+def ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) -> list[int]:
+    """Return the IDs of the members whose revision or compacted revision is ahead of the leader's.
+
+    The leader confirmed its leadership after they responded, so they cannot have reached that state through the log.
+    """
+    return sorted(
+        one
+        for one, response in others.items()
+        if response.revision > revision or response.compact_revision > compact_revision
+    )
 
 
 class CorruptionChecks:

@@ -20,7 +20,7 @@ from dualmode.config.settings import DiscoverySettings
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.errors import PeerError, StartError
 from dualmode.http.native import ClientConnection, Http2Options
-from dualmode.member.cluster.resolver import Resolve, resolve_host
+from dualmode.member.cluster.peer_urls import Resolve, resolve_host
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 from dualmode.urls import Url, parse_url

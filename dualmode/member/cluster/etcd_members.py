@@ -1,25 +1,48 @@
-"""Track which peers run etcd, and which release.
+"""Track which peers run etcd, and which checks their releases omit when they apply an entry.
 
-The checks that those releases omit are recorded in the Raft log (`state.missing_checks`), and outdated releases are
-reported to the operator.
+The omitted checks are recorded in the Raft log (`state.missing_checks`), and outdated releases are reported to the
+operator.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Final
 
 import trio
 
 from dualmode.errors import PeerError, RpcError
-from dualmode.member.cluster import etcd_releases
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import missing_checks, requests
+from dualmode.member.state.missing_checks import (
+    NESTED_RIGHTS,
+    NESTED_SPACE,
+    PERMITTED_KEYS,
+    PUT_RIGHTS,
+    RANGES,
+    RIGHTS_UNDER_ALARM,
+    UPDATED_LEARNERS,
+)
 from dualmode.peer.client import PeerClient
 from dualmode.peer.identity_headers import is_before
 from dualmode.peer.member import Member
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.runtime import log
+
+#: For each check, the first patch release that has it in each minor version. Earlier minor versions never have the
+#: check, and later ones always do.
+_SINCE: Final[dict[int, tuple[tuple[int, int, int], ...]]] = {
+    NESTED_RIGHTS: ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
+    PUT_RIGHTS: ((3, 4, 44), (3, 5, 30), (3, 6, 11)),
+    NESTED_SPACE: ((3, 5, 33), (3, 6, 14), (3, 7, 1)),
+    RIGHTS_UNDER_ALARM: ((3, 6, 0),),
+    RANGES: ((3, 7, 0),),
+    PERMITTED_KEYS: ((3, 4, 25), (3, 5, 8)),
+    UPDATED_LEARNERS: ((3, 5, 31), (3, 6, 12)),
+}
+
+#: For each minor version, the first patch release that has all of that version's fixes.
+LEAST: Final = ((3, 5, 33), (3, 6, 14), (3, 7, 1))
 
 _log = log.get("member")
 
@@ -29,6 +52,34 @@ CHECK_INTERVAL_SECONDS: Final = 1.0
 SETTLE_SECONDS: Final = 2.0
 #: The field that distinguishes dualmode's /version response from etcd's.
 DUALMODE_FIELD: Final = "dualmode"
+
+
+def _has_check(release: str, since: tuple[tuple[int, int, int], ...]) -> bool:
+    for major, minor, patch in since:
+        if is_before(release, major, minor + 1, 0):
+            return not is_before(release, major, minor, patch)
+    return True
+
+
+def missing_in(release: str) -> int:
+    """Return the bit mask of the checks (`state.missing_checks`) that etcd `release` omits."""
+    return sum(check for check, since in _SINCE.items() if not _has_check(release, since))
+
+
+def missing_in_any(releases: Iterable[str]) -> int:
+    """Return the bit mask of the checks that at least one of `releases` omits."""
+    missing = 0
+    for release in releases:
+        missing |= missing_in(release)
+    return missing
+
+
+def least_of(release: str) -> str | None:
+    """Return the release to which an etcd of `release` should be upgraded, or None if it is recent enough."""
+    for major, minor, patch in LEAST:
+        if is_before(release, major, minor + 1, 0):
+            return f"{major}.{minor}.{patch}" if is_before(release, major, minor, patch) else None
+    return None
 
 
 class EtcdMembers:
@@ -75,7 +126,7 @@ class EtcdMembers:
         for member in others:
             is_complete &= await self._is_known(member)
         self._known = {one.id: self._known[one.id] for one in others if one.id in self._known}
-        missing = etcd_releases.missing_in_any(release for _, release in self._known.values() if release is not None)
+        missing = missing_in_any(release for _, release in self._known.values() if release is not None)
         counted = self._replica.applier.missing_checks
         if not is_complete:
             missing |= counted.checks  # An unreachable peer may be the reason for the recorded omissions.
@@ -119,7 +170,7 @@ class EtcdMembers:
 
 
 def _warn_if_outdated(member: Member, release: str) -> None:
-    least = etcd_releases.least_of(release)
+    least = least_of(release)
     if least is not None:
         _log.warning(
             "an etcd member lacks checks that later patch releases make, so its clients can bypass permissions "

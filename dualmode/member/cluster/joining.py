@@ -13,8 +13,7 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import PeerError, StartError
-from dualmode.member.cluster import advertised_urls
-from dualmode.member.cluster.resolver import Resolve, resolve_host
+from dualmode.member.cluster.peer_urls import Resolve, describe_mismatch, initial_urls_of, resolve_host
 from dualmode.member.replica.open_member import JoinedCluster
 from dualmode.member.state import identity
 from dualmode.peer.client import PeerClient
@@ -47,7 +46,7 @@ def match_members(
     Raises StartError if they do not correspond.
     """
     addresses_of_url = addresses_of_url or {}
-    advertised_urls.listed_for(name, initial_cluster)
+    initial_urls_of(name, initial_cluster)
     if len(initial_cluster) != len(members):
         raise StartError(
             f"error validating peerURLs {_described(members)}: member count is unequal: --initial-cluster names "
@@ -81,8 +80,8 @@ async def check_own_urls(
     name: str, initial_cluster: InitialCluster, advertised: Sequence[str], resolve: Resolve = resolve_host
 ) -> None:
     """Raise StartError unless --initial-cluster lists this member at the addresses that it advertises."""
-    listed = advertised_urls.listed_for(name, initial_cluster)
-    problem = advertised_urls.difference(name, listed, advertised)
+    listed = initial_urls_of(name, initial_cluster)
+    problem = describe_mismatch(name, listed, advertised)
     if problem and not _are_same_urls(listed, advertised, await resolve_urls(sorted({*listed, *advertised}), resolve)):
         raise StartError(problem)
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from dualmode.member.cluster.cluster_version import counts_as
 from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
 from dualmode.member.cluster.service import ClusterService
+from dualmode.member.cluster.version_monitor import counts_as
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.interface import KvHash
@@ -45,7 +45,7 @@ class MemberPeerService:
         return self._cluster.members
 
     def versions(self) -> dict[str, str]:
-        """Return the /version response for peers, whose release determines the cluster version (`cluster_version`)."""
+        """Return the /version response for peers, whose release determines the cluster version (`version_monitor`)."""
         membership = self._replica.applier.membership
         return {
             "etcdserver": counts_as(self._highest_cluster_version, membership.cluster_version),

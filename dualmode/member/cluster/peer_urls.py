@@ -1,16 +1,23 @@
-"""Validate the peer URLs that a client gives a member.
+"""Validate, compare and resolve peer URLs.
 
-Every etcd member must be able to parse them. One that cannot crashes, and crashes again at every start, because the URL
-is in the log.
+Every etcd member must be able to parse the URLs that a client gives a member. One that cannot crashes, and crashes
+again at every start, because the URL is in the log.
+
+--initial-cluster must list a member with the URLs that it advertises, which is checked with etcd's messages. A mismatch
+would otherwise show late: the member runs, but its peers connect to the wrong address.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+import socket
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 
+import trio
+
 from dualmode import errors
+from dualmode.errors import StartError
 from dualmode.urls import Url, parse_url
 
 #: A host character in a Go URL. Non-ASCII bytes may be percent-encoded, a percent sign must be, and nothing else may.
@@ -22,6 +29,9 @@ _IPV6: Final = re.compile(rf"[0-9A-Fa-f:.]+(?:%25{_NAME}+)?")
 _SOCKET: Final = re.compile(rf"(?:{_NAME}*(?::[0-9]*)?)(?:/(?:[^%\x00-\x1f\x7f]|%[0-9A-Fa-f]{{2}})*)?")
 #: etcd 3.4 also requires a port in a `unix://` URL.
 _OLD_SOCKET: Final = re.compile(rf"{_NAME}*:[0-9]*")
+
+#: Returns the TCP addresses of a host and port.
+Resolve = Callable[[str, int], Awaitable[set[tuple[str, int]]]]
 
 
 def checked(urls: Sequence[str], has_old_members: bool) -> list[str]:
@@ -41,3 +51,44 @@ def _is_readable(url: Url, has_old_members: bool) -> bool:
     else:
         form, text = _IPV6 if ":" in url.host else _HOST, url.host
     return form.fullmatch(text) is not None
+
+
+def initial_urls_of(name: str, initial_cluster: Mapping[str, Sequence[str]]) -> Sequence[str]:
+    """Return the URLs of the member `name` in --initial-cluster. Raises StartError if it is not listed."""
+    if name in initial_cluster:
+        return initial_cluster[name]
+    raise StartError(
+        f'couldn\'t find local name "{name}" in the initial cluster configuration: it has '
+        f"{', '.join(sorted(initial_cluster))}, and --name has to be one of them"
+    )
+
+
+def describe_mismatch(name: str, listed: Sequence[str], advertised: Sequence[str]) -> str:
+    """Describe how the listed and the advertised URLs of the member `name` differ; return "" if they agree."""
+    missing = [f"{name}={url}" for url in sorted(listed) if url not in advertised]
+    if missing:
+        text = (
+            f"--initial-cluster has {','.join(missing)} but missing from "
+            f"--initial-advertise-peer-urls={','.join(sorted(advertised))}"
+        )
+        if set(advertised) < set(listed):
+            text += (
+                f": if another member is named {name}, give this one a unique --name and list it in --initial-cluster"
+            )
+        return text
+    unknown = [url for url in sorted(advertised) if url not in listed]
+    if unknown:
+        return (
+            f"--initial-advertise-peer-urls has {','.join(unknown)} but missing from "
+            f"--initial-cluster={','.join(f'{name}={url}' for url in sorted(listed))}"
+        )
+    return ""
+
+
+async def resolve_host(host: str, port: int) -> set[tuple[str, int]]:
+    """Return the TCP addresses of `host` and `port`; none if the name cannot be resolved."""
+    try:
+        found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    except OSError:
+        return set()
+    return {(str(address[0]), int(address[1])) for *_, address in found}

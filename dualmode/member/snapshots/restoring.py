@@ -21,7 +21,7 @@ from pathlib import Path
 from dualmode import datadir
 from dualmode.config.option import Mode
 from dualmode.errors import StartError, StorageError
-from dualmode.member.cluster import advertised_urls
+from dualmode.member.cluster.peer_urls import describe_mismatch, initial_urls_of
 from dualmode.member.replica import store_directories
 from dualmode.member.replica.data_dir_record import new_record, write_record
 from dualmode.member.replica.log_snapshot import LogSnapshot
@@ -88,8 +88,8 @@ def check_members(plan: RestorePlan) -> None:
 
     Two members with one URL would be a single process that Raft counts twice.
     """
-    listed = advertised_urls.listed_for(plan.name, plan.initial_cluster)
-    if problem := advertised_urls.difference(plan.name, listed, plan.advertise_peer_urls):
+    listed = initial_urls_of(plan.name, plan.initial_cluster)
+    if problem := describe_mismatch(plan.name, listed, plan.advertise_peer_urls):
         raise StartError(problem)
     owners: dict[str, str] = {}
     for name, urls in plan.initial_cluster.items():

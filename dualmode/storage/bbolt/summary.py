@@ -1,7 +1,10 @@
-"""Compute what `snapshot status` prints: a hash of the whole file, the latest revision, and counts and sizes.
+"""Compute what `snapshot status` and `hashkv` print for a snapshot file.
 
-The hash is etcd's: CRC-32C over each bucket's name, keys and values in order. etcd 3.5 reports the items of all buckets
-as keys, and etcd 3.7 reports the live keys.
+The status has the latest revision, counts, sizes and etcd's hash of the whole file: CRC-32C over each bucket's name,
+keys and values in order. etcd 3.5 reports the items of all buckets as keys, and etcd 3.7 reports the live keys.
+
+HashKV has the same result as on the member that produced the file. `storage.mvcc.hashing` computes it for a store and
+describes which records count.
 """
 
 from __future__ import annotations
@@ -21,6 +24,7 @@ _REVISION_BYTES: Final = 17
 #: Matches the concatenated bucket keys of puts.
 _PUTS: Final = re.compile(rb"(?s:[\0-\x7f].{7}_[\0-\x7f].{7})+")
 _PROGRESS_ITEMS: Final = 4096
+_BUCKET: Final = b"key"
 
 
 class Summary(NamedTuple):
@@ -94,3 +98,54 @@ def revision_of(key: bytes) -> tuple[int, int, bool]:
     if main >> 63 or sub >> 63:
         raise StorageError(f"bucket key: {key.hex()} is not a valid revision")
     return main, sub, is_deletion
+
+
+class HistoryHash(NamedTuple):
+    """The HashKV result for a snapshot file."""
+
+    hash: int
+    revision: int
+    compact_revision: int  # -1 if the store was never compacted.
+
+
+def hash_history(
+    file: BboltFile, revision: int = 0, progress: Callable[[int], None] = lambda records: None
+) -> HistoryHash:
+    """Hash the history up to `revision`, or all of it if that is 0. Raises `StorageError`.
+
+    `progress` is called periodically with the number of records read.
+    """
+    compacted = _compacted(dict(file.items(b"meta")))
+    #: For each key that exists at `revision`, the bucket key of its latest record.
+    alive: dict[bytes, bytes] = {}
+    newest = max(1, compacted)
+    for count, (name, record) in enumerate(file.items(_BUCKET)):
+        main, _, is_deletion = revision_of(name)
+        newest = max(newest, main)
+        if revision and main > revision:
+            continue
+        if is_deletion:
+            alive.pop(keyvalue.key_of(record), None)
+        else:
+            alive[keyvalue.key_of(record)] = name
+        if not count % _PROGRESS_ITEMS:
+            progress(count)
+    if revision and revision < compacted:
+        raise StorageError("mvcc: required revision has been compacted")
+    if revision > newest:
+        raise StorageError("mvcc: required revision is a future revision")
+    revision = revision or newest
+    kept = set(alive.values())
+    crc: int = extend_crc(0, _BUCKET)
+    for name, record in file.items(_BUCKET):
+        main, _, is_deletion = revision_of(name)
+        is_left_out = main <= compacted and kept and name not in kept
+        if main <= revision and not is_left_out and not (is_deletion and main == compacted):
+            crc = extend_crc(extend_crc(crc, name), record)
+    return HistoryHash(crc, revision, compacted)
+
+
+def _compacted(meta: dict[bytes, bytes]) -> int:
+    """Return the compacted revision. A scheduled compaction counts, because a member completes it at start-up."""
+    found = [meta[name] for name in (b"finishedCompactRev", b"scheduledCompactRev") if name in meta]
+    return max((revision_of(name)[0] for name in found), default=-1)

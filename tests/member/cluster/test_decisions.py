@@ -7,10 +7,10 @@ from hypothesis import strategies as st
 import dualmode
 from dualmode import errors
 from dualmode.errors import RpcError, StartError
-from dualmode.member.cluster.cluster_version import cluster_version_of, counts_as, has_arrived, next_version
-from dualmode.member.cluster.hash_comparison import UNKNOWN_MEMBER, ahead, differing
+from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, ahead, differing
 from dualmode.member.cluster.joining import match_members
 from dualmode.member.cluster.reconfiguration import check_addition, check_promotion, check_removal
+from dualmode.member.cluster.version_monitor import cluster_version_of, counts_as, has_arrived, next_version
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 

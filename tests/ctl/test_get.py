@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.commands import light_ranges
+from dualmode.ctl.commands import get
 
 NAMES = [field.name for field in pb.RangeRequest.DESCRIPTOR.fields]
 NUMBERS = st.integers(-(2**63), 2**63 - 1)
@@ -21,11 +21,11 @@ FIELDS = st.fixed_dictionaries(
 @given(FIELDS)
 def test_requests(fields: dict[str, bytes | int]) -> None:
     assert sorted(fields) == sorted(NAMES)
-    assert light_ranges.request(fields) == pb.RangeRequest(**fields).SerializeToString()
+    assert get.encode_request(fields) == pb.RangeRequest(**fields).SerializeToString()
 
 
 @given(st.lists(st.tuples(st.binary(), st.binary(max_size=300), st.integers(0, 2**62))), st.booleans())
-def test_answers(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> None:
+def test_responses(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> None:
     response = pb.RangeResponse(
         header={"cluster_id": 2**64 - 1, "revision": 5},
         kvs=[{"key": key, "value": value, "mod_revision": n, "lease": n} for key, value, n in pairs],
@@ -33,4 +33,4 @@ def test_answers(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> Non
         count=len(pairs),
     )
     lines = [value + b"\n" if value_only else key + b"\n" + value + b"\n" for key, value, _ in pairs]
-    assert light_ranges.printed(response.SerializeToString(), value_only) == b"".join(lines)
+    assert get.format_response(response.SerializeToString(), value_only) == b"".join(lines)

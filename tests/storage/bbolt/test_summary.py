@@ -11,9 +11,8 @@ import pytest
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
-from dualmode.storage.bbolt.history_hash import hash_history
 from dualmode.storage.bbolt.reader import BboltFile
-from dualmode.storage.bbolt.summary import summarise
+from dualmode.storage.bbolt.summary import hash_history, summarise
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
 

@@ -1,1 +1,0 @@
-"""Validation rules for options, grouped by subject."""
