@@ -180,7 +180,7 @@ def test_json_and_websocket_calls_are_audited(cluster: SecureCluster, node: Node
             socket.next_json()
 
     revision = int(post("/v3beta/kv/put", json=put).json()["header"]["revision"])
-    post("/v3/kv/put", json={"key": "eA==", "value": "c2VjcmV0"})
+    post("/v3/kv/put", content=json.dumps({"key": "eA==", "value": "c2VjcmV0"}).encode("utf-16"))
     post("/v3/kv/put", content=b'{"key": secret}')
     cluster.http.get(f"https://{target}/status/watches?secret", headers={"authorization": token})
     over_websocket("/v3/kv/put", put)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import ssl
 from typing import Final
 
+from dualmode.errors import PeerError
+
 _UNTRUSTED: Final = "no trusted CA signed it"
 _WEAK_KEY: Final = "OpenSSL requires RSA keys of at least 2048 bits; reissue the certificate with a stronger key"
 _INSPECT: Final = "`dualmode certs show --ca CA_FILE FILE` names the cause and the fix"
@@ -48,3 +50,10 @@ def describe_error(error: ssl.SSLError) -> str:
     name = error.reason or str(error)
     meaning = _REASONS.get(name.partition("ALERT_")[2] or name, "")
     return name.replace("_", " ").lower() + (f" ({meaning})" if meaning else "")
+
+
+def as_peer_error(operation: str, error: ssl.SSLError) -> PeerError:
+    """Return a PeerError that describes `error` and has it as its cause."""
+    converted = PeerError(f"{operation}: {describe_error(error)}")
+    converted.__cause__ = error  # callers inspect it, and compiled code ignores `raise ... from`
+    return converted

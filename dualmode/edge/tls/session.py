@@ -13,8 +13,7 @@ import ssl
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dualmode.edge.tls.errors import describe_error
-from dualmode.errors import PeerError
+from dualmode.edge.tls.errors import as_peer_error
 
 #: The maximum plaintext in one TLS record (RFC 8446 section 5.1), which is all that one read can return.
 _RECORD_BYTES: Final = 16 * 1024
@@ -81,7 +80,7 @@ class TlsSession:
         try:
             self._tls.write(plaintext)
         except ssl.SSLError as error:
-            raise PeerError(f"TLS: {describe_error(error)}") from error
+            raise as_peer_error("TLS", error) from error
 
     def take_output(self) -> bytes:
         """Return the ciphertext that is ready to be sent."""
@@ -142,7 +141,7 @@ class TlsSession:
         except ssl.SSLWantReadError:
             return False
         except ssl.SSLError as error:
-            raise PeerError(f"TLS handshake: {describe_error(error)}") from error
+            raise as_peer_error("TLS handshake", error) from error
         self.is_established = True
         pending, self._pending = self._pending, []
         for plaintext in pending:
@@ -164,6 +163,6 @@ class TlsSession:
             # A missing close_notify is harmless, because both HTTP versions mark the end of a message.
             data = b""
         except ssl.SSLError as error:
-            raise PeerError(f"TLS: {describe_error(error)}") from error
+            raise as_peer_error("TLS", error) from error
         self.is_closed_by_peer = not data
         return data

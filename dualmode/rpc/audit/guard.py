@@ -123,38 +123,51 @@ class _AuditedCall(LinkAround):
         self._is_recorded = False
         self._wants_requests = route.rpc is not None
         self._splitter: Unframer | JsonSplitter | None = None
+        self._json_body = bytearray()
         self._request: Record = {}
         self._http_status = self._grpc_status = self._response_start = b""
 
     # --- Requests ------------------------------------------------------------------------------------------------
 
     def read_body(self, data: bytes) -> None:
-        """Decode the request messages that `data` completes."""
+        """Add a chunk of the request body, and decode the messages that it completes."""
         route = self._route
         if not self._wants_requests or route.rpc is None:
             return
+        limit_bytes = route.guard.message_limit_bytes * (1 if route.is_grpc else limits.JSON_SIZE_FACTOR)
+        if not route.is_grpc and not route.rpc.takes_stream:
+            # The gateway decodes such a body as a whole, and accepts encodings that the splitter does not.
+            self._json_body += data[: limit_bytes - len(self._json_body)]
+            return
         if self._splitter is None:
-            limit_bytes = route.guard.message_limit_bytes
-            if route.is_grpc:
-                self._splitter = Unframer(self.metadata.encoding, limit_bytes)
-            else:
-                self._splitter = JsonSplitter(limit_bytes * limits.JSON_SIZE_FACTOR)
-        self._splitter.feed(data)
+            self._splitter = (
+                Unframer(self.metadata.encoding, limit_bytes) if route.is_grpc else JsonSplitter(limit_bytes)
+            )
+        splitter = self._splitter
+        splitter.feed(data)
+        try:
+            while self._wants_requests and (message := splitter.take()) is not None:
+                self._decode(message)
+        except RpcError as error:
+            error.forget_raising()
+            self._give_up()
+
+    def _decode(self, message: bytes) -> None:
+        route = self._route
+        assert route.rpc is not None
         request = route.rpc.request
         try:
-            while self._wants_requests and (message := self._splitter.take()) is not None:
-                self._on_request(request.FromString(message) if route.is_grpc else json_decode.decode(request, message))
-        except (RpcError, DecodeError) as error:
-            if isinstance(error, RpcError):
-                error.forget_raising()
-            self._wants_requests = False
-            self._request = {"unreadable": True}
-        if not self._wants_requests:
-            self._splitter = None
+            self._on_request(request.FromString(message) if route.is_grpc else json_decode.decode(request, message))
+        except (RpcError, DecodeError):
+            self._give_up()
+
+    def _give_up(self) -> None:
+        self._wants_requests, self._splitter = False, None
+        self._request = {"unreadable": True}
 
     def _on_request(self, request: Any) -> None:
         self._request = records.describe_request(request)
-        self._wants_requests = False
+        self._wants_requests, self._splitter = False, None
 
     # --- Responses -----------------------------------------------------------------------------------------------
 
@@ -192,6 +205,10 @@ class _AuditedCall(LinkAround):
         if self._is_recorded:
             return
         self._is_recorded = True
+        if self._json_body:
+            self._decode(bytes(self._json_body))
+            self._json_body.clear()
+            self._wants_requests = False
         route = self._route
         outcome: Record = {"result": result}
         if route.rpc is not None and route.rpc.has_header:

@@ -57,7 +57,8 @@ class MethodShape:
     """What the audit log needs to know about an API method."""
 
     request: Any  #: the message class
-    is_streaming: bool
+    takes_stream: bool  #: whether the client sends a stream of requests
+    is_streaming: bool  #: whether the server sends a stream of responses
     has_header: bool  #: whether responses start with a ResponseHeader
 
 
@@ -66,7 +67,9 @@ def describe_method(method: str) -> MethodShape:
     """Return the shape of a method in `api.methods`."""
     descriptor = POOL.FindMethodByName(method.replace("/", "."))
     has_header = "header" in descriptor.output_type.fields_by_name
-    return MethodShape(GetMessageClass(descriptor.input_type), descriptor.server_streaming, has_header)
+    return MethodShape(
+        GetMessageClass(descriptor.input_type), descriptor.client_streaming, descriptor.server_streaming, has_header
+    )
 
 
 def describe_request(request: Any) -> Record:
