@@ -1,4 +1,4 @@
-"""Which listeners serve what."""
+"""The traffic that each listener serves, and draining."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates for development: what is in them, and that strict verifiers take them."""
+"""The contents of development certificates, and their acceptance by strict verifiers."""
 
 from __future__ import annotations
 

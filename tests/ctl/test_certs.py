@@ -1,4 +1,4 @@
-"""`dualmode certs`: what it leaves in the directory, and what it refuses to touch."""
+"""`dualmode certs`: the files that it creates, and those that it refuses to overwrite."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Certificates of the tests: one authority, a server for loopback, a client called alice."""
+"""Test certificates: a CA, a server certificate for loopback, and a client certificate for alice."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Certificates:
 
 
 def make(directory: Path) -> Certificates:
-    """Makes a whole set in a directory."""
+    """Create a complete set of certificates in a directory."""
     directory.mkdir(parents=True, exist_ok=True)
     authority = trustme.CA()
     server = authority.issue_cert(*HOSTS, common_name="server")
@@ -44,7 +44,7 @@ def write_pair(leaf: trustme.LeafCert, cert: str, key: str) -> None:
 
 
 def revocation_list(certificates: Certificates, *revoked: str) -> x509.CertificateRevocationList:
-    """A list, signed by the authority, of the certificates in these files."""
+    """Return a revocation list, signed by the CA, for the certificates in these files."""
     key = serialization.load_pem_private_key(certificates.authority.private_key_pem.bytes(), None)
     issuer = x509.load_pem_x509_certificate(certificates.authority.cert_pem.bytes()).subject
     day = datetime.datetime(2026, 1, 1, tzinfo=datetime.UTC)

@@ -1,4 +1,4 @@
-"""Clients of the edge tests, foreign on purpose: an HTTP/2 client over the h2 library, and raw HTTP/1.1."""
+"""Independent clients for the edge tests: HTTP/2 through the h2 library, and raw HTTP/1.1."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from dualmode.http.engines import ENGINES
 from dualmode.http.native import Http2Options, ServerConnection
 from dualmode.http.routing import Mux
 
-#: The HTTP/2 engine of servers that ask for none; a fixture changes it.
+#: The default HTTP/2 engine of test servers. A fixture changes it.
 engine = "native"
 
 
@@ -35,7 +35,7 @@ async def serving(
     close: bool = True,
     time_limit_seconds: float = 20,
 ) -> AsyncIterator[tuple[Server, str]]:
-    """A running server and the address of its first listener."""
+    """Run a server, and provide it with the address of its first listener."""
     listeners = bind_all(listen_sockets(urls or ["http://127.0.0.1:0"]))
     options = options or ServerOptions()
     if options.http2 is ServerConnection:
@@ -52,13 +52,13 @@ async def serving(
 
 
 async def until(condition: Callable[[], bool]) -> None:
-    """Lets the other tasks run until something has come true; the test's own time limit bounds it."""
+    """Let other tasks run until `condition` is true. The test's own timeout limits the wait."""
     while not condition():  # noqa: ASYNC110 - what is waited for is the code under test, it sets no event
         await trio.sleep(0.001)
 
 
 async def dial(address: str) -> trio.SocketStream:
-    """TCP to host:port, or a unix socket."""
+    """Connect to host:port or to a Unix socket."""
     if "/" in address:
         return await trio.open_unix_socket(address)
     host, _, port = address.rpartition(":")
@@ -66,7 +66,7 @@ async def dial(address: str) -> trio.SocketStream:
 
 
 async def dial_tls(address: str, context: ssl.SSLContext, alpn: Sequence[str] = ()) -> trio.SSLStream[Any]:
-    """TLS, handshake done."""
+    """Connect and complete the TLS handshake."""
     if alpn:
         context.set_alpn_protocols(list(alpn))
     stream = trio.SSLStream(await dial(address), context, server_hostname="localhost", https_compatible=True)
@@ -75,7 +75,7 @@ async def dial_tls(address: str, context: ssl.SSLContext, alpn: Sequence[str] = 
 
 
 async def read_all(stream: trio.abc.ReceiveStream) -> bytes:
-    """To the end."""
+    """Read until end of file."""
     received = b""
     while data := await stream.receive_some(65536):
         received += data
@@ -120,7 +120,7 @@ class H2Peer:
         if isinstance(event, h2.events.DataReceived) and self.auto_credit:
             self.h2.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
         if isinstance(event, h2.events.ConnectionTerminated):
-            # h2 takes GOAWAY for the end; it is only the beginning of it (RFC 9113 section 6.8).
+            # h2 treats GOAWAY as final, but open streams may continue (RFC 9113 section 6.8).
             self.h2.state_machine.state = h2.connection.ConnectionState.CLIENT_OPEN
 
     def open(self, path: bytes, *fields: tuple[bytes, bytes], end: bool = True) -> int:
@@ -137,7 +137,7 @@ class H2Peer:
         return await self.answer(stream_id)
 
     async def answer(self, stream_id: int) -> tuple[int, bytes]:
-        """Status and body of a stream that ends; -1 and the code when it is reset, -2 when the connection went."""
+        """Wait for a stream's status and body. The status is -1 after a reset, and -2 if the connection closed."""
         while not self.of(stream_id, h2.events.StreamEnded, h2.events.StreamReset):
             if self.is_ended:
                 return -2, b""
@@ -159,7 +159,7 @@ class H2Peer:
 
 
 async def get(stream: trio.abc.Stream, path: str, body: bytes = b"", extra: str = "") -> bytes:
-    """One HTTP/1.1 request with `connection: close`; the whole answer."""
+    """Send one HTTP/1.1 request with `connection: close`, and return the raw response."""
     head = f"POST {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {len(body)}\r\n{extra}\r\n"
     await stream.send_all(head.encode() + body)
     return await read_all(stream)

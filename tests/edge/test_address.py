@@ -1,4 +1,4 @@
-"""Listen URLs become sockets."""
+"""Conversion of listen URLs to sockets."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Who may stay, against a model that counts."""
+"""Connection limits, checked against a counting model."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The layers of a connection as one object; what it does is in test_server.py."""
+"""The memory layout of a connection. Its behaviour is tested in test_server.py."""
 
 from dualmode.edge.connection import Connection
 

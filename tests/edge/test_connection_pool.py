@@ -1,4 +1,4 @@
-"""Connections that are kept between calls, and replaced when certificates have changed."""
+"""Reuse of connections between calls, and their replacement when certificates change."""
 
 import contextlib
 

@@ -1,4 +1,4 @@
-"""Binding: what works, and one clear sentence for what does not."""
+"""Binding of sockets, and the error message for each way in which it fails."""
 
 import os
 import socket

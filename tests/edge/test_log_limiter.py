@@ -1,4 +1,4 @@
-"""Some refusals have a line, and the next line says how many had none."""
+"""The rate limit for log lines, and its count of suppressed lines."""
 
 from dualmode.edge.log_limiter import LogLimiter
 

@@ -1,4 +1,4 @@
-"""Which route a request goes to."""
+"""Routing of requests."""
 
 import pytest
 from hypothesis import example, given

@@ -1,4 +1,4 @@
-"""HTTP/1.1 requests that come all at once, with long answers: one after the other, however many and however slow."""
+"""Pipelined HTTP/1.1 requests with large responses are served in order, even to a slow reader."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The connection loop and the server, over real sockets, with foreign clients."""
+"""The server and its connections, over real sockets with third-party clients."""
 
 import contextlib
 import errno

@@ -1,4 +1,4 @@
-"""The sniff table, with every cut of every opening."""
+"""Protocol detection, for every prefix of each protocol's first bytes."""
 
 import pytest
 from hypothesis import given

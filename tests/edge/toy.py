@@ -1,4 +1,4 @@
-"""Toys of the edge tests: a Link that records, and routes that show what a route may do."""
+"""Test doubles for the edge: a recording Link, and simple routes and sinks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ OK = Fields((b":status", b"200"), (b"content-type", b"text/plain"))
 
 
 class RecordingLink:
-    """A Link that only notes what is sent."""
+    """A Link that records responses."""
 
     def __init__(self) -> None:
         self.peer = PeerIdentity("127.0.0.1:1", is_tls=False)
@@ -40,7 +40,7 @@ class RecordingLink:
         return 0
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """Nobody does."""
+        """Do nothing: the tests that use this link attach no sink."""
 
     def is_awaited(self, stream_id: int) -> bool:
         return True
@@ -50,7 +50,7 @@ class RecordingLink:
 
 
 class Whole:
-    """A route for whole requests that calls a function."""
+    """A route that passes each buffered request to a function."""
 
     def __init__(self, function: Callable[[Link, int, RequestHead, bytes], Sink | None], limit: int = 1 << 20) -> None:
         self.function, self.body_limit = function, limit
@@ -63,14 +63,14 @@ class Whole:
 
 
 class Streamed(Whole):
-    """The same for streamed requests."""
+    """A route that passes each streamed request to a function."""
 
     def __init__(self, function: Callable[[Link, int, RequestHead, bytes], Sink | None]) -> None:
         super().__init__(function, STREAMED)
 
 
 class Notes:
-    """A Sink that notes what it hears, and acknowledges."""
+    """A Sink that records its events and acknowledges all data."""
 
     def __init__(self, link: Link, stream_id: int) -> None:
         self.link, self.stream_id = link, stream_id
@@ -91,7 +91,7 @@ class Notes:
 
 
 class Echo(Notes):
-    """A Sink that sends everything back as it comes."""
+    """A Sink that sends all data back."""
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         super().on_data(data, flow_bytes)

@@ -1,8 +1,8 @@
-"""What a conformance case is, and how one is run: after a good handshake some frames are sent, one outcome must follow.
+"""Conformance cases: after a valid handshake, a case sends some frames and expects one outcome.
 
-The tables are in test_conformance_*.py, ordered by clause of RFC 9113 and RFC 7541. `native` must give the outcome
-exactly. `h2` may answer a stream error with a connection error (section 5.4.2 allows it); where it goes its own way for
-good, the case says so in `h2_differs` and the test expects it to fail there.
+The cases are in test_conformance_*.py, ordered by section of RFC 9113 and RFC 7541. `native` must produce the outcome
+exactly. `h2` may turn a stream error into a connection error (section 5.4.2). Where it differs otherwise, the case sets
+`h2_differs` and is expected to fail on h2.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ PROBE = b"are you?"
 
 @dataclass(frozen=True)
 class ConnectionFails:
-    """GOAWAY with one of the codes, and the end. The first code is ours."""
+    """The outcome of a GOAWAY with one of the codes, and a closed connection. `native` sends the first code."""
 
     codes: tuple[ErrorCode, ...]
 
 
 @dataclass(frozen=True)
 class StreamFails:
-    """RST_STREAM with one of the codes on a stream; the connection lives."""
+    """The outcome of an RST_STREAM with one of the codes, with the connection still open."""
 
     stream_id: int
     codes: tuple[ErrorCode, ...]
@@ -36,7 +36,7 @@ class StreamFails:
 
 @dataclass(frozen=True)
 class Answered:
-    """These streams are answered in full, and the connection lives."""
+    """The outcome of complete responses on these streams, with the connection still open."""
 
     stream_ids: tuple[int, ...]
     body: bytes | None = None
@@ -44,7 +44,7 @@ class Answered:
 
 @dataclass(frozen=True)
 class Alive:
-    """A PING is answered, and no stream was reset."""
+    """The outcome that a PING is acknowledged and no stream was reset."""
 
 
 def connection_error(*codes: ErrorCode) -> ConnectionFails:
@@ -75,7 +75,7 @@ class Case:
 
 
 def parameters(cases: list[Case]) -> list[Any]:
-    """Every case on both engines."""
+    """Return the pytest parameters that run every case on both engines."""
     found = []
     for engine in ("native", "h2"):
         for case in cases:
@@ -85,7 +85,7 @@ def parameters(cases: list[Case]) -> list[Any]:
 
 
 def run(engine: str, case: Case) -> None:
-    """Sends the frames, all in one read and then again one by one, and judges what came back."""
+    """Send the frames in one read and then one by one, and check the outcome each time."""
     for one_by_one in (False, True):
         wire = Wire(engine, options=case.options, answers=case.answers, handshake=case.handshake)
         if one_by_one:

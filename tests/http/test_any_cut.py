@@ -1,4 +1,4 @@
-"""Both sides of a connection, whatever the cut of the bytes and whatever the bytes."""
+"""Client and server connections with arbitrary input, split at arbitrary points."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What drivers rely on, on both engines: requests both ways of reading, answers, the end, timers, budgets."""
+"""Behaviour that drivers rely on in both HTTP/2 engines: requests, responses, closing, timers and budgets."""
 
 from __future__ import annotations
 

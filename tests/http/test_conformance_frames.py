@@ -1,4 +1,4 @@
-"""RFC 9113 sections 3, 4 and 6: preface, frame format, and every frame type's own rules."""
+"""RFC 9113 sections 3, 4 and 6: the preface, the frame format, and the rules of each frame type."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""RFC 7541: every representation is understood, and every broken one is a connection error COMPRESSION_ERROR."""
+"""RFC 7541: every representation is decoded, and an invalid one causes COMPRESSION_ERROR."""
 
 import hpack
 import pytest

@@ -1,4 +1,4 @@
-"""RFC 9113 section 5: what a frame means in each state of its stream, and the rules of stream numbers."""
+"""RFC 9113 section 5: the handling of each frame type in each stream state, and the rules for stream IDs."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The native engine against h2: the same actions, the same events; each one's client against the other's server."""
+"""The native engine compared with h2: equal actions cause equal events, and each client works with the other server."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Frames come out the same however the bytes come in."""
+"""The frame reader returns the same frames however its input is split."""
 
 from __future__ import annotations
 

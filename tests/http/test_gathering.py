@@ -1,4 +1,4 @@
-"""What one read brings as a whole is one event, and whatever the cut, what is told is what streaming would tell."""
+"""A message that arrives in one read is one event, with the same content that streaming would deliver."""
 
 from __future__ import annotations
 

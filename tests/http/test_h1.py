@@ -1,4 +1,4 @@
-"""HTTP/1.1: what is served, what is refused, how bodies and responses are framed, and the timers."""
+"""HTTP/1.1: valid and invalid requests, the framing of bodies and responses, and timers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests whose head was seen before take a short way; what is said and heard is what the long way gives."""
+"""The fast path for cached HTTP/1.1 heads produces the same events and output as the general path."""
 
 from __future__ import annotations
 

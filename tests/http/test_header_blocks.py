@@ -1,4 +1,4 @@
-"""Header blocks against `hpack`, which is the judge of both directions."""
+"""Encoding and decoding of header blocks, checked against `hpack`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""grpc's keepalive rules on a clock of our own."""
+"""gRPC's keepalive rules, on a simulated clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The native client: opening, responses, what a server can do wrong, GOAWAY."""
+"""The native HTTP/2 client: opening streams, responses, protocol errors and GOAWAY."""
 
 from __future__ import annotations
 

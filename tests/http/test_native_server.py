@@ -1,4 +1,4 @@
-"""The native server beyond the clauses: bodies, the memory of header blocks, windows, draining, timers, floods."""
+"""The native HTTP/2 server beyond conformance: bodies, header caches, windows, draining, timers and floods."""
 
 from __future__ import annotations
 

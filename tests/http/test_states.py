@@ -1,4 +1,4 @@
-"""The table of states is complete, and agrees with the flags the hot path looks at."""
+"""The table of stream states is complete and agrees with the comparisons on the hot path."""
 
 from __future__ import annotations
 

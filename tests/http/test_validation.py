@@ -1,4 +1,4 @@
-"""Header lists by themselves; the clauses are in test_conformance_messages.py, here is what a request cannot show."""
+"""Header validation cases that test_conformance_messages.py cannot express as requests."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""HTTP/2 as the tests speak it: frames built and cut by hand, so that a fault in our own frame code cannot hide itself.
+"""Hand-built HTTP/2 frames for tests, so that a bug in dualmode's frame code cannot hide itself.
 
-`Wire` is the other end of a server connection: it feeds frames, answers what the server delivers, and keeps what came
-back.
+`Wire` acts as the client of a server connection. It feeds frames, responds to the requests that the server delivers,
+and records the events and output.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def frame(kind: int, flags: int, stream_id: int, payload: bytes = b"") -> bytes:
 
 
 def cut(data: bytes) -> list[Frame]:
-    """All frames of a piece of output; it must end at a frame's end."""
+    """Split output into frames. It must end at a frame boundary."""
     frames = []
     while data:
         size = int.from_bytes(data[:3], "big")
@@ -67,7 +67,7 @@ def cut(data: bytes) -> list[Frame]:
 
 
 def literal(name: bytes, value: bytes, first: int = 0) -> bytes:
-    """A literal field with a new name; lengths below 127."""
+    """Return a literal field with a new name. Both lengths must be below 127."""
     return bytes((first, len(name))) + name + bytes((len(value),)) + value
 
 
@@ -76,7 +76,7 @@ def block(*pairs: tuple[bytes, bytes]) -> bytes:
 
 
 def headers(stream_id: int, *pairs: tuple[bytes, bytes], end: bool = True, pseudo: Any = PSEUDO) -> bytes:
-    """A request's HEADERS."""
+    """Return the HEADERS frame of a request."""
     return frame(HEADERS, END_HEADERS | (END_STREAM if end else 0), stream_id, block(*pseudo, *pairs))
 
 
@@ -115,7 +115,7 @@ PING_FRAME = frame(PING, 0, 0, bytes(8))
 
 
 class Wire:
-    """A client made of bytes, facing one server connection."""
+    """A scripted client for one server connection."""
 
     def __init__(
         self,
@@ -137,13 +137,13 @@ class Wire:
             self.frames.clear()
 
     def feed(self, *frames: bytes) -> list[Event]:
-        """Bytes in; the answers of the server's driver; bytes out."""
+        """Pass frames to the server in one read, respond to its requests, and return the events."""
         events = self.server.receive(b"".join(frames), self.now)
         self._handle(events)
         return events
 
     def each(self, frames: Iterable[bytes]) -> None:
-        """Every frame in a read of its own."""
+        """Pass each frame to the server in a separate read."""
         for piece in frames:
             self.feed(piece)
 
@@ -154,7 +154,7 @@ class Wire:
         return events
 
     def collect(self) -> list[Frame]:
-        """What the server has sent since the last look."""
+        """Add the server's new output to `frames`."""
         self.frames.extend(cut(self.server.take_output()))
         frames, self.frames = self.frames, []
         return frames
@@ -181,7 +181,7 @@ class Wire:
 
 
 def decode_blocks(frames: Iterable[Frame]) -> list[list[tuple[bytes, bytes]]]:
-    """The header lists of HEADERS and CONTINUATION frames, decoded in order."""
+    """Return the header lists of HEADERS and CONTINUATION frames, decoded in order."""
     decoder = hpack.Decoder()
     lists, pieces = [], b""
     for each in frames:

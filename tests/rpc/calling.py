@@ -1,4 +1,4 @@
-"""Calls a handler of this process as a client would."""
+"""A helper that calls a handler in this process as a client would."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dualmode.rpc.local_calls import LocalCall
 
 
 async def call_unary(handler: UnaryHandler, message: bytes, metadata: Metadata | None = None) -> bytes:
-    """The answer of a unary handler. Raises the `RpcError` that the call ends with."""
+    """Return the response of a unary handler, or raise the call's `RpcError`."""
     call = LocalCall(metadata)
     handler(call, message)
     return await call.result()

@@ -1,4 +1,4 @@
-"""Decides: a Link that keeps in memory what it is told to send, and a client's view of it."""
+"""A Link that records its output in memory, and a client's view of that output."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _NO_LIMIT = 1 << 30
 
 
 class Answer:
-    """What one stream was sent."""
+    """The response that was sent on one stream."""
 
     def __init__(self) -> None:
         self.head: Fields | None = None
@@ -25,7 +25,7 @@ class Answer:
         self.reset_code: int | None = None
 
     def field(self, name: bytes) -> bytes | None:
-        """From the head, else from the trailers."""
+        """Return a field from the head, or else from the trailers."""
         found = self.head.get(name) if self.head is not None else None
         return found if found is not None or self.trailers is None else self.trailers.get(name)
 
@@ -37,7 +37,7 @@ class Answer:
 
     @property
     def messages(self) -> list[bytes]:
-        """The body as gRPC frames."""
+        """Return the gRPC messages in the body."""
         unframer = Unframer(None, _NO_LIMIT)
         unframer.feed(self.body)
         messages = []
@@ -48,18 +48,18 @@ class Answer:
 
 
 class FakeLink:
-    """Tasks run in the nursery given; without one a route that spawns fails the test."""
+    """An in-memory Link. Spawned tasks run in `nursery`; without one, spawning fails the test."""
 
     def __init__(self, nursery: trio.Nursery | None = None, peer: PeerIdentity | None = None) -> None:
         self.peer = peer or PeerIdentity("192.0.2.1:1000", is_tls=False)
         self.answers: dict[int, Answer] = {}
         self.acknowledged_bytes = 0
-        #: What `unsent_bytes` says.
+        #: The value that `unsent_bytes` returns.
         self.unsent = 0
         #: Streams that the client has reset.
         self.given_up: set[int] = set()
         self._nursery = nursery
-        #: Those that were attached.
+        #: The attached sinks, by stream ID.
         self.sinks: dict[int, Sink] = {}
 
     def answer(self, stream_id: int = 1) -> Answer:
@@ -113,6 +113,6 @@ def grpc_head(path: bytes, *fields: tuple[bytes, bytes], method: bytes = b"POST"
 
 
 def present(sink: Sink | None) -> Sink:
-    """The sink of a route that must give one."""
+    """Return a route's sink, asserting that it has one."""
     assert sink is not None
     return sink

@@ -1,4 +1,4 @@
-"""Calls are measured from their request to their answer, once each."""
+"""Each call is timed once, from its request to its response."""
 
 from __future__ import annotations
 

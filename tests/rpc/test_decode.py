@@ -1,4 +1,4 @@
-"""Request messages from bytes."""
+"""Decoding of request messages."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Users take turns, then their connections, however much each has waiting."""
+"""Users take turns, and so do their connections, however many requests each has waiting."""
 
 from __future__ import annotations
 

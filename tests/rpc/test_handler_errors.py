@@ -1,4 +1,4 @@
-"""Errors are values that are raised again and again: none may keep what was refused with it."""
+"""Shared error objects must not keep the requests that raised them alive."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""JSON of messages: against protobuf's own json_format, and by tables where etcd's gateway decides."""
+"""JSON encoding and decoding, checked against protobuf's json_format and the behaviour of etcd's gateway."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A long answer waits for its client, but not for ever."""
+"""A large response waits for a slow client, up to a timeout."""
 
 from __future__ import annotations
 

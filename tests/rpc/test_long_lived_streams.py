@@ -1,4 +1,4 @@
-"""Streams that last end with their member."""
+"""Long-lived streams end when their server shuts down."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One step of long work in each turn of the loop, whoever has work."""
+"""One step of incremental work runs per event-loop iteration, however many tasks have work."""
 
 from __future__ import annotations
 

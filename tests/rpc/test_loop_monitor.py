@@ -1,4 +1,4 @@
-"""The longest turn of the loop is told, with what has made it long."""
+"""The longest event-loop iteration is reported together with its cause."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What servers read from the metadata of a call."""
+"""Parsing of call metadata."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The whole way: a foreign gRPC client and plain HTTP clients, over real sockets, on each HTTP/2 engine."""
+"""End-to-end calls from third-party gRPC and HTTP clients over real sockets, on each HTTP/2 engine."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a member may take a path for."""
+"""Normalization of request paths for guards."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program hears of a limit that it has met, over gRPC and over JSON."""
+"""The retry headers of a rate-limited call, over gRPC and JSON."""
 
 from __future__ import annotations
 

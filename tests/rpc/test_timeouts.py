@@ -1,4 +1,4 @@
-"""grpc-timeout, and the sweep over parked calls."""
+"""Parsing of grpc-timeout, and expiry of waiting calls."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""TLS in memory: both ends are ours, no socket is involved."""
+"""TLS contexts and sessions, with both ends in memory."""
 
 import dataclasses
 import datetime

@@ -1,4 +1,4 @@
-"""OpenSSL's errors in words, for logs and clients."""
+"""Descriptions of OpenSSL's errors."""
 
 import ssl
 

@@ -1,4 +1,4 @@
-"""When certificates end: read from their files, and told while there is time to replace them."""
+"""Expiry times of certificate files, and the warnings before they expire."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""From where a certificate may be shown: the rule, and members that a listener lets in or not."""
+"""The check that a peer's certificate matches its address, alone and in a listener."""
 
 from __future__ import annotations
 

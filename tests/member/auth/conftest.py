@@ -1,3 +1,3 @@
-"""The applier on a real store, as the tests of apply have it."""
+"""The `bench` fixture of the applier's tests: an applier on a real store."""
 
 from tests.member.state.conftest import bench  # noqa: F401

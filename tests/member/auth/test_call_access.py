@@ -1,4 +1,4 @@
-"""Who brings a call: tokens, certificates, gateways; and what may be read now."""
+"""Identification of callers by token, certificate and gateway, and their read permissions."""
 
 from __future__ import annotations
 

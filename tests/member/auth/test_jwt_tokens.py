@@ -1,4 +1,4 @@
-"""JWTs of every method etcd has, and those that must not be believed."""
+"""JWTs with every signing method that etcd supports, and tokens that must be rejected."""
 
 from __future__ import annotations
 

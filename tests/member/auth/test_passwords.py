@@ -1,4 +1,4 @@
-"""bcrypt behind a door: threads, bounds, and what is remembered of right passwords."""
+"""Password hashing: its threads, its limits, and the cache of verified passwords."""
 
 from __future__ import annotations
 

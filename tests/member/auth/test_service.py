@@ -1,7 +1,7 @@
-"""Authentication on a whole member: logins, what each call asks for, restarts.
+"""Authentication on a running member: logins, the permission that each call requires, and restarts.
 
-Here are the holes of etcd's of 2026 that a call goes through: CVE-2026-33413 (methods nobody guarded) and
-GHSA-xg4h-6gfc-h4m8 (a watch from a key on, checked as a watch of that key).
+Includes etcd's CVE-2026-33413 (unguarded methods) and GHSA-xg4h-6gfc-h4m8 (an open-ended watch checked as a single
+key).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Simple tokens on a clock of the test's."""
+"""Simple tokens, on a simulated clock."""
 
 from __future__ import annotations
 

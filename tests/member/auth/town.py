@@ -1,4 +1,4 @@
-"""Does: users and roles for tests, made as they are made in life: by log entries."""
+"""Users and roles for tests, created through log entries as in production."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.member.state.conftest import Bench
 
 READ, WRITE, READWRITE = 0, 1, 2
 
-#: Kind of entry -> name of its messages.
+#: Maps the kind of an entry to the name of its messages.
 CHANGES = {
     requests.AUTH_ENABLE: "AuthEnable",
     requests.AUTH_DISABLE: "AuthDisable",
@@ -33,7 +33,7 @@ CHANGES = {
 
 
 def hashed(password: str) -> str:
-    """As it stands in an entry; the cheapest hash there is."""
+    """Return a minimum-cost password hash in the form that log entries carry."""
     return base64.b64encode(bcrypt.hashpw(password.encode(), bcrypt.gensalt(4, b"2a"))).decode()
 
 
@@ -42,29 +42,29 @@ def permission(kind: int, key: bytes, range_end: bytes = b"") -> Any:
 
 
 class Town:
-    """An applier and who lives there."""
+    """An applier, with helpers that manage its users and roles."""
 
     def __init__(self, bench: Bench) -> None:
         self.bench = bench
         self.accounts = bench.applier.accounts
 
     def change(self, kind: int, caller: Caller | None = None, **fields: Any) -> Any:
-        """The answer of one entry, or its error. Proposed by root when nothing else is said."""
+        """Apply one entry, by default as root, and return its response or error."""
         request = getattr(pb, CHANGES[kind] + "Request")(**fields)
         caller = self.as_user("root") if caller is None else caller
         return self.bench.apply(kind, request, getattr(pb, CHANGES[kind] + "Response"), caller)
 
     def done(self, kind: int, **fields: Any) -> None:
-        """A change that must succeed."""
+        """Apply an entry that must succeed."""
         answer = self.change(kind, **fields)
         assert not isinstance(answer, RpcError), answer
 
     def as_user(self, name: str) -> Caller:
-        """Somebody recognised now."""
+        """Return a caller for the user at the current auth revision."""
         return Caller(name, self.accounts.revision)
 
     def settle(self, *permissions: Any, role: str = "reader", user: str = "alice") -> None:
-        """A user with one role that has these permissions."""
+        """Add a user with one role that has these permissions."""
         self.done(requests.AUTH_USER_ADD, name=user, options=authpb.UserAddOptions(no_password=True))
         self.done(requests.AUTH_ROLE_ADD, name=role)
         for one in permissions:
@@ -72,13 +72,13 @@ class Town:
         self.done(requests.AUTH_USER_GRANT_ROLE, user=user, role=role)
 
     def enable(self) -> None:
-        """root with the role root, then the switch."""
+        """Add the root user and enable authentication."""
         self.done(requests.AUTH_USER_ADD, name="root", hashedPassword=hashed("secret"))
         self.done(requests.AUTH_USER_GRANT_ROLE, user="root", role="root")
         self.done(requests.AUTH_ENABLE)
 
     def apply(self, kind: int, request: Any, user: str | Caller = NOBODY) -> Any:
-        """An entry of another kind."""
+        """Apply an entry that is not about users or roles."""
         caller = self.as_user(user) if isinstance(user, str) else user
         name = {requests.PUT: "Put", requests.DELETE_RANGE: "DeleteRange", requests.TXN: "Txn"}.get(kind)
         name = name or {requests.LEASE_GRANT: "LeaseGrant", requests.LEASE_REVOKE: "LeaseRevoke"}[kind]

@@ -1,4 +1,4 @@
-"""A stream and a history for watch tests: the stream can be stalled, the history is a list."""
+"""Test doubles for watches: a stream that can be stalled, and a history kept in a list."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dualmode.storage.mvcc.interval import contains, interval
 
 
 class FakeStream:
-    """A ServerStream that keeps what is sent; a stalled one counts it as unsent."""
+    """A ServerStream that records what is sent. While it is stalled, that counts as unsent."""
 
     def __init__(self) -> None:
         self.metadata: Any = SimpleNamespace(has_leader=False)
@@ -47,7 +47,7 @@ class FakeStream:
         self.send_now(message)
 
     def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
-        """Nothing is offered: all is received."""
+        """Do nothing: all messages go through `receive`."""
 
     async def receive(self) -> bytes | None:
         raise NotImplementedError
@@ -73,7 +73,7 @@ class FakeStream:
             callback()
 
     def take(self) -> list[Any]:
-        """What was sent since the last call, decoded."""
+        """Return the decoded responses sent since the last call."""
         sent, self.sent = self.sent, []
         return [etcdserverpb.WatchResponse.FromString(message) for message in sent]
 
@@ -89,7 +89,7 @@ class FakeCommit:
 
 
 class FakeHistory:
-    """All commits since revision 2, and the state they make."""
+    """All commits since revision 2, and the resulting state."""
 
     def __init__(self) -> None:
         self.revision = 1
@@ -99,7 +99,7 @@ class FakeHistory:
         self.reads = 0
 
     def write(self, *operations: tuple[bytes, bytes | None]) -> FakeCommit | None:
-        """Puts, or deletes where the value is None, at one revision; None when nothing was there to delete."""
+        """Put keys, or delete those whose value is None, at one revision. Return None if nothing changed."""
         changes = []
         revision = self.revision + 1
         for key, value in operations:
@@ -162,7 +162,7 @@ class FakeHistory:
 
 
 class Scene:
-    """A hub over a fake history, and its clock."""
+    """A hub over a fake history, with a simulated clock."""
 
     def __init__(self, **options: Any) -> None:
         self.history = FakeHistory()
@@ -186,7 +186,7 @@ class Scene:
         self.hub.publish([commit] if commit else [])
 
     def open(self) -> tuple[FakeStream, Any]:
-        """A stream, and what the hub knows it as."""
+        """Open a stream, and return it with the hub's record of it."""
         fake = FakeStream()
         stream = self.hub.open_stream(fake)
         fake.on_drained(lambda: self.hub.drained(stream))
@@ -196,7 +196,7 @@ class Scene:
         self.hub.create(stream, etcdserverpb.WatchCreateRequest(**fields), now)
 
     def catch_up(self) -> int:
-        """Slices until nothing is to do; gives their number."""
+        """Run catch-up slices until there is no work left, and return their number."""
         slices = 0
         while self.hub.has_catching_up:
             self.hub.catch_up()

@@ -1,4 +1,4 @@
-"""How catching up shares its reads, stays in slices and is fair."""
+"""Catch-up shares its reads between watchers, works in bounded slices, and is fair."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The bytes of watch responses, read back by protobuf."""
+"""Encoded watch responses, parsed with protobuf."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients see of watches, case by case; facts of etcd's `v3rpc/watch.go` and `mvcc/watchable_store.go`."""
+"""Watch behaviour as clients see it, following etcd's `v3rpc/watch.go` and `mvcc/watchable_store.go`."""
 
 from __future__ import annotations
 

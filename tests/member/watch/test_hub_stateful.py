@@ -1,8 +1,8 @@
-"""The hub under random work against a model that knows nothing but what each watcher must hear.
+"""The hub under random operations, checked against a model of what each watcher must receive.
 
-The model: a watcher hears, of the changes at or above its start that lie in its interval and pass its filters, a prefix
-at any time and all of them in the end, in order, each revision in one piece; and no header promises more than was
-delivered.
+A watcher's events are the changes from its start revision that match its interval and filters. At any time it has
+received a prefix of them, and eventually all. They arrive in order, each revision together, and no header claims more
+progress than was delivered.
 """
 
 from __future__ import annotations

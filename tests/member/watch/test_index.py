@@ -1,4 +1,4 @@
-"""The index against a list of intervals."""
+"""The watch index, checked against a list of intervals."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The tree against a list of intervals."""
+"""The interval tree, checked against a list of intervals."""
 
 from __future__ import annotations
 

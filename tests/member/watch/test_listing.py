@@ -1,4 +1,4 @@
-"""Who watches what, for people to read."""
+"""The list of watches on the status page."""
 
 from __future__ import annotations
 

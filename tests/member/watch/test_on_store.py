@@ -1,4 +1,4 @@
-"""The hub on a real store: what is delivered live and what is caught up with are the same bytes."""
+"""The hub on a real store: live delivery and catch-up produce the same bytes."""
 
 from __future__ import annotations
 

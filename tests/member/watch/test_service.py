@@ -1,4 +1,4 @@
-"""The Watch call: what is read when, and how it ends."""
+"""The Watch call: backpressure on its requests, and how it ends."""
 
 from __future__ import annotations
 

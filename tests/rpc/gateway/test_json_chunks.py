@@ -1,4 +1,4 @@
-"""A message in pieces, however cut, is the same JSON as in one."""
+"""A message converted in chunks gives the same JSON as one converted whole."""
 
 from __future__ import annotations
 

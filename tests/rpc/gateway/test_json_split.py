@@ -1,4 +1,4 @@
-"""JSON objects one after the other, cut anywhere."""
+"""Splitting of consecutive JSON objects, wherever the chunks end."""
 
 import json
 import time

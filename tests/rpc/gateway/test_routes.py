@@ -1,4 +1,4 @@
-"""Calls over JSON, through their routes, over a link in memory."""
+"""JSON gateway calls through their routes, over an in-memory link."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A WebSocket in front of gateway routes, over a link in memory: a client of wsproto at the other end."""
+"""WebSockets to gateway routes, with a wsproto client over an in-memory link."""
 
 from __future__ import annotations
 

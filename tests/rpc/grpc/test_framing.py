@@ -1,4 +1,4 @@
-"""gRPC frames: what is one, cut anywhere, and what is refused before it costs anything."""
+"""gRPC message framing with arbitrary chunking, and early rejection of oversized messages."""
 
 import gzip
 import struct

@@ -1,4 +1,4 @@
-"""Requests that are no call of a known method."""
+"""gRPC requests that match no method."""
 
 import pytest
 

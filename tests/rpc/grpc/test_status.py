@@ -1,4 +1,4 @@
-"""grpc-status and grpc-message as they stand on the wire."""
+"""The wire format of grpc-status and grpc-message."""
 
 import pytest
 from hypothesis import given
