@@ -21,7 +21,7 @@ from dualmode.raft.core import Core, RandomTimeout
 from dualmode.raft.errors import LocalMessage, PeerNotFound, ProposalDropped, RaftError
 from dualmode.raft.progress import Progress
 from dualmode.raft.ready import EMPTY_HARD_STATE, Ready, accept, build
-from dualmode.raft.step import step, tick
+from dualmode.raft.step import entries_applied, snapshot_applied, step, tick
 from dualmode.raft.storage import Storage
 from dualmode.raft.tracker import Configuration
 from dualmode.raft.types import (
@@ -109,6 +109,9 @@ class RawNode:
         self._shown_hard = self.core.hard_state()
         self._outstanding: Ready | None = None
         self._steps_on_advance: list[Message] = []
+        #: The node's term and its last unstable entry when the outstanding Ready was taken.
+        self._outstanding_term = 0
+        self._outstanding_entry: Entry | None = None
 
     # --- Queries ----------------------------------------------------------------------------------------------
 
@@ -275,7 +278,9 @@ class RawNode:
             self._shown_hard = ready.hard_state
         self._steps_on_advance = accept(self.core, ready)
         if not self.core.config.async_storage_writes:
-            self._outstanding = ready
+            unstable = self.core.log.unstable.entries
+            self._outstanding, self._outstanding_term = ready, self.core.term
+            self._outstanding_entry = unstable[-1] if unstable else None
         return ready
 
     def advance(self, ready: Ready, applied: int | None = None) -> None:
@@ -288,18 +293,22 @@ class RawNode:
             self.core.fatal("Advance must not be called when using AsyncStorageWrites")
         assert ready is self._outstanding, "advance must be called with the Ready that was taken last"
         self._outstanding = None
-        steps, self._steps_on_advance = self._steps_on_advance, []
-        if applied is not None and ready.committed_entries and applied < ready.committed_entries[-1].index:
-            done = [entry for entry in ready.committed_entries if entry.index <= applied]
-            steps = [one for one in steps if one.type != MessageType.STORAGE_APPLY_RESPONSE]
-            if done:
-                steps.append(Message(MessageType.STORAGE_APPLY_RESPONSE, self.id, APPLY_THREAD, entries=done))
-            self.core.log.hold(ready.committed_entries[0].index - 1 + len(done))
-        for message in steps:
+        core, done, written = self.core, ready.committed_entries, self._outstanding_entry
+        if applied is not None and done and applied < done[-1].index:
+            done = [entry for entry in done if entry.index <= applied]
+            core.log.hold(ready.committed_entries[0].index - 1 + len(done))
+        for message in self._steps_on_advance:
             try:
-                step(self.core, message)
+                step(core, message)
             except RaftError as error:
-                self.core.logger.debug(f"{self.id:x} own {message.type.printed} was refused: {error}")
+                core.logger.debug(f"{self.id:x} own {message.type.printed} was refused: {error}")
+        # Entries written in an earlier term may have been overwritten since. The next Ready covers them.
+        if written is not None and core.term == self._outstanding_term:
+            core.log.unstable.stable_to(written.index, written.term)
+        if ready.snapshot is not None:
+            snapshot_applied(core, ready.snapshot)
+        if done:
+            entries_applied(core, done)
 
     def resume_applying(self) -> None:
         """Resume the delivery of committed entries after a partial `advance`."""

@@ -133,16 +133,11 @@ def _work_for_threads(core: Core, ready: Ready) -> list[Message]:
 
 
 def accept(core: Core, ready: Ready) -> list[Message]:
-    """Record that `ready` has been handed out, and return the messages that `advance` has to step."""
+    """Record that `ready` has been handed out, and return the node's responses to itself, for `advance` to step."""
     asynchronous = core.config.async_storage_writes
     steps: list[Message] = []
-    if not asynchronous:
-        if core.messages_after_append:
-            steps = [message for message in core.messages_after_append if message.to == core.id]
-        if core.log.unstable.entries or ready.snapshot:
-            steps.append(_storage_append_response(core, ready.snapshot))
-        if ready.committed_entries:
-            steps.append(_storage_apply_response(core, ready.committed_entries))
+    if not asynchronous and core.messages_after_append:
+        steps = [message for message in core.messages_after_append if message.to == core.id]
     core.read_states = []
     core.messages = []
     core.messages_after_append = []
@@ -191,9 +186,5 @@ def _storage_apply(core: Core, entries: list[Entry]) -> Message:
         to=APPLY_THREAD,
         sender=core.id,
         entries=entries,
-        responses=[_storage_apply_response(core, entries)],
+        responses=[Message(MessageType.STORAGE_APPLY_RESPONSE, to=core.id, sender=APPLY_THREAD, entries=entries)],
     )
-
-
-def _storage_apply_response(core: Core, entries: list[Entry]) -> Message:
-    return Message(MessageType.STORAGE_APPLY_RESPONSE, to=core.id, sender=APPLY_THREAD, entries=entries)

@@ -27,8 +27,12 @@ def handle_storage_append_response(core: Core, message: Message) -> None:
 def handle_storage_apply_response(core: Core, message: Message) -> None:
     """Record that the application has applied the message's entries."""
     if message.entries:
-        _applied_to(core, message.entries[-1].index, message.entries)
-        release_uncommitted(core, message.entries)
+        entries_applied(core, message.entries)
+
+
+def entries_applied(core: Core, entries: Sequence[Entry]) -> None:
+    _applied_to(core, entries[-1].index, entries)
+    release_uncommitted(core, entries)
 
 
 def snapshot_applied(core: Core, snapshot: Snapshot) -> None:

@@ -213,7 +213,7 @@ def test_a_snapshot_stays_until_it_is_itself_acknowledged() -> None:
     assert tail.snapshot is not None
     tail.stable_snapshot_to(9)
     assert tail.snapshot is None
-    assert tail.last_index() is None
+    assert tail.term(9) is None
 
 
 # --- what must never happen ---------------------------------------------------------------------------------------
