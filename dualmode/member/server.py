@@ -1,4 +1,4 @@
-"""Does: the services of a member on its core, and the tasks that keep both going."""
+"""Assembly of a member: its store, its replica, its services and their background tasks."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ from dualmode.throttling.refusal_log import RefusalLog
 
 
 class MemberServer:
-    """One member, whole: what its core does, offered to clients."""
+    """A complete member without listeners. `methods` returns its RPCs, and `run` runs its tasks."""
 
     def __init__(
         self,
@@ -88,7 +88,7 @@ class MemberServer:
         peer_client: PeerClient | None = None,
         watch_bounds: WatchBounds = DEFAULT_BOUNDS,
     ) -> None:
-        """`peers` is the way to the other members; without it there are none."""
+        """`peers` is the transport to the other members. Without it, the member has no peers."""
         self.settings = settings
         self.peers = peers or NoPeers()
         self.environment = environment or Environment()
@@ -105,7 +105,7 @@ class MemberServer:
         self.lessor.load(self.store.leases.all())
         self.store.leases.on_attach = self.lessor.note_attachment
         self.membership = Membership(self.store, settings.max_learners, self._on_member_change, self._forgets_learners)
-        #: Set when this member is none any more.
+        #: Set when this member has been removed from the cluster.
         self.left = trio.Event()
         self.management = make_management(self.store, settings.auth, trio.current_time, self._has_early_members)
         self.watch_hub = WatchHub(
@@ -114,8 +114,8 @@ class MemberServer:
             interval_seconds=self._with_jitter(settings.watch_progress_seconds),
             bounds=watch_bounds,
         )
-        #: Held by whoever has the store worked on in a thread: one at a time, and none is closed meanwhile. It may be
-        #: replaced, though, by a snapshot from the leader, which cannot wait for so long.
+        #: Held while a thread works on the store, so that only one does and the store stays open. A snapshot from the
+        #: leader may still replace the store, because it cannot wait that long.
         self.store_guard = trio.Lock()
         self.log_writer = LogWriter(
             opened.wal, opened.raft_storage, self.disk_sync, settings.fsync, settings.disk_full_retry_seconds
@@ -124,9 +124,9 @@ class MemberServer:
         self.wanted_snapshots = WantedSnapshots(trio.current_time, self._snapshot_wanted.set)
         quota, alarms = Quota(settings.quota_bytes, settings.max_request_bytes), Alarms(self.store)
         alarm_log.log_alarms(alarms)
-        #: The quota is asked twice: before a request is proposed, and when it is applied.
+        #: The quota is checked twice: before a request is proposed, and when it is applied.
         self.space_guard = SpaceGuard(quota, self.store, alarms, opened.member_id, self._propose)
-        #: None where no prefix has a limit.
+        #: None if no prefix has a quota.
         self.prefix_quotas = PrefixQuotas(settings.prefix_limits, self.store) if settings.prefix_limits else None
         self.replica = self._make_replica(quota, alarms)
         run_blocking = self.environment.run_blocking
@@ -144,7 +144,7 @@ class MemberServer:
         self._make_services(peer_client)
 
     def _make_snapshot_services(self) -> None:
-        """What makes files of the store, sends them to others and takes theirs."""
+        """Create the components that write, send and receive snapshots."""
         run_blocking, data_dir = self.environment.run_blocking, self.settings.data_dir
         self.snapshot_files = SnapshotFiles(self.store, data_dir, run_blocking, reserve_bytes=reserve_of(data_dir))
         self.snapshot_receiver = SnapshotReceiver(
@@ -205,7 +205,7 @@ class MemberServer:
         )
 
     def _admit(self, kind: int, request: Any, reply: Reply) -> Reply:
-        """Where prefixes have limits."""
+        """Check a request against the prefix quotas as well as the store's quota."""
         assert self.prefix_quotas is not None
         return self.prefix_quotas.admit(kind, request, self.space_guard.admit(kind, request, reply))
 
@@ -263,16 +263,16 @@ class MemberServer:
         )
 
     def _needed_index(self) -> int | None:
-        """Behind which the log is kept for members that are getting a snapshot."""
+        """Return the index after which the log must be retained for members that are receiving a snapshot."""
         progress = self.replica.node.status().progress
         return self.wanted_snapshots.needed_index(lambda one: progress[one].match if one in progress else 0)
 
     def _propose(self, kind: int, message: bytes, request: Any, reply: Reply) -> None:
-        """What this member itself has to say through the log."""
+        """Propose a request of this member's own. The indirection allows its use before the replica exists."""
         self.replica.pending.propose(kind, message, request, reply)
 
     def _has_early_members(self) -> bool:
-        """Whether one of the peers writes simple tokens as etcd did before 3.5.3."""
+        """Return whether a peer issues simple tokens in the format of etcd before 3.5.3."""
         versions = [self.peers.server_version(one.id) for one in self.membership.members()]
         return any(version is not None and is_before(version, 3, 5, 3) for version in versions)
 
@@ -289,7 +289,7 @@ class MemberServer:
             self.left.set()
 
     def _reload(self, snapshot: LogSnapshot) -> None:
-        """The store is that of a snapshot from the leader: whoever remembers something of it reads it anew."""
+        """Reload all state that is derived from the store, after a snapshot from the leader has replaced it."""
         applier = self.replica.applier
         applier.membership.load()
         applier.alarms.load()
@@ -316,7 +316,7 @@ class MemberServer:
             self.compactor.schedule()
 
     def _with_jitter(self, interval_seconds: float) -> Callable[[], float]:
-        """etcd spreads progress notifications by up to a tenth, so that not all streams are woken together."""
+        """Return a function that lengthens the interval by up to 10%, so that streams do not all wake together."""
         dice = self.environment.dice
         return lambda: interval_seconds * (1 + dice.random() / 10)
 
@@ -332,12 +332,12 @@ class MemberServer:
         )
         self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
-        #: What takes long has the loop by turns.
+        #: Schedules incremental work fairly, one step per event-loop iteration.
         self.long_work = LongWork(give_way=self.disk_sync.let_finish)
         watches_turn = partial(self.long_work.step, Party("", "watches"))
         self.watch = WatchService(self.watch_hub, self.leader_streams, self.access.check_read, watches_turn)
         self._make_lease_services()
-        #: Asked by whoever reads ranges.
+        #: The limits on the size of a Range.
         self.range_limit = RangeLimit(
             settings.max_range_keys, settings.max_range_bytes, RefusalLog("refused a range that exceeds a limit").tell
         )
@@ -407,7 +407,7 @@ class MemberServer:
         )
 
     def methods(self) -> list[Method]:
-        """All RPCs this member serves, each behind the rule of who may call it."""
+        """Return all RPCs that this member serves, each wrapped in its authorisation check."""
         services = (
             self.kv,
             self.range_stream,
@@ -424,7 +424,7 @@ class MemberServer:
         return [guarded(method, self.access) for service in services for method in service.methods()]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Runs until cancelled. Raises `StorageError` when the disk fails; the first error ends everything."""
+        """Run until cancelled. The first error ends all tasks; a disk failure raises `StorageError`."""
         try:
             async with trio.open_nursery() as nursery:
                 self.flusher.start(nursery)
