@@ -1,1 +1,5 @@
-"""The clients of programs (`synchronous`, `asynchronous`), and the calls that proxy, command line and members make."""
+"""The etcd clients.
+
+`public` has the classes that programs use. They are built from `recipes` and `core`, and run on one of the `drivers`.
+`connection`, `connecting`, `calls`, `channel` and `etcd` are the raw trio client of the proxy and the members.
+"""

@@ -1,4 +1,4 @@
-"""Does: one gRPC call of ours on an UpstreamConnection: unary, or a stream in both directions."""
+"""Unary and streaming gRPC calls on an UpstreamConnection."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from dualmode.runtime.waking import Signal
 
 Message = TypeVar("Message")
 
-#: A stream of ours waits while more than this is unsent.
+#: `ClientStream.send` waits while more than this many bytes are unsent.
 CLIENT_UNSENT_BYTES: Final = 256 * 1024
 
 
 class _Call:
-    """What both kinds have in common: the answer's head, its messages, how it ended. A ResponseSink."""
+    """The ResponseSink behind both kinds of call. It collects the response headers, messages and status."""
 
     def __init__(self, connection: UpstreamConnection) -> None:
         self.connection = connection
         self.stream_id = 0
         self.http_status = 0
-        #: Fields of the answer's head (initial metadata).
+        #: The response headers (gRPC's initial metadata).
         self.fields: Pairs = ()
         self.trailers: Pairs = ()
         self.is_ended = False
@@ -44,7 +44,7 @@ class _Call:
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
         if self.http_status != 200:
-            self.connection.acknowledge(self.stream_id, flow_bytes)  # the text of some proxy on the way
+            self.connection.acknowledge(self.stream_id, flow_bytes)  # the error page of an HTTP proxy
             return
         try:
             messages = self._unframe(data)
@@ -77,7 +77,7 @@ class _Call:
         self._changed.set()
 
     def cancel(self) -> None:
-        """Gives the call up: the server hears CANCEL."""
+        """Cancel the call and reset its stream."""
         if not self.is_ended:
             self.connection.reset_stream(self.stream_id, ErrorCode.CANCEL)
             self._end(CallError(Code.CANCELLED, "the call was cancelled"))
@@ -100,25 +100,25 @@ class _Call:
 
 
 def _only(messages: Sequence[Message]) -> Message:
-    """The one message of an answer."""
+    """Return the single message of a unary response. Raises CallError if there is not exactly one."""
     if len(messages) != 1:
         raise CallError(Code.INTERNAL, f"a unary call was answered with {len(messages)} messages")
     return messages[0]
 
 
 class UnaryCall(_Call):
-    """One message there, one back."""
+    """A call with one request and one response."""
 
     def __init__(self, connection: UpstreamConnection) -> None:
         super().__init__(connection)
         self._messages: list[bytes] = []
 
     def start(self, head: Fields, message: bytes) -> None:
-        """Sends the whole request."""
+        """Send the complete request."""
         self.stream_id = self.connection.open_stream(head, self, frame(message), end=True)
 
     async def result(self) -> bytes:
-        """The answer. Raises CallError; if cancelled, the server hears of it."""
+        """Wait for the response and return it. Raises CallError. Cancelling the task cancels the call."""
         await self._until_answered()
         return _only(self._messages)
 
@@ -137,7 +137,7 @@ class UnaryCall(_Call):
 
 
 class LongUnaryCall(UnaryCall):
-    """The same for who takes an answer of `least_bytes` or more as it came in."""
+    """A unary call that returns a response of `least_bytes` or more in its receive buffer, without copying it."""
 
     def __init__(self, connection: UpstreamConnection, least_bytes: int) -> None:
         super().__init__(connection)
@@ -145,7 +145,7 @@ class LongUnaryCall(UnaryCall):
         self._lent: list[bytearray] = []
 
     async def long_result(self) -> bytes | bytearray:
-        """See `result`."""
+        """Wait for the response and return it, as `result` does."""
         await self._until_answered()
         answers: list[bytes | bytearray] = [*self._messages, *self._lent]
         return _only(answers)
@@ -160,9 +160,9 @@ class LongUnaryCall(UnaryCall):
 
 
 class ClientStream(_Call):
-    """A streaming call. One task receives, one task sends; they may be different ones.
+    """A streaming call. One task may receive while another sends.
 
-    Used as a context manager it is cancelled at the end of the block, unless it has ended by then.
+    As a context manager, it cancels the call at the end of the block.
     """
 
     def __init__(self, connection: UpstreamConnection) -> None:
@@ -172,11 +172,11 @@ class ClientStream(_Call):
         self._is_half_closed = False
 
     def start(self, head: Fields) -> None:
-        """Sends the head."""
+        """Send the request headers."""
         self.stream_id = self.connection.open_stream(head, self)
 
     async def send(self, message: bytes) -> None:
-        """Sends a message; waits while too much is unsent. Raises CallError once the call has ended."""
+        """Send a message, waiting while too much is unsent. Raises CallError if the call has ended."""
         while not self.is_ended and self.connection.unsent_bytes(self.stream_id) > CLIENT_UNSENT_BYTES:
             await self._changed.wait()
         self._raise_if_ended()
@@ -184,14 +184,14 @@ class ClientStream(_Call):
         await trio.lowlevel.checkpoint()
 
     async def close_send(self) -> None:
-        """No more messages from us."""
+        """Close the sending side of the stream."""
         if not self._is_half_closed and not self.is_ended:
             self._is_half_closed = True
             self.connection.end_stream(self.stream_id)
         await trio.lowlevel.checkpoint()
 
     async def receive(self) -> bytes | None:
-        """The next message, None at the end with status OK. Raises CallError at any other end."""
+        """Return the next message, or None if the call ended with OK. Raises CallError if it failed."""
         while not self._messages and not self.is_ended:
             await self._changed.wait()
         await trio.lowlevel.checkpoint_if_cancelled()
@@ -225,7 +225,7 @@ class ClientStream(_Call):
             self._messages += messages
             self._changed.set()
         elif not self._messages:
-            self._acknowledge()  # part of a long message: nothing to consume before it is whole
+            self._acknowledge()  # the caller cannot consume part of a message
 
     def _acknowledge(self) -> None:
         self.connection.acknowledge(self.stream_id, self._unacknowledged_bytes)

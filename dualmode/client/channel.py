@@ -1,6 +1,9 @@
-"""Does: calls to one server, over a connection that is made when it is needed and made again when it was lost.
+"""Calls to one server on trio, over a connection that is opened on demand and reopened after a failure.
 
-`async with open_channel(url) as channel:` then `await channel.unary(path, message)`, from as many tasks as you like.
+    async with open_channel(url) as channel:
+        await channel.unary(path, message)
+
+Any number of tasks may share a channel.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from dualmode.urls import Url, parse_address
 
 
 class Channel:
-    """Calls to one server. Made by `open_channel`."""
+    """A channel to one server, created by `open_channel`."""
 
     def __init__(
         self,
@@ -49,25 +52,25 @@ class Channel:
 
     @property
     def has_room(self) -> bool:
-        """A call may begin now."""
+        """Whether a call can start immediately."""
         return self._connection is not None and self._connection.can_open_stream
 
     @property
     def is_full(self) -> bool:
-        """The server takes no further call on the connection that there is."""
+        """Whether the open connection has reached the server's limit on concurrent streams."""
         return self._connection is not None and self._connection.is_open and not self.has_room
 
     async def wait_for_room(self) -> None:
-        """While it is full, until a call may begin, perhaps: others wait too."""
+        """Wait until a full connection has a free stream. Another waiting task may take it first."""
         if self._connection is not None and self.is_full:
             room = trio.Event()
             self._connection.when_room(room.set)
             await room.wait()
 
     async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
-        """One request, one answer. `timeout` is in seconds and covers connecting; the server is told of it too.
+        """Make a unary call and return the response. Raises CallError.
 
-        Raises CallError; its `may_have_left` is False when the server provably has not seen the request.
+        `timeout`, in seconds, includes connecting and is also sent to the server.
         """
         deadline = math.inf if timeout is None else timeout
         call: UnaryCall | None = None
@@ -79,13 +82,13 @@ class Channel:
         raise CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=call is not None)
 
     async def stream(self, path: str, metadata: Metadata = (), timeout: float | None = None) -> ClientStream:
-        """Opens a streaming call. `timeout` in seconds is told to the server, which ends the call. Raises CallError."""
+        """Open a streaming call, which the server ends after `timeout` seconds. Raises CallError."""
         call = ClientStream(await self._ready())
         call.start(self._heads.head(path, metadata, timeout))
         return call
 
     async def connection(self) -> UpstreamConnection:
-        """The connection, made now if there is none. Raises CallError UNAVAILABLE."""
+        """Return the connection, opening it if necessary. Raises CallError (UNAVAILABLE)."""
         current = self._connection
         if current is not None and current.is_open:
             return current
@@ -105,14 +108,14 @@ class Channel:
             return self._connection
 
     def close(self) -> None:
-        """Ends the connection, with the calls on it."""
+        """Close the connection and fail its calls."""
         if self._connection is not None:
             self._connection.close()
             self._flusher.flush()
             self._connection.cut()
 
     async def _ready(self) -> UpstreamConnection:
-        """A connection on which a stream may be opened now."""
+        """Return a connection that has a free stream."""
         while True:
             connection = await self.connection()
             if connection.can_open_stream:
@@ -129,8 +132,10 @@ async def open_channel(
     flusher: Flusher | None = None,
     connect_seconds: float = limits.CONNECT_TIMEOUT_SECONDS,
 ) -> AsyncIterator[Channel]:
-    """A Channel to `url` (http, https, unix, unixs). Connects at the first call. Raises StartError for a bad URL or
-    certificate files that cannot be used."""
+    """Open a Channel to an http, https, unix or unixs URL. It connects on the first call.
+
+    Raises StartError for an invalid URL or unusable certificate files.
+    """
     target = parse_address(url)
     client_tls = ClientTls(tls or ClientTlsOptions()) if target.is_tls else None
     flusher = flusher or Flusher()

@@ -1,4 +1,4 @@
-"""Does: connects to a server: the socket, the TLS handshake, and the first sign that somebody speaks HTTP/2 there."""
+"""The opening of an UpstreamConnection: the socket, the TLS handshake and the server's HTTP/2 preface."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ async def connect(
     start_task: Callable[..., Any],
     timeout_seconds: float = limits.CONNECT_TIMEOUT_SECONDS,
 ) -> UpstreamConnection:
-    """Connects, shakes hands and waits for the server's first bytes; its task runs in `start_task`'s nursery.
+    """Connect to a server and wait for its first bytes. The connection's tasks are started with `start_task`.
 
-    Raises PeerError saying what failed.
+    Raises PeerError with the cause of a failure.
     """
     try:
         with trio.fail_after(timeout_seconds):

@@ -1,11 +1,11 @@
-"""Does: one HTTP/2 connection to a server, driven by one task; requests go out and answers come back as callbacks.
+"""A raw HTTP/2 client connection on trio, which delivers responses through callbacks.
 
-This is the raw level: heads, bytes and trailers, nothing of gRPC. The proxy forwards on it without a task per call; the
-Channel puts calls and streams on top. Sending never waits and may be done from anywhere on the loop.
+It deals in headers, bytes and trailers, and knows nothing of gRPC. The proxy forwards on it without a task per call,
+and `Channel` builds calls on it. Sending never blocks.
 
-Whether a request may have reached the server decides whether it may be sent again. It provably has not when its bytes
-were still here when the connection was lost, when the server refused the stream (RFC 9113 section 8.7), or when the
-server's GOAWAY names a lower stream as the last it looked at (section 6.8).
+A request may be sent again only if it provably has not reached the server: its bytes were still unsent when the
+connection failed, the server refused the stream (RFC 9113 section 8.7), or the server's GOAWAY names a lower last
+stream (section 6.8).
 """
 
 from __future__ import annotations
@@ -43,38 +43,38 @@ _log = log.get("client")
 
 
 class ResponseSink(Protocol):
-    """Takes what arrives on one request of ours. Called by the connection's task; must not block or raise."""
+    """The receiver of one response. The connection's task calls its methods, which must not block or raise."""
 
     def on_head(self, status: int, fields: Pairs) -> None:
-        """The head of the answer."""
+        """Receive the response headers."""
 
     def on_data(self, data: bytes, flow_bytes: int) -> None:
-        """Body bytes; call `acknowledge` when they are consumed."""
+        """Receive body bytes. Call `acknowledge` once they are consumed."""
 
     def on_end(self, trailers: Pairs) -> None:
-        """The server has said all. The last call if our half is ended too."""
+        """Receive the trailers that end the response."""
 
     def on_response(self, status: int, fields: Pairs, data: bytes, trailers: Pairs) -> None:
-        """All of an answer in one piece, in place of the three above. Its bytes are credited already."""
+        """Receive a complete response, instead of the three calls above. Its bytes are already acknowledged."""
 
     def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
-        """The stream is gone. The last call. `reason` is set when the whole connection went, else ""."""
+        """Learn that the stream was reset. `reason` is empty unless the whole connection failed."""
 
     def on_drained(self) -> None:
-        """Unsent bytes of this stream fell below the low-water mark."""
+        """Learn that the stream's unsent bytes have fallen below the low-water mark."""
 
 
 class UpstreamConnection:
-    """One connected connection. Made by `connect`; of no use for new streams when `is_open` is false."""
+    """An established connection, created by `connect`. It takes new streams while `is_open` is true."""
 
     def __init__(self, socket_stream: SocketStream, http: HttpClientConnection, target: Url, flusher: Flusher) -> None:
         self.target = target
         self.is_dirty = False
-        #: Set when no new streams are possible: the server is going away, or the end.
+        #: Set when no new stream can be opened, because the server is going away or the connection has closed.
         self.leaving = trio.Event()
-        #: Set when the connection is over.
+        #: Set when the connection has closed.
         self.ended = trio.Event()
-        #: Set at the first bytes from the server: somebody is there who speaks.
+        #: Set when the first bytes arrive from the server.
         self.greeted = trio.Event()
         self._socket_stream = socket_stream
         self._http = http
@@ -88,7 +88,7 @@ class UpstreamConnection:
         self.cancelled_streams = 0
         self._stream_allowance = sys.maxsize
         self._reason = "transport is closing"
-        #: When the server has last said anything.
+        #: When bytes last arrived from the server.
         self.heard_at = trio.current_time()
         self._when_room: list[Callable[[], None]] = []
         self._at_flush: list[Callable[[], None]] = []
@@ -96,19 +96,19 @@ class UpstreamConnection:
 
     @property
     def is_open(self) -> bool:
-        """New streams are possible, as far as `can_open_stream` says."""
+        """Whether the connection still takes new streams, subject to `can_open_stream`."""
         return not self.leaving.is_set()
 
     @property
     def reason(self) -> str:
-        """Why it ended."""
+        """Why the connection closed."""
         return self._reason
 
     # --- Sending ---------------------------------------------------------------------------------------------
 
     @property
     def can_open_stream(self) -> bool:
-        """False while the server's limit on concurrent streams is reached, or after the end."""
+        """Whether the connection is open and below its limit on concurrent streams."""
         is_allowed = len(self._sinks) + self.cancelled_streams < self._stream_allowance
         return is_allowed and self.is_open and self._http.can_open_stream()
 
@@ -128,7 +128,7 @@ class UpstreamConnection:
         return len(self._sinks)
 
     def open_stream(self, head: Fields, sink: ResponseSink, body: bytes = b"", end: bool = False) -> int:
-        """Sends a request head (pseudo-headers first) and perhaps its body. Only while `can_open_stream`."""
+        """Send request headers, pseudo-headers first, and optionally a body. Requires `can_open_stream`."""
         stream_id = self._http.open_stream(head, body, end)
         self._sinks[stream_id] = sink
         self._newest_stream = stream_id
@@ -136,17 +136,17 @@ class UpstreamConnection:
         return stream_id
 
     def send_data(self, stream_id: int, data: bytes, end: bool = False) -> None:
-        """Body bytes; whoever sends much watches `unsent_bytes`."""
+        """Send body bytes. A caller that sends a lot must monitor `unsent_bytes`."""
         self._http.send_data(stream_id, data, end)
         self._flusher.mark(self)
 
     def end_stream(self, stream_id: int, trailers: Fields | None = None) -> None:
-        """Ends our half."""
+        """Close the sending side of a stream."""
         self._http.end_stream(stream_id, trailers)
         self._flusher.mark(self)
 
     def reset_stream(self, stream_id: int, error_code: int = ErrorCode.CANCEL) -> None:
-        """Gives the call up; its sink hears nothing more."""
+        """Reset a stream. Its sink receives no further calls."""
         if self._sinks.pop(stream_id, None) is not None:
             self.cancelled_streams += 1
             self._http.reset_stream(stream_id, error_code)
@@ -154,42 +154,44 @@ class UpstreamConnection:
             self._room()
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
-        """These bytes are consumed."""
+        """Return flow-control credit for consumed bytes."""
         self._http.acknowledge(stream_id, flow_bytes)
         self._flusher.mark(self)
 
     def unsent_bytes(self, stream_id: int) -> int:
-        """Bytes queued for a stream, and those that wait in the socket's queue."""
+        """Return the bytes queued for a stream plus those in the socket's send queue."""
         return self._http.unsent_bytes(stream_id) + self._socket_stream.unsent_bytes
 
     @property
     def waiting_bytes(self) -> int:
-        """Bytes of all streams that the server has made no room for, and those in the socket's queue."""
+        """The bytes of all streams that wait for flow-control credit, plus those in the socket's send queue."""
         return self._socket_stream.unsent_bytes + sum(map(self._http.unsent_bytes, self._sinks))
 
     def when_room(self, call: Callable[[], None]) -> None:
-        """Calls once when a stream may be opened again, or the connection is over."""
+        """Call `call` once, when a stream can be opened again or the connection has closed."""
         self._when_room.append(call)
 
     def at_flush(self, call: Callable[[], None]) -> None:
-        """Calls once before the output leaves next. A request whose pieces come one by one within a turn goes out as a
-        whole if it is opened there."""
+        """Call `call` once, before the next write.
+
+        A request that arrives in chunks during one loop iteration can be opened there and sent as a whole.
+        """
         self._at_flush.append(call)
         self._flusher.mark(self)
 
     def after_read(self, call: Callable[[], None]) -> None:
-        """Calls once when all that the read under way has brought is told. To be asked for by a sink that is called."""
+        """Call `call` once, after all events of the current read are delivered. Only a sink's method may call this."""
         self._after_read.append(call)
 
     def close(self) -> None:
-        """Orderly: open streams may finish."""
+        """Close the connection gracefully, letting open streams finish."""
         if self.is_open:
             self.leaving.set()
             self._http.close()
             self._flusher.mark(self)
 
     def cut(self, reason: str = "") -> None:
-        """Now."""
+        """Abort the connection immediately."""
         self._reason = reason or self._reason
         self.leaving.set()
         self._socket_stream.abort()
@@ -197,7 +199,7 @@ class UpstreamConnection:
     # --- The task --------------------------------------------------------------------------------------------
 
     async def run(self, first: bytes) -> None:
-        """Drives the connection to its end; raises nothing but trio.Cancelled. `first` came with the TLS handshake."""
+        """Read the connection until it closes. `first` arrived with the TLS handshake. Raises only trio.Cancelled."""
         try:
             self._http.start(trio.current_time())
             self._flusher.mark(self)
@@ -208,7 +210,7 @@ class UpstreamConnection:
             self._reason = getattr(error, "strerror", None) or self._reason
         except Exception:
             _log.exception(
-                "connection to a server ended by a fault in dualmode itself, please report it", server=str(self.target)
+                "connection to a server failed; this is a bug in dualmode, please report it", server=str(self.target)
             )
         finally:
             self._forget()
@@ -216,7 +218,7 @@ class UpstreamConnection:
     async def _receive(self, first: bytes) -> None:
         data: bytes | None = first
         while True:
-            if data == b"":  # TLS has given nothing yet
+            if data == b"":  # TLS has not produced plaintext yet
                 data = await self._socket_stream.receive()
                 continue
             with self._flusher:
@@ -232,7 +234,7 @@ class UpstreamConnection:
 
     def _handle(self, events: Sequence[Event]) -> None:
         if events and isinstance(events[-1], ConnectionEnded):
-            # Known first, so that the resets before it are seen for what they are.
+            # Recorded first, so that the resets before it are reported as a lost connection.
             self._is_over = True
             self.leaving.set()
             self._reason = events[-1].error or self._reason
@@ -255,7 +257,7 @@ class UpstreamConnection:
                     sink = self._sinks.pop(stream_id, None)
                     if sink is not None:
                         sink.on_end(trailers)
-                    # Nobody listens to what we still had to say, if we had; on a stream that is over it does nothing.
+                    # The server no longer reads the request. This does nothing if the request is complete.
                     self._http.reset_stream(stream_id, ErrorCode.CANCEL)
                     self._room()
                 case StreamReset(stream_id, error_code, by_peer):
@@ -309,7 +311,7 @@ class UpstreamConnection:
                 call()
 
     def flush(self) -> None:
-        """Sends what the engine has; called by the flusher."""
+        """Write the engine's output to the socket. The flusher calls this."""
         if self._at_flush:
             self._at_flush = self._tell_all(self._at_flush)
         self.is_dirty = False
@@ -324,15 +326,15 @@ class UpstreamConnection:
                 self._socket_stream.finish()
         except Exception:
             _log.exception(
-                "connection to a server ended by a fault in dualmode itself, please report it", server=str(self.target)
+                "connection to a server failed; this is a bug in dualmode, please report it", server=str(self.target)
             )
             self.cut()
 
     def send_now(self) -> None:
-        """See flusher.Flushable. Nobody waits for requests like for answers: they leave with `flush`."""
+        """Do nothing. `flusher.Flushable` requires this method, but requests can wait for `flush`."""
 
     async def look_at_timers(self) -> None:
-        """A task beside `run`: keepalive, settings, a server that does not close when all is said."""
+        """Enforce the keepalive, SETTINGS and close timeouts. Runs as a task alongside `run`."""
         while not self.ended.is_set():
             with trio.move_on_after(limits.TICK_SECONDS):
                 await self.ended.wait()
@@ -345,21 +347,21 @@ class UpstreamConnection:
                     self._handle(self._http.tick(now))
                 except Exception:
                     _log.exception(
-                        "connection to a server ended by a fault in dualmode itself, please report it",
+                        "connection to a server failed; this is a bug in dualmode, please report it",
                         server=str(self.target),
                     )
                     self.cut()
                 self._flusher.mark(self)
 
     def sent_all(self) -> None:
-        """The socket's queue is empty again."""
+        """Notify the sinks that the socket's send queue is empty."""
         with self._flusher:
             for sink in list(self._sinks.values()):
                 self._tell(sink.on_drained)
 
     def _forget(self) -> None:
         self.leaving.set()
-        self.is_dirty = True  # nothing is marked any more
+        self.is_dirty = True  # keeps the flusher from scheduling this connection again
         self._socket_stream.abort()
         sinks, self._sinks = self._sinks, {}
         for stream_id, sink in sinks.items():
@@ -369,14 +371,14 @@ class UpstreamConnection:
         self.ended.set()
 
     def _tell_all(self, calls: list[Callable[[], None]]) -> list[Callable[[], None]]:
-        """Calls all, those too that join while it does; gives an empty list to take the place of this one."""
+        """Run all callbacks, including those appended meanwhile, and return an empty list to replace `calls`."""
         for call in calls:
             self._tell(call)
         return []
 
     def _tell(self, call: Callable[..., None], *args: Any) -> None:
-        """Calls a sink where the fault of one must not keep the others from hearing."""
+        """Run a callback and log its exception, so that one failure does not affect the other streams."""
         try:
             call(*args)
         except Exception:
-            _log.exception("a call failed by a fault in dualmode itself, please report it", server=str(self.target))
+            _log.exception("a call failed; this is a bug in dualmode, please report it", server=str(self.target))

@@ -1,7 +1,7 @@
-"""Does: asks a discovery URL (`--discovery`) which members have registered there, as etcd's v2 discovery has them.
+"""Lookup of the members that have registered at an etcd v2 discovery URL (`--discovery`).
 
-The URL is a folder of some etcd's v2 keys, one for each new cluster: `_config/size` says how many members it has, and
-each of them has left a key there with its peer URLs. Who came when the cluster was full is no member.
+The URL is a directory of v2 keys. `_config/size` holds the cluster size, and each member has added a key with its peer
+URLs. Registrations beyond that size are not members.
 """
 
 from __future__ import annotations
@@ -22,25 +22,25 @@ if TYPE_CHECKING:
 else:
     httpx = lazily("httpx")
 
-#: As `registered_peers`.
+#: The signature of `registered_peers`.
 AskRegistry = Callable[[str], Awaitable[list[Url]]]
 
 
 async def registered_peers(url: str) -> list[Url]:
-    """Peer URLs of the members that have registered so far. Raises PeerError when there is no such registry."""
+    """Return the peer URLs of the members registered so far. Raises PeerError if the URL cannot be used."""
     try:
         with trio.fail_after(limits.CONNECT_TIMEOUT_SECONDS):
             context = ssl.create_default_context() if url.startswith("https:") else False
             async with httpx.AsyncClient(verify=context, timeout=None, trust_env=False) as client:
                 size, members = [await _node(client, f"{url.rstrip('/')}{place}") for place in ("/_config/size", "")]
     except trio.TooSlowError:
-        raise PeerError(f"no answer within {limits.CONNECT_TIMEOUT_SECONDS:g} s") from None
+        raise PeerError(f"no response within {limits.CONNECT_TIMEOUT_SECONDS:g} s") from None
     except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
         raise PeerError(reason_of(error)) from None
     try:
         return peers_in(size, members)
     except (TypeError, ValueError, KeyError, AttributeError) as error:
-        raise PeerError(f"it holds no cluster: {error!r}") from None
+        raise PeerError(f"the discovery URL does not describe a cluster: {error!r}") from None
 
 
 async def _node(client: httpx.AsyncClient, url: str) -> Any:
@@ -50,10 +50,10 @@ async def _node(client: httpx.AsyncClient, url: str) -> Any:
     try:
         return answer.json()["node"]
     except (ValueError, KeyError, TypeError):
-        raise PeerError("it is no discovery URL: the answer is none of etcd's v2 keys") from None
+        raise PeerError("not a discovery URL: the response is not an etcd v2 key") from None
 
 
 def peers_in(size: Any, members: Any) -> list[Url]:
-    """Of the first that came. A member says `name=url,name=url`."""
+    """Return the peer URLs of the first `size` registrations, each of the form `name=url,name=url`."""
     registered = sorted(members.get("nodes", ()), key=lambda node: node["createdIndex"])[: int(size["value"])]
     return [parse_url(part.partition("=")[2]) for node in registered for part in node["value"].split(",")]

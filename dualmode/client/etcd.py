@@ -1,7 +1,6 @@
-"""Does: etcd's calls by name, with messages instead of bytes, on a Channel.
+"""etcd's gRPC methods as Python methods that take request fields and return protobuf messages.
 
-`await etcd.put(b"a", b"1")`, `async for response in (await etcd.watch(b"a"))`. Answers are the messages of
-`dualmode.api`; all keyword arguments are fields of the request. Raises CallError.
+The proxy, the members and `ctl` use this. Programs use `dualmode.Client` instead. Every method raises CallError.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class Calls(Protocol):
-    """What makes the calls: a Channel, or what stands for one."""
+    """The transport of an EtcdClient: a Channel or a substitute for one."""
 
     async def unary(
         self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None
@@ -28,7 +27,7 @@ class Calls(Protocol):
 
 
 class EtcdClient:
-    """Calls on one channel. `metadata` (a token, `hasleader`) and `timeout` in seconds go with every unary call."""
+    """etcd's methods on one channel. `metadata` and `timeout`, in seconds, apply to every unary call."""
 
     def __init__(self, channel: Calls, metadata: Metadata = (), timeout: float | None = None) -> None:
         self.channel = channel
@@ -36,63 +35,63 @@ class EtcdClient:
         self.timeout = timeout
 
     async def call(self, path: str, request: Any, response_class: Any) -> Any:
-        """Any unary method, by its full path."""
+        """Call the unary method at `path` and return a `response_class` message."""
         answer = await self.channel.unary(path, request.SerializeToString(), self.metadata, self.timeout)
         return response_class.FromString(answer)
 
     async def range(self, key: bytes, range_end: bytes = b"", **fields: Any) -> Any:
-        """RangeResponse."""
+        """Read a range and return the RangeResponse."""
         request = pb.RangeRequest(key=key, range_end=range_end, **fields)
         return await self.call("/etcdserverpb.KV/Range", request, pb.RangeResponse)
 
     async def get(self, key: bytes) -> bytes | None:
-        """The value of one key, None when there is no such key."""
+        """Return the value of a key, or None if it does not exist."""
         found = (await self.range(key)).kvs
         return bytes(found[0].value) if found else None
 
     async def put(self, key: bytes, value: bytes, **fields: Any) -> Any:
-        """PutResponse."""
+        """Set a key and return the PutResponse."""
         return await self.call("/etcdserverpb.KV/Put", pb.PutRequest(key=key, value=value, **fields), pb.PutResponse)
 
     async def delete(self, key: bytes, range_end: bytes = b"", **fields: Any) -> Any:
-        """DeleteRangeResponse."""
+        """Delete a range and return the DeleteRangeResponse."""
         request = pb.DeleteRangeRequest(key=key, range_end=range_end, **fields)
         return await self.call("/etcdserverpb.KV/DeleteRange", request, pb.DeleteRangeResponse)
 
     async def txn(self, compare: list[Any], success: list[Any], failure: list[Any]) -> Any:
-        """TxnResponse. Takes Compare and RequestOp messages."""
+        """Run a transaction of Compare and RequestOp messages and return the TxnResponse."""
         request = pb.TxnRequest(compare=compare, success=success, failure=failure)
         return await self.call("/etcdserverpb.KV/Txn", request, pb.TxnResponse)
 
     async def compact(self, revision: int, physical: bool = False) -> Any:
-        """CompactionResponse."""
+        """Compact the history and return the CompactionResponse."""
         request = pb.CompactionRequest(revision=revision, physical=physical)
         return await self.call("/etcdserverpb.KV/Compact", request, pb.CompactionResponse)
 
     async def grant(self, ttl_seconds: int, lease_id: int = 0) -> Any:
-        """LeaseGrantResponse."""
+        """Grant a lease and return the LeaseGrantResponse."""
         request = pb.LeaseGrantRequest(TTL=ttl_seconds, ID=lease_id)
         return await self.call("/etcdserverpb.Lease/LeaseGrant", request, pb.LeaseGrantResponse)
 
     async def revoke(self, lease_id: int) -> Any:
-        """LeaseRevokeResponse."""
+        """Revoke a lease and return the LeaseRevokeResponse."""
         request = pb.LeaseRevokeRequest(ID=lease_id)
         return await self.call("/etcdserverpb.Lease/LeaseRevoke", request, pb.LeaseRevokeResponse)
 
     async def time_to_live(self, lease_id: int, keys: bool = False) -> Any:
-        """LeaseTimeToLiveResponse."""
+        """Query a lease and return the LeaseTimeToLiveResponse."""
         request = pb.LeaseTimeToLiveRequest(ID=lease_id, keys=keys)
         return await self.call("/etcdserverpb.Lease/LeaseTimeToLive", request, pb.LeaseTimeToLiveResponse)
 
     async def keep_alive(self, lease_id: int) -> Any:
-        """Renews once: LeaseKeepAliveResponse, its TTL 0 when there is no such lease."""
+        """Renew a lease once and return the LeaseKeepAliveResponse, whose TTL is 0 if the lease does not exist."""
         stream = await self.channel.stream("/etcdserverpb.Lease/LeaseKeepAlive", self.metadata, self.timeout)
         with stream:
             await stream.send(pb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
             return pb.LeaseKeepAliveResponse.FromString(await _next(stream))
 
     async def watch(self, key: bytes, range_end: bytes = b"", **fields: Any) -> Watch:
-        """A watch that the server has confirmed."""
+        """Start a watch and return it once the server has responded."""
         create = pb.WatchCreateRequest(key=key, range_end=range_end, **fields)
         watch = Watch(await self.channel.stream("/etcdserverpb.Watch/Watch", self.metadata))
         try:
@@ -104,38 +103,38 @@ class EtcdClient:
         return watch
 
     async def members(self, linearizable: bool = True) -> Any:
-        """MemberListResponse."""
+        """List the members and return the MemberListResponse."""
         request = pb.MemberListRequest(linearizable=linearizable)
         return await self.call("/etcdserverpb.Cluster/MemberList", request, pb.MemberListResponse)
 
     async def status(self) -> Any:
-        """StatusResponse."""
+        """Return the member's StatusResponse."""
         return await self.call("/etcdserverpb.Maintenance/Status", pb.StatusRequest(), pb.StatusResponse)
 
     async def hash_kv(self, revision: int = 0) -> Any:
-        """HashKVResponse."""
+        """Hash the keys up to `revision` and return the HashKVResponse."""
         request = pb.HashKVRequest(revision=revision)
         return await self.call("/etcdserverpb.Maintenance/HashKV", request, pb.HashKVResponse)
 
 
 class Watch:
-    """A watch stream: an async iterator of WatchResponse, and a context manager that cancels it at the end."""
+    """An async iterator of WatchResponse. As a context manager, it cancels the stream on exit."""
 
     def __init__(self, stream: ClientStream) -> None:
         self._stream = stream
-        #: The response that confirmed it.
+        #: The server's response to the create request.
         self.created: Any = None
 
     async def send(self, request: Any) -> None:
-        """A further WatchRequest."""
+        """Send another WatchRequest."""
         await self._stream.send(request.SerializeToString())
 
     async def receive(self) -> Any:
-        """The next WatchResponse."""
+        """Return the next WatchResponse."""
         return pb.WatchResponse.FromString(await _next(self._stream))
 
     def cancel(self) -> None:
-        """Ends the stream."""
+        """Cancel the stream."""
         self._stream.cancel()
 
     def __aiter__(self) -> Watch:
@@ -157,5 +156,5 @@ class Watch:
 async def _next(stream: ClientStream) -> bytes:
     message = await stream.receive()
     if message is None:
-        raise CallError(Code.UNAVAILABLE, "the server ended the stream where an answer was due")
+        raise CallError(Code.UNAVAILABLE, "the server ended the stream without responding")
     return message

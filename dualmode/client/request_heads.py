@@ -1,4 +1,4 @@
-"""Decides: the head of a gRPC request of ours. Equal ones are made once, and so is their HPACK block."""
+"""The headers of gRPC requests. Identical headers are built and HPACK-encoded only once."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ _USER_AGENT: Final = b"dualmode"
 
 
 class RequestHeads:
-    """Of the calls to one server."""
+    """A cache of the request headers for one server."""
 
     def __init__(self, target: Url) -> None:
         self._target = target
         self._made: dict[tuple[str, tuple[tuple[str, str], ...], float | None], Fields] = {}
 
     def head(self, path: str, metadata: Metadata, timeout: float | None) -> Fields:
-        """For a call of the method at `path`. `timeout` is in seconds; the server is told of it."""
+        """Return the headers for the method at `path`. `timeout`, in seconds, is sent as `grpc-timeout`."""
         key = (path, tuple(metadata), timeout)
         known = self._made.get(key)
         if known is not None:
@@ -36,7 +36,7 @@ class RequestHeads:
 
 
 def request_pairs(target: Url, path: str, metadata: Metadata, timeout: float | None) -> list[tuple[bytes, bytes]]:
-    """The fields of one request."""
+    """Return the header fields of one request."""
     pairs = [
         (b":method", b"POST"),
         (b":scheme", b"https" if target.is_tls else b"http"),
@@ -52,12 +52,12 @@ def request_pairs(target: Url, path: str, metadata: Metadata, timeout: float | N
 
 
 def authority(target: Url) -> bytes:
-    """`:authority` for a server; a unix socket has no host, grpc says localhost there."""
+    """Return the `:authority` of a server. For a Unix socket gRPC uses localhost."""
     return b"localhost" if target.is_unix else target.address.encode()
 
 
 def timeout_text(seconds: float) -> bytes:
-    """`grpc-timeout`: at most eight digits and a unit. Rounded up, so that the server does not give up before us."""
+    """Format `grpc-timeout` as at most eight digits and a unit, rounded up so that the server never times out first."""
     for scale, unit in ((1_000_000, b"u"), (1000, b"m"), (1, b"S")):
         count = math.ceil(max(seconds, 0) * scale)
         if count < 100_000_000:

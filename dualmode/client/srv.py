@@ -1,4 +1,4 @@
-"""Does: asks DNS where a service is (SRV records, RFC 2782)."""
+"""Service discovery through DNS SRV records (RFC 2782)."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.errors import PeerError
 
 
 class SrvRecord(NamedTuple):
-    """Who offers a service. A lower priority number comes first; among equal ones the weight says how often."""
+    """An SRV record. Lower priorities are tried first, and the weight distributes load within a priority."""
 
     host: str
     port: int
@@ -17,15 +17,18 @@ class SrvRecord(NamedTuple):
     weight: int
 
 
-#: The name of a service -> (host, port) of who offers it, in the order in which they are to be tried.
+#: Maps a service name to (host, port) pairs, in the order in which to try them.
 Lookup = Callable[[str], Awaitable[list[tuple[str, int]]]]
-#: The same with all that the records say.
+#: Maps a service name to its complete records.
 RecordLookup = Callable[[str], Awaitable[list[SrvRecord]]]
 
 
 async def look_up_records(name: str) -> list[SrvRecord]:
-    """Who offers the service `name` (`_etcd-server._tcp.example.org`), by priority and weight. Raises `PeerError`."""
-    import dns.asyncresolver  # a tenth of a member's start, for what few configurations ask
+    """Return the records of a service such as `_etcd-server._tcp.example.org`, by priority and weight.
+
+    Raises PeerError if the query fails.
+    """
+    import dns.asyncresolver  # slow to import, and few configurations need it
     import dns.exception
 
     try:
@@ -40,10 +43,10 @@ async def look_up_records(name: str) -> list[SrvRecord]:
 
 
 async def look_up(name: str) -> list[tuple[str, int]]:
-    """The same without the numbers. Raises `PeerError`."""
+    """Return the (host, port) pairs of a service, by priority and weight. Raises PeerError."""
     return [(record.host, record.port) for record in await look_up_records(name)]
 
 
 def service_name(service: str, suffix: str, domain: str) -> str:
-    """etcd's names: an optional suffix keeps clusters of one domain apart."""
+    """Return etcd's SRV name for a service. The optional suffix distinguishes clusters in one domain."""
     return f"_{service}{'-' + suffix if suffix else ''}._tcp.{domain}"

@@ -1,4 +1,4 @@
-"""Decides: how a gRPC call ended, from the trailers, the HTTP status or the reset that ended it."""
+"""The errors of gRPC calls, derived from trailers, HTTP statuses and stream resets."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from dualmode.errors import Code, RpcError
 from dualmode.http.error_codes import ErrorCode
 from dualmode.http.heads import Pairs
 
-#: What an answer without `grpc-status` means (grpc: doc/http-grpc-status-mapping.md); all else is UNKNOWN.
+#: The code of a response without `grpc-status` (gRPC's doc/http-grpc-status-mapping.md). Others are UNKNOWN.
 _OF_HTTP_STATUS: Final = {
     400: Code.INTERNAL,
     401: Code.UNAUTHENTICATED,
@@ -20,7 +20,7 @@ _OF_HTTP_STATUS: Final = {
     503: Code.UNAVAILABLE,
     504: Code.UNAVAILABLE,
 }
-#: What a reset means (grpc: doc/PROTOCOL-HTTP2.md, "Errors"); all else is INTERNAL.
+#: The code of a stream reset (gRPC's doc/PROTOCOL-HTTP2.md, "Errors"). Others are INTERNAL.
 _OF_RESET: Final = {
     ErrorCode.REFUSED_STREAM: Code.UNAVAILABLE,
     ErrorCode.CANCEL: Code.CANCELLED,
@@ -34,25 +34,26 @@ _PICKLED: Final = frozenset({"may_have_left", "trailers", "__notes__"})
 
 
 class CallError(RpcError):
-    """A call that ended with a status other than OK: `code` and `message` are etcd's."""
+    """A failed call. `code` is a Code, and `message` is etcd's text or describes the connection failure.
+
+    If `may_have_left` is False, the request provably did not reach the cluster and can safely be sent again.
+    """
 
     def __init__(self, code: Code, message: str, *, may_have_left: bool = True, trailers: Pairs = ()) -> None:
         super().__init__(code, message)
-        #: False when the server provably has not seen the request: then it may be sent again, even a write.
         self.may_have_left = may_have_left
         self.trailers = trailers
-        #: The message by which a server has ended a watch.
+        #: The WatchResponse with which the server cancelled a watch.
         self.response: Any = None
 
     @property
     def retry_after_seconds(self) -> float | None:
-        """When the server will take such a call again: it has refused this one because of a limit, and done nothing.
-        None where it does not say."""
+        """The seconds after which to retry a call that a rate limit refused, or None for any other error."""
         found = _find(self.trailers, b"grpc-retry-pushback-ms")
         return int(found) / 1000 if found is not None and found.isdigit() else None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        """A worker's error reaches who waits for the worker, with all that it says."""
+        """Keep the error's details when it is pickled, for example by a process pool."""
         return type(self), (self.code, self.message), self._state()
 
     def _state(self) -> dict[str, Any]:
@@ -60,7 +61,10 @@ class CallError(RpcError):
 
 
 class CompactedError(CallError):
-    """The revisions that were asked for are gone. `revision` is the oldest there is, 0 where nobody has said."""
+    """The requested history was compacted, or was discarded by a restore.
+
+    `revision` is the oldest revision to resume from, or 0 if the server did not report one.
+    """
 
     def __init__(self, revision: int = 0, *, trailers: Pairs = ()) -> None:
         super().__init__(errors.COMPACTED.code, errors.COMPACTED.message, trailers=trailers)
@@ -87,7 +91,7 @@ CallError.__name__ = CallError.__qualname__ = "EtcdError"
 
 
 def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError | None:
-    """None for OK. `trailers` came at the end of the stream; an answer of trailers only has its status in `fields`."""
+    """Return the error of a finished call, or None for OK. A trailers-only response has its status in `fields`."""
     found = _find(trailers, b"grpc-status")
     carrier = trailers
     if found is None:
@@ -111,7 +115,7 @@ def from_trailers(http_status: int, fields: Pairs, trailers: Pairs) -> CallError
 
 
 def from_reset(error_code: int, may_have_left: bool) -> CallError:
-    """A stream that was reset by the server."""
+    """Return the error of a stream that the server reset."""
     try:
         name = ErrorCode(error_code).name
     except ValueError:

@@ -51,9 +51,9 @@ async def test_the_first_members_are_the_cluster(size: bytes, members: bytes, fo
     ("size", "members", "status", "told"),
     [
         (MISSING, MISSING, 404, "Key not found"),
-        (b"<html>", b"<html>", 200, "no discovery URL"),
-        (SIZE % b"many", BOTH, 200, "holds no cluster"),
-        (SIZE % b"3", BOTH.replace(b"http://a", b"ftp://a"), 200, "holds no cluster"),
+        (b"<html>", b"<html>", 200, "not a discovery URL"),
+        (SIZE % b"many", BOTH, 200, "does not describe a cluster"),
+        (SIZE % b"3", BOTH.replace(b"http://a", b"ftp://a"), 200, "does not describe a cluster"),
     ],
 )
 async def test_what_is_no_registry_is_told(size: bytes, members: bytes, status: int, told: str) -> None:

@@ -68,11 +68,11 @@ def test_a_removed_member_and_a_leader_end_in_order_while_clients_write(tmp_path
         with writers.at_work():
             cluster.remove(removed, via=leader)
         assert max(writers.refused_seconds, default=0.0) < 3  # it has 7 for a request that gets no answer
-        assert "fault in dualmode" not in process.log_path.read_text()
+        assert "please report it" not in process.log_path.read_text()
 
         process = cluster.members[leader].running
         with Writers(cluster.members[leader].target).at_work():
             assert process.stop() == 0
         log = process.log_path.read_text()
         assert "handing over the leadership" in log
-        assert "fault in dualmode" not in log
+        assert "please report it" not in log

@@ -1,4 +1,4 @@
-"""Decides: the arguments of a client from the variables that etcdctl goes by."""
+"""Client arguments derived from etcdctl's environment variables."""
 
 from __future__ import annotations
 
@@ -13,16 +13,18 @@ _TRUE: Final = frozenset({"1", "t", "T", "true", "TRUE", "True"})
 
 
 def options_of(environment: Mapping[str, str], arguments: Mapping[str, Any]) -> tuple[tuple[str, ...], dict[str, Any]]:
-    """(endpoints, keyword arguments), where `arguments` beat the variables. Raises ValueError for a variable that a
-    client does not go by."""
+    """Return a client's endpoints and keyword arguments, where `arguments` override the variables.
+
+    Raises ValueError for a variable that the client cannot honour.
+    """
     given = {name: value for name, value in environment.items() if name.startswith("ETCDCTL_") and value}
     if "ETCDCTL_DISCOVERY_SRV" in given:
-        raise ValueError("ETCDCTL_DISCOVERY_SRV: no SRV records are looked up here; name members in ETCDCTL_ENDPOINTS")
+        raise ValueError("ETCDCTL_DISCOVERY_SRV is not supported by this client; set ETCDCTL_ENDPOINTS instead")
     options: dict[str, Any] = {argument: given[name] for name, argument in _FILES.items() if name in given}
     password = given.get("ETCDCTL_PASSWORD", "")
     if "user" in arguments:
         options["password"] = password if arguments["user"] else ""
-    elif "ETCDCTL_USER" in given:  # as etcdctl has it: a colon is the name's where the password stands apart
+    elif "ETCDCTL_USER" in given:  # as in etcdctl, a colon belongs to the name if the password is separate
         name, _, beside = (given["ETCDCTL_USER"], "", password) if password else given["ETCDCTL_USER"].partition(":")
         options |= {"user": name, "password": beside}
     if "ETCDCTL_INSECURE_SKIP_TLS_VERIFY" in given:
