@@ -180,6 +180,9 @@ class Link(ABC):
         """Wait for a flag even if the caller has been cancelled."""
         await flag.wait(timeout_seconds)
 
+    def after_cancellation(self, recover: Callable[[], None]) -> None:  # noqa: B027 - only asyncio tasks are exposed
+        """Call `recover` soon if the program, rather than the end of its event loop, has cancelled the calling job."""
+
     def check_owner(self) -> None:
         """Raise CallError if the caller runs in another event loop or process."""
         if not self.is_current():

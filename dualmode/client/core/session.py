@@ -47,6 +47,9 @@ _SHORTEST_SILENCE_SECONDS: Final = 0.25
 _LONGEST_SILENCE_SECONDS: Final = 2.0
 #: Servers must acknowledge an empty SETTINGS frame. A PING would count against gRPC's limit on the ping rate.
 _PROBE: Final = frames.build(frames.SETTINGS, 0, 0)
+#: Servers treat a flood of stream resets as an attack and close the connection, so resets are paced.
+_RESET_BURST: Final = 500
+_RESETS_PER_TICK: Final = 30
 
 _OPTIONS: Final = Http2Options(
     # The protocol's maximum. With less, a few unread watches would fill the window and block every other call. Each
@@ -178,6 +181,7 @@ class Session:
         #: Calls that have not been sent yet, in order.
         self._held: dict[Exchange, None] = {}
         self._newest_stream = self._newest_sent_stream = 0
+        self._resets_left = _RESET_BURST
         self._is_greeted = self._is_verified = self._is_leaving = self._must_probe = False
         self._heard_at = self._stream_freed_at = now
         self._probed_at: float | None = None
@@ -193,7 +197,7 @@ class Session:
     @property
     def is_usable(self) -> bool:
         """Whether the connection may be given new calls."""
-        return not (self.is_over or self._is_leaving or self.is_suspect)
+        return not (self.is_over or self._is_leaving or self.is_suspect) and self._resets_left > 0
 
     @property
     def has_free_stream(self) -> bool:
@@ -267,7 +271,7 @@ class Session:
     def take_output(self) -> bytes:
         """Return the bytes to write to the connected socket. From now on their requests count as sent."""
         self.is_connected = True
-        while self.cancelled:
+        while self.cancelled and self._resets_left > 0:
             self._cancel(self.cancelled.popleft(), status.cancelled())
         self._newest_sent_stream = self._newest_stream
         data = self._http.take_output()
@@ -309,8 +313,9 @@ class Session:
         self._handle(self._http.tick(now))
         if self._held and self._is_verified:
             self._open_held(now, True)
-        if (self.is_suspect or self._is_leaving) and not self.call_count:
+        if not self.is_usable and not self._held and all(exchange.is_ended for exchange in self._calls.values()):
             self.lose(self._reason)
+        self._resets_left = min(self._resets_left + _RESETS_PER_TICK, _RESET_BURST)
 
     def lose(self, reason: str) -> None:
         """Mark the connection as finished and fail all its calls."""
@@ -385,6 +390,7 @@ class Session:
     def _cancel(self, exchange: Exchange, error: CallError) -> None:
         self._held.pop(exchange, None)
         if self._calls.get(exchange.stream_id) is exchange:
+            self._resets_left -= 1
             self._remove(exchange.stream_id)
         exchange.end(error)
 

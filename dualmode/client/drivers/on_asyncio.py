@@ -7,13 +7,15 @@ import math
 from collections.abc import AsyncGenerator, Callable
 from contextlib import suppress
 from time import monotonic
-from typing import Any, cast
+from typing import Any, Final, cast
 
 from dualmode.client import status
 from dualmode.client.core.endpoints import Server
 from dualmode.client.core.link import TICK_SECONDS, Link, Result, Work
 from dualmode.client.core.session import Exchange, Session
 from dualmode.client.drivers.sockets import unix_family
+
+_SHUTDOWN_SECONDS: Final = 0.5
 
 
 class _Waiter:
@@ -160,7 +162,15 @@ class AsyncioLink(Link):
         return asyncio.current_task()
 
     def is_current(self) -> bool:
-        return asyncio._get_running_loop() is self._loop and not self._is_forked
+        if asyncio._get_running_loop() is self._loop:
+            return not self._is_forked
+        self.is_closed |= self._loop.is_closed()  # a loop can be closed without finalizing its generators
+        return False
+
+    def after_cancellation(self, recover: Callable[[], None]) -> None:
+        # `asyncio.run` cancels all tasks too, but it closes this link before the timer fires.
+        if not self._loop.is_closed():
+            self._loop.call_later(_SHUTDOWN_SECONDS, lambda: self.is_closed or recover())
 
     async def in_thread(self, work: Callable[[], object]) -> None:
         await asyncio.to_thread(work)

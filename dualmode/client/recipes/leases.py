@@ -105,6 +105,10 @@ class Grant:
                     due_at = now() + RETRY_SECONDS
                 elif self.remaining_seconds:  # a lease that the program has seen expire must not come back to life
                     self.expires_at, due_at = expires_at, expires_at - ttl_seconds + interval_seconds
+        except BaseException:
+            LOGGER.warning("the renewal of lease %x was cancelled, so the lease will expire", self.id)
+            self.cluster.link.after_cancellation(self.watch_expiry)
+            raise
         finally:
             renewals.close()
         if self.cluster.link.is_closed and not self.ended.is_set() and self.remaining_seconds:

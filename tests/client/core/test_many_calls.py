@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable, Iterator
 from contextlib import AsyncExitStack
 from functools import partial
@@ -71,3 +72,23 @@ def test_watches_leave_room_for_calls(run: Callable[[Program], None], member: du
 
 def _open_connections(client: dualmode.AsyncClient) -> int:
     return sum(map(len, client.cluster.link._shared.values()))
+
+
+@pytest.mark.slow
+def test_closing_many_watches_at_once_does_not_break_the_connection(
+    shared_member: dualmode.Member, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Servers close a connection that resets streams too quickly."""
+    caplog.set_level(logging.INFO, "dualmode.client")
+
+    async def program() -> None:
+        async with shared_member.async_client(timeout=60) as client, client.watch("survivor") as survivor:
+            watches = await asyncio.gather(*(client.watch("closed").__aenter__() for _ in range(1500)))
+            caplog.clear()
+            for watch in watches:
+                watch.close()
+            await client.put("survivor", "x")
+            assert (await survivor.next(60)).text == "x"
+
+    asyncio.run(program())
+    assert "interrupted" not in caplog.text
