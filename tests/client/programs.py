@@ -60,12 +60,12 @@ async def sleep(seconds: float) -> None:
         time.sleep(seconds)  # noqa: ASYNC251
 
 
-async def until(is_true: Callable[[], object], timeout_seconds: float = 60) -> None:
+async def until(is_true: Callable[[], object], timeout_seconds: float = 60, interval_seconds: float = 0.02) -> None:
     """Poll a condition, which may be a coroutine function, until it is true."""
     deadline = time.monotonic() + timeout_seconds
     while not (await result if isinstance(result := is_true(), Awaitable) else result):
         assert time.monotonic() < deadline, "the condition did not become true"
-        await sleep(0.01)
+        await sleep(interval_seconds)
 
 
 async def together(*programs: Program) -> None:

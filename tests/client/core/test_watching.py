@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 import socket
 import threading
 import time
 import warnings
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,8 +19,9 @@ import trio
 
 import dualmode
 from dualmode.client.core import watching
-from tests.client.programs import LOOPS, Program, in_child
-from tests.interop.servers import Server
+from tests.client.programs import LOOPS, Program, in_child, until
+from tests.client.relay import Relay
+from tests.interop.servers import DUALMODE, Server
 
 #: What a message is under way on the long wire.
 WIRE_SECONDS = 0.02
@@ -252,3 +256,71 @@ def test_a_thread_may_close_a_watch_that_a_task_reads(run: Callable[[Program], N
             assert await events.next(timeout=30) is None
 
     run(program)
+
+
+@pytest.mark.slow
+def test_5000_blocking_watches_use_at_most_10_descriptors(shared_member: dualmode.Member) -> None:
+    before = len(os.listdir("/dev/fd"))
+    with shared_member.client(timeout=60) as client:
+        watches = [client.watch(f"many/{number}") for number in range(5000)]
+        for number in (0, 4999):
+            client.put(f"many/{number}", "x")
+            assert watches[number].next(60).name == f"many/{number}"
+        assert len(os.listdir("/dev/fd")) - before <= 10
+
+
+@pytest.mark.slow
+async def test_readers_notice_a_restored_cluster(tmp_path: Path) -> None:
+    data, backup = tmp_path / "data", tmp_path / "backup.db"
+    with dualmode.Member(data_dir=data, unsafe_no_fsync=True) as member, member.client(timeout=60) as client:
+        peer = client.members()[0].peer_urls[0]
+        client.put("restored/old", "x")
+        client.snapshot(backup)
+        for _ in range(10):
+            client.put("restored/new", "x")
+        watch, mirror = client.watch("restored/", prefix=True), client.mirror("restored/")
+        member.stop()
+        shutil.rmtree(data)
+        cluster = f"--initial-cluster=default={peer}", f"--initial-advertise-peer-urls={peer}"
+        await trio.run_process([*DUALMODE, "ctl", "snapshot", "restore", str(backup), f"--data-dir={data}", *cluster])
+        member.start()
+        for _ in range(2):  # the error persists, even after the revision has caught up
+            with pytest.raises(dualmode.CompactedError, match="restored or replaced"):
+                watch.next(60)
+            await until(lambda: list(mirror) == [b"restored/old"])
+            for _ in range(15):
+                client.put("restored/old", "y")
+
+
+def test_a_lagging_member_is_not_mistaken_for_a_restored_cluster(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    on_created = watching.Responses._on_created
+
+    def lag(responses: watching.Responses, header: Any) -> None:
+        header.revision = 1
+        on_created(responses, header)
+
+    with Relay(etcd.url) as relay, dualmode.Client(relay.url) as client, dualmode.Client(etcd.url) as direct:
+        direct.put("lagging", "0")
+        with client.watch("lagging") as events:
+            monkeypatch.setattr(watching.Responses, "_on_created", lag)
+            relay.inject("reset", "idle")
+            direct.put("lagging", "1")
+            assert events.next(60).text == "1"
+
+
+def test_a_watch_does_not_resume_on_another_cluster(etcd: Server, shared_member: dualmode.Member) -> None:
+    with Relay(etcd.url) as relay:
+        client = dualmode.Client(relay.url, shared_member.url)
+        events = client.watch("elsewhere")
+    with client, pytest.raises(dualmode.CompactedError, match="restored or replaced"):
+        events.next(60)
+
+
+@pytest.mark.slow
+def test_a_watch_and_a_renewal_wait_for_a_restarting_member(etcd: Server) -> None:
+    with Relay(etcd.url) as relay, dualmode.Client(relay.url, timeout=60) as client:
+        lease = client.lease(600, keep_alive=False).grant()
+        relay.inject("refuse", "idle")
+        client.watch("restarting").close()
+        relay.inject("refuse", "idle")
+        assert client.refresh_lease(lease) == 600

@@ -217,3 +217,23 @@ def test_a_forked_child_waits_for_its_parent_as_others_do(etcd: Server) -> None:
         in_child(take)
         parent.join(30)
         assert not lock.is_held
+
+
+def test_a_name_is_independent_of_the_names_nested_in_it(etcd: Server) -> None:
+    with dualmode.Client(etcd.target) as client, client.campaign("jobs/1", "nested"):
+        assert client.leader("jobs") is None
+        with client.observe("jobs") as leaders, client.campaign("jobs", "outer", timeout=0):
+            with client.lock("jobs/2", timeout=0):
+                assert not client.lock("jobs").acquire(blocking=False)
+            assert client.leader("jobs").text == leaders.next(30).text == "outer"
+
+
+def test_a_timeout_of_minus_one_waits_without_limit(etcd: Server) -> None:
+    with dualmode.Client(etcd.target) as client:
+        acquired: list[bool] = []
+        with client.lock("minus-one"):
+            thread = threading.Thread(target=lambda: acquired.append(client.lock("minus-one").acquire(timeout=-1)))
+            thread.start()
+            wait_until(lambda: client.count("minus-one/") == 2, 60, "the thread did not queue")
+        thread.join(60)
+        assert acquired == [True]

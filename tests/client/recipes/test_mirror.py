@@ -1,0 +1,102 @@
+"""The local mirror of a prefix."""
+
+from __future__ import annotations
+
+import os
+
+import pytest
+
+import dualmode
+from dualmode import Delete, Put
+from dualmode.client.recipes import mirror as mirror_module
+from tests.client.programs import Open, everywhere, in_child, until
+from tests.client.relay import Relay
+from tests.interop.servers import Server
+
+
+@pytest.fixture
+def prefix() -> str:
+    return f"mirror/{os.urandom(4).hex()}/"
+
+
+def texts(mirror: dualmode.Mirror | dualmode.AsyncMirror) -> dict[str, str]:
+    return {kv.name.rpartition("/")[2]: kv.text for kv in mirror.values()}
+
+
+@everywhere
+def test_it_loads_in_pages_and_applies_whole_revisions(
+    run, url: str, prefix: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mirror_module, "_PAGE_KEYS", 2)
+    seen = []
+
+    async def program(open_client: Open) -> None:
+        def on_change(event: dualmode.Event) -> None:
+            seen.append((event.name[-1], event.text, event.previous and event.previous.text, "".join(texts(mirror))))
+
+        async with open_client(url) as client:
+            await client.transact(then=[Put(prefix + name, "1") for name in "abc"])
+            mirror = client.mirror(prefix, on_change=on_change)
+            with pytest.raises(RuntimeError, match="not been started"):
+                len(mirror)
+            async with mirror:
+                assert (mirror[prefix + "a"].text, prefix + "z" in mirror, len(mirror)) == ("1", False, 3)
+                await client.put(prefix[:-1], "outside")
+                changed = await client.transact(then=[Delete(prefix + "a"), Put(prefix + "d", "2")])
+                assert await mirror.wait_for(changed.revision, 60)
+                assert not await mirror.wait_for(changed.revision + 10**6, 0.01)
+                await until(lambda: len(seen) == 5)
+            assert (texts(mirror), mirror.is_connected) == ({"b": "1", "c": "1", "d": "2"}, False)
+
+    run(program)
+    assert seen == [*((name, "1", None, "abc") for name in "abc"), ("a", "", "1", "bcd"), ("d", "2", None, "bcd")]
+
+
+@everywhere
+def test_it_reports_the_differences_after_a_compaction(run, url: str, prefix: str) -> None:
+    seen: list[tuple[str, bool]] = []
+
+    async def program(open_client: Open) -> None:
+        with Relay(url) as relay:
+            async with open_client(relay.url) as client, open_client(url) as direct:
+                await direct.transact(then=[Put(prefix + name, "1") for name in "abc"])
+                async with client.mirror(prefix, on_change=lambda e: seen.append((e.name[-1], e.is_delete))) as mirror:
+                    relay.inject("drop", "idle")
+                    await direct.delete(prefix + "a")
+                    await direct.put(prefix + "b", "2")
+                    await direct.compact((await direct.put(prefix + "d", "1")).revision)
+                    relay.inject("reset", "idle")
+                    await until(lambda: len(seen) == 6)
+                    assert await mirror.wait_for((await direct.put(prefix + "e", "1")).revision, 60)
+                    assert texts(mirror) == {"b": "2", "c": "1", "d": "1", "e": "1"}
+
+    run(program)
+    assert seen[3:6] == [("a", True), ("b", False), ("d", False)]
+
+
+def test_it_survives_a_failing_callback_and_a_fork(etcd: Server, prefix: str, caplog: pytest.LogCaptureFixture) -> None:
+    with dualmode.Client(etcd.target) as client, client.mirror(prefix, on_change=lambda _: 1 / 0) as mirror:
+
+        def write_and_read(value: str) -> None:
+            assert mirror.wait_for(client.put(prefix + "a", value).revision, 60)
+            assert texts(mirror) == {"a": value}
+
+        write_and_read("1")
+        in_child(lambda: write_and_read("2"))
+        write_and_read("3")
+    assert "ZeroDivisionError" in caplog.text
+
+
+@pytest.mark.slow
+async def test_it_raises_instead_of_serving_stale_data_once_it_is_refused() -> None:
+    with dualmode.Member() as member, Relay(member.url) as relay, member.client() as admin:
+        async with dualmode.AsyncClient(relay.url) as client, client.mirror("a") as mirror:
+            admin.users.add("root", "x")
+            admin.users.add_role("root")
+            admin.users.grant_role("root", "root")
+            admin.users.enable()
+            relay.inject("reset", "idle")
+            with pytest.raises(dualmode.EtcdError, match=r"user name is empty|permission denied"):
+                await mirror.wait_for(100, 60)
+            with pytest.raises(dualmode.EtcdError):
+                mirror.get("a")

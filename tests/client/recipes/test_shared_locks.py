@@ -1,0 +1,96 @@
+"""Semaphores and read-write locks."""
+
+from __future__ import annotations
+
+import os
+from functools import partial
+from typing import Any
+
+import pytest
+
+import dualmode
+from tests.client.programs import Open, everywhere, sleep, together, until
+from tests.interop.servers import Server
+
+
+@pytest.fixture
+def name() -> str:
+    return f"shared-{os.urandom(4).hex()}"
+
+
+@everywhere
+def test_a_semaphore_admits_exactly_its_limit(run, url: str, name: str) -> None:
+    inside, counts = [], []
+
+    async def program(open_client: Open) -> None:
+        async with open_client(url) as client:
+
+            async def work() -> None:
+                async with client.semaphore(name, 3, ttl=600):
+                    inside.append(1)
+                    counts.append(len(inside))
+                    await until(lambda: max(counts) == 3)
+                    await sleep(0.01)
+                    inside.pop()
+
+            await together(*[work] * 8)
+
+    run(program)
+    assert (len(counts), max(counts)) == (8, 3)
+
+
+@everywhere
+def test_a_waiter_takes_the_permit_of_any_holder(run, etcd: Server, name: str) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(etcd.target) as client:
+            oldest, newest, waiter = (client.semaphore(name, 2, ttl=600) for _ in range(3))
+            assert [await one.acquire(blocking=False) for one in (oldest, newest, waiter)] == [True, True, False]
+
+            async def release() -> None:
+                await until(partial(has_keys, client, name, 3))
+                await oldest.release()
+
+            await together(release, partial(waiter.take, 60))
+            assert (newest.is_held, waiter.is_held) == (True, True)
+
+    run(program)
+
+
+def test_the_limit_of_a_semaphore_is_checked(etcd: Server, name: str) -> None:
+    with dualmode.Client(etcd.target) as client, client.semaphore(name, 1):
+        with pytest.raises(ValueError, match="another client uses it with limit=1"):
+            client.semaphore(name, 5).acquire()
+        assert client.count(name) == 1
+        for limit in (0, 1.5, True):
+            with pytest.raises(ValueError, match="positive integer"):
+                client.semaphore(name, limit)
+
+
+async def has_keys(client: Any, name: str, count: int) -> bool:
+    return bool(await client.count(name) == count)
+
+
+@everywhere
+def test_readers_share_and_do_not_overtake_a_writer(run, url: str, name: str) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(url) as client:
+            lock = client.read_write_lock(name, ttl=600)
+            readers, writer = [lock.read(), lock.read()], lock.write()
+            assert [await one.acquire(blocking=False) for one in (*readers, writer)] == [True, True, False]
+            assert not await client.lock(name).acquire(blocking=False)
+
+            async def release() -> None:
+                await until(partial(has_keys, client, name, 3))
+                assert not await lock.read().acquire(blocking=False)
+                await readers[1].release()
+                await sleep(0.05)
+                assert not writer.is_held
+                await readers[0].release()
+
+            await together(release, partial(writer.take, 60))
+            assert not await lock.read().acquire(blocking=False)
+            await writer.release()
+            async with lock.read() as reader:
+                assert await client.transact(reader.condition)
+
+    run(program)
