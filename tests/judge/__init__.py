@@ -1,1 +1,1 @@
-"""Clients of real servers that fail, and the verdict on what they were told: docs/testing.md, "The judge"."""
+"""A linearizability checker for real servers under injected faults (see docs/testing.md)."""

@@ -1,4 +1,4 @@
-"""Does: the judge at members of processes of their own: `python -m tests.judge --seconds 3600 --members 3`."""
+"""The checker's command line: `python -m tests.judge --seconds 3600 --members 3`."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from tests.sim.trace import Violation
 def main(
     seconds: float, members: int, seed: int, programs: tuple[str, ...], calls_a_second: float, proxy: bool
 ) -> None:
-    """Clients of failing members, and a verdict on all that they are told."""
+    """Run clients against failing members, and check every response."""
     ServerProcess.start_child = staticmethod(forked.start_child)
     folder = Path(tempfile.mkdtemp(prefix="judge-"))
     try:

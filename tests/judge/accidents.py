@@ -1,4 +1,4 @@
-"""Does: what befalls members: they are killed, stopped, frozen, cut off, kept busy, and come back."""
+"""The faults injected into real members: kills, restarts, freezes, partitions and CPU starvation."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client
 from tests.interop.processes import answers_http
 
-#: A machine may have much else to do.
+#: The time allowed for recovery, which is generous because the machine may be busy.
 WELL_AGAIN_SECONDS: Final = 120.0
 
 
 class Accidents:
-    """One after the other. `counts` says how many there were of each kind."""
+    """Injects faults one after another. `counts` holds the number of each kind."""
 
     def __init__(
         self, cluster: Cluster, dice: random.Random, served: Callable[[], int], only: tuple[str, ...] | None
     ) -> None:
         self._cluster = cluster
         self._dice = dice
-        #: How many calls have had an answer.
+        #: Returns the number of calls that have received a response.
         self._served = served
         self.counts: Counter[str] = Counter()
-        #: By the clock that members' logs have, too.
+        #: The latest faults, timed by the same clock as the members' logs.
         self.latest: deque[str] = deque(maxlen=10)
         self.kinds: dict[str, Callable[[str], None]] = {
             "killed": self._kill,
@@ -47,7 +47,7 @@ class Accidents:
             self.kinds = {name: self.kinds[name] for name in only}
 
     def run(self, is_over: threading.Event, until: float) -> None:
-        """Until a moment by the monotonic clock, or `is_over`. After each of them clients must be served again."""
+        """Inject faults until a monotonic deadline or `is_over`. Clients must be served again after each one."""
         dice, members = self._dice, list(self._cluster.members)
         while time.monotonic() < until and not is_over.wait(dice.uniform(0.3, 4.0)):
             if not self.kinds:
@@ -67,7 +67,7 @@ class Accidents:
         return self._dice.choice((0.0, 0.3, 1.0, 3.0))
 
     def _start(self, *names: str) -> None:
-        """Returns when all of them serve."""
+        """Start members and wait until they serve."""
         members = [self._cluster.members[name] for name in names]
         for member in members:
             self._cluster.launch(member)
@@ -81,7 +81,7 @@ class Accidents:
         self._start(name)
 
     def _stop(self, name: str) -> None:
-        """In order, as for an upgrade."""
+        """Stop a member gracefully, as for an upgrade."""
         self._cluster.stop(name)
         time.sleep(self._down_seconds())
         self._start(name)
@@ -97,14 +97,14 @@ class Accidents:
             time.sleep(self._dice.choice((0.1, 0.3, 0.8, 3.0)))
 
     def _freeze_all(self, _: str) -> None:
-        """What a machine does whose disk or host is away for a moment."""
+        """Freeze all members, as a stalled host or disk would."""
         with ExitStack() as stack:
             for name in self._cluster.members:
                 stack.enter_context(self._cluster.paused(name))
             time.sleep(self._dice.choice((0.1, 0.3, 0.8, 2.0)))
 
     def _keep_busy(self, name: str) -> None:
-        """It gets to run in short turns only, so that everything in it is late."""
+        """Let a member run only in short bursts, so that everything in it is late."""
         until = time.monotonic() + self._dice.uniform(0.5, 3.0)
         while time.monotonic() < until:
             with self._cluster.paused(name):
@@ -112,7 +112,7 @@ class Accidents:
             time.sleep(0.01)
 
     def _maintain(self, name: str) -> None:
-        """What operators ask for, and what takes its time."""
+        """Run a slow maintenance operation."""
         with Client(self._cluster.members[name].target) as client, suppress(grpc.RpcError):
             requests: list[Callable[[], Any]] = [client.HashKV, client.Defragment]
             self._dice.choice(requests)()

@@ -1,4 +1,4 @@
-"""Decides: whether an answer is the one that the model gives."""
+"""The comparison of a response with the model's response."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.sim.trace import Violation
 
 
 def has_written(response: Any) -> bool:
-    """Whether an answer says that a revision was made."""
+    """Return whether the response shows that its request created a revision."""
     if isinstance(response, pb.PutResponse):
         return True
     if isinstance(response, pb.DeleteRangeResponse):
@@ -23,7 +23,7 @@ def has_written(response: Any) -> bool:
 
 
 def check_answer(operation: Operation, model: Model) -> None:
-    """Has the model do what was asked. Raises Violation unless it answers the same."""
+    """Execute the request on the model, and raise Violation unless the responses are equal."""
     request, got = operation.request, type(operation.response)()
     got.CopyFrom(operation.response)
     _clear_headers(got)

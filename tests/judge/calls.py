@@ -1,4 +1,4 @@
-"""Does: one request of a program: begun, sent, and told to the judge with its end."""
+"""Sending one request and reporting its start and outcome to the checker."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dualmode.api import etcdserverpb as pb
 from tests.judge.linearizability import Judge
 from tests.judge.operations import Operation
 
-#: Request -> method, path of the JSON gateway, answer.
+#: For each request type: the gRPC method, the JSON gateway's path and the response type.
 METHODS: Final[dict[type[Any], tuple[str, str, type[Any]]]] = {
     pb.PutRequest: ("Put", "/v3/kv/put", pb.PutResponse),
     pb.DeleteRangeRequest: ("DeleteRange", "/v3/kv/deleterange", pb.DeleteRangeResponse),
@@ -21,7 +21,7 @@ METHODS: Final[dict[type[Any], tuple[str, str, type[Any]]]] = {
     pb.LeaseGrantRequest: ("LeaseGrant", "/v3/lease/grant", pb.LeaseGrantResponse),
     pb.LeaseRevokeRequest: ("LeaseRevoke", "/v3/lease/revoke", pb.LeaseRevokeResponse),
 }
-#: Codes of calls that had no effect and will have none.
+#: The status codes that guarantee that a call had, and will have, no effect.
 _REFUSALS: Final = frozenset(
     {
         grpc.StatusCode.NOT_FOUND,
@@ -32,12 +32,12 @@ _REFUSALS: Final = frozenset(
         grpc.StatusCode.UNIMPLEMENTED,
     }
 )
-#: By the number that JSON has of them.
+#: The status codes by their number in JSON.
 CODES: Final = {code.value[0]: code for code in grpc.StatusCode}
 
 
 class CallFailedError(Exception):
-    """No answer, and what is known of the request."""
+    """A call failed. The exception records what is known about its effect."""
 
     def __init__(self, message: str, is_refusal: bool = False) -> None:
         super().__init__(message)
@@ -49,16 +49,16 @@ class CallFailedError(Exception):
 
 
 class Caller(Protocol):
-    """A connection of a program, of whatever kind."""
+    """A client connection of any kind."""
 
     def call(self, request: Any, timeout_seconds: float) -> Any:
-        """Gives the answer or raises CallFailedError."""
+        """Return the response, or raise CallFailedError."""
 
     def close(self) -> None: ...
 
 
 def ask(judge: Judge, call: Callable[[Any], Any], draw: Callable[[int], Any], way: str = "") -> Operation:
-    """What `draw` makes for a number, sent by `call`. `way` tells people which call that is."""
+    """Send the request that `draw` creates through `call`. `way` labels the call in reports."""
     operation = judge.begin(draw)
     operation.way = way
     try:

@@ -1,12 +1,10 @@
-"""Does: calls over gRPC as etcd's Go client makes them: which it repeats, when, and at which member.
+"""A grpcio client with the retry behaviour of etcd's Go client.
 
-clientv3 waits for a connection, takes members in turn, and (`client/v3/retry.go`, `retry_interceptor.go`)
+clientv3 waits for a connection and uses the members in turn. According to `client/v3/retry.go` and
+`retry_interceptor.go`, it retries any call, including writes, that fails with DEADLINE_EXCEEDED or CANCELLED before its
+own deadline. It also retries reads that fail with UNAVAILABLE, and returns all other errors.
 
-- repeats any call, writes too, that ended with DEADLINE_EXCEEDED or CANCELLED while its own time is not over;
-- repeats reads that ended with UNAVAILABLE;
-- gives all else to the program.
-
-The program sees one call, so its write must be done once, however often it was sent. The connection itself is grpcio's.
+The application sees one call, so its write must be applied at most once, however often it was sent.
 """
 
 from __future__ import annotations
@@ -24,7 +22,7 @@ from tests.judge.calls import METHODS, CallFailedError
 
 _MOST_ATTEMPTS: Final = 100
 _BACKOFF_SECONDS: Final = 0.025
-#: A call that ends so shortly before its deadline was ended by that: grpcio counts in milliseconds.
+#: A call that fails this close to its deadline has timed out, since grpcio counts in milliseconds.
 _CLOCK_SLACK_SECONDS: Final = 0.005
 _OUT_OF_TIME: Final = (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 _METADATA: Final = (("client-api-version", "3.7"),)
@@ -39,7 +37,7 @@ _OPTIONS: Final = (
 
 
 class ClientV3:
-    """A client of these members. `repeated` counts calls that were sent again."""
+    """A client of several members. `repeated` counts the retried calls."""
 
     def __init__(self, targets: list[str]) -> None:
         self._quorum = len(targets) // 2 + 1
@@ -81,7 +79,7 @@ class ClientV3:
                 time.sleep(_BACKOFF_SECONDS * random.uniform(0.9, 1.1))
 
     def range_stream(self, request: Any, timeout_seconds: float, pause_seconds: float = 0.0) -> Any:
-        """A list by RangeStream, put together. With pauses between its pieces the reader is a slow one."""
+        """List keys with RangeStream and join the chunks. Pauses between chunks simulate a slow reader."""
         whole = pb.RangeResponse()
         try:
             for chunk in self._range_stream(request, timeout=timeout_seconds, wait_for_ready=True, metadata=_METADATA):
@@ -92,7 +90,7 @@ class ClientV3:
         return whole
 
     def watch(self, requests: Iterator[Any]) -> Any:
-        """A stream of answers, which has `cancel`. Iterating over it raises grpc.RpcError when it ends."""
+        """Return a cancellable stream of watch responses, which raises grpc.RpcError when it ends."""
         return self._watch(requests, wait_for_ready=True, metadata=_METADATA)
 
     def close(self) -> None:

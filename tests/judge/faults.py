@@ -1,6 +1,6 @@
-"""Does: a member with a fault built in, which the judge must find: `python -m tests.judge.faults FAULT member ...`.
+"""Members with injected bugs that the checker must find: `python -m tests.judge.faults FAULT member ...`.
 
-Each fault takes one promise out of the plain modules of this process; compiled ones do not let themselves be changed.
+The bugs are patched into the plain modules, because compiled ones cannot be modified.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dualmode.rpc import timeouts
 
 
 def late_header() -> None:
-    """The header of a RangeStream names the revision at the end of the list, not the one that was read."""
+    """Make RangeStream report the revision at the end of the list instead of the one that it read."""
     answers: Any = large_responses.LargeResponses
     begun = answers._begin_range
 
@@ -34,8 +34,7 @@ def late_header() -> None:
 
 
 def early_deadline() -> None:
-    """The time of a call is counted from the last look at the clock, long before it came where the loop was held up;
-    and it ends with the code that clients repeat, a write, too."""
+    """Make calls time out too early after a stall, with the code that clients retry even for writes."""
     deadlines: Any = timeouts.Deadlines
     tick, last_tick = deadlines.tick, 0.0
 
@@ -45,7 +44,7 @@ def early_deadline() -> None:
 
     def noted_tick(self: Any, now: float) -> None:
         nonlocal last_tick
-        if not last_tick:  # whoever came before the first one is counted from that
+        if not last_tick:  # Calls that arrived before the first tick are counted from it.
             for call in self._parked:
                 call.deadline_seconds += now
         last_tick = now

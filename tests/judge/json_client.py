@@ -1,4 +1,4 @@
-"""Does: calls as JSON over HTTP/1.1, one after the other on one connection, never repeated: what scripts do."""
+"""A client that sends JSON over HTTP/1.1, one call at a time and without retries, as scripts do."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _CONNECT_SECONDS: Final = 2.0
 
 
 class JsonClient:
-    """Goes on to the next member when one does not answer."""
+    """A client that moves to the next member when one does not respond."""
 
     def __init__(self, targets: list[str]) -> None:
         self._targets = targets
@@ -46,7 +46,7 @@ class JsonClient:
         return json_format.Parse(text, response_class())
 
     def _connect(self, timeout_seconds: float) -> http.client.HTTPConnection:
-        """To the next member. When that fails nothing was sent."""
+        """Connect to the next member. If that fails, nothing has been sent."""
         self._targets = self._targets[1:] + self._targets[:1]
         connection = http.client.HTTPConnection(self._targets[0], timeout=timeout_seconds)
         try:
@@ -56,7 +56,7 @@ class JsonClient:
         return connection
 
     def watch(self, requests: Iterator[Any]) -> JsonWatch:
-        """Of the first request."""
+        """Start a watch with the first of the requests."""
         connection = self._connect(_CONNECT_SECONDS)
         connection.sock.settimeout(None)
         return JsonWatch(connection, next(requests))
@@ -69,7 +69,7 @@ class JsonClient:
 
 
 class JsonWatch:
-    """The lines of an answer that does not end by itself."""
+    """The lines of a streaming JSON response."""
 
     def __init__(self, connection: http.client.HTTPConnection, request: Any) -> None:
         self._connection = connection
@@ -77,7 +77,7 @@ class JsonWatch:
         self._request = request
 
     def __iter__(self) -> Iterator[Any]:
-        """Raises CallFailedError at the end."""
+        """Yield the responses, and raise CallFailedError when the stream ends."""
         try:
             self._connection.request("POST", "/v3/watch", _json(self._request), _HEADERS)
             for line in self._connection.getresponse():
@@ -92,7 +92,7 @@ class JsonWatch:
         raise CallFailedError("the answer has ended")
 
     def cancel(self) -> None:
-        """From any thread."""
+        """Close the stream. This may be called from any thread."""
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
 

@@ -1,4 +1,4 @@
-"""Does: programs that hold leases; what hangs on one must stay while it is alive, and go some time after."""
+"""Clients that hold leases. An attached key must exist while its lease is alive, and disappear afterwards."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ from tests.judge.watches import Requests
 from tests.sim.trace import Violation
 
 _TIMEOUT_SECONDS: Final = 3.0
-#: A new leader gives every lease its whole time again, and members fail all the time.
+#: The time allowed for expiry. It is long because every new leader resets the TTLs.
 _END_SECONDS: Final = 600.0
 
 
 class Holder:
-    """Holds one lease after the other."""
+    """A client that holds one lease after another."""
 
     def __init__(self, judge: Judge, targets: list[str], dice: random.Random) -> None:
         self._judge = judge
         self._v3 = ClientV3(targets)
         self._dice = dice
-        #: Leases that are not kept alive any more -> until when they are alive at least.
+        #: The abandoned leases, each with the time until which it is guaranteed to be alive.
         self._left: dict[int, float] = {}
 
     def run(self, is_over: threading.Event) -> None:
-        """Until `is_over`."""
+        """Run until `is_over` is set."""
         while not is_over.wait(self._dice.uniform(0.0, 1.0)):
             self._hold(is_over)
             self.check()
@@ -57,7 +57,7 @@ class Holder:
             self._revoke(granted.ID)
 
     def check(self) -> bool:
-        """Looks at the leases that it has left; gives whether all are over."""
+        """Check the abandoned leases, and return whether all have expired."""
         for lease, alive_until in list(self._left.items()):
             ended_at = self._judge.makers.lease_ends.pop(lease, None)
             if ended_at is not None:
@@ -81,7 +81,7 @@ class Holder:
         return operation.ending is Ending.DONE
 
     def _keep(self, lease: int, alive_until: float, is_over: threading.Event) -> float:
-        """Gives until when it is alive at least."""
+        """Keep a lease alive for a while, and return the time until which it is guaranteed to be alive."""
         give_up_at = time.monotonic() + self._dice.choice((0.0, 2.0, 6.0))
         while time.monotonic() < give_up_at and not is_over.is_set():
             requests, asked_at = Requests(pb.LeaseKeepAliveRequest(ID=lease)), time.monotonic()

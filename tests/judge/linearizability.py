@@ -1,22 +1,20 @@
-"""Decides: whether what clients are told is what one etcd, doing one request after the other, could have told them.
+"""An online check that the clients' history is linearizable.
 
-A history is linearizable when its operations can be put into one order that (1) is a run of the sequential store, with
-these very answers, and (2) has every operation between its invocation and its return (Herlihy and Wing). Searching for
-that order is hard in general. Here the answers name it: every answer says at which revision it was given, every write
-makes one revision, so there is one candidate, and it only needs to be checked:
+A history is linearizable if its operations can be put into an order that (1) is a run of the sequential store with the
+same responses, and (2) places every operation between its invocation and its return (Herlihy and Wing). Searching for
+that order is hard in general. Here every response states its revision and every write creates one, so there is only one
+candidate:
 
-    the write that made revision 2, the reads that were answered at revision 2, the write that made revision 3 ...
+    the write of revision 2, the reads at revision 2, the write of revision 3, ...
 
-(1) Each revision must be what its request does to the state before, byte for byte as somebody who hears of everything
-was told it (`hear`), and each answer must be the model's. (2) No operation may stand before one that had returned
-before it was invoked: for that it is enough to hold the revision of each one against the highest revision of all that
-had returned by then: a write must stand above it, a read not below. Among the reads of one revision any order will do.
+For (1), each revision that a watch of all keys reports (`hear`) must be exactly the effect of its request on the
+previous state, and each response must equal the model's. For (2), each operation is compared with the highest revision
+returned before it was invoked: a write must be above it, and a read must not be below it. The order among the reads of
+one revision does not matter.
 
-So what passes is linearizable. And what does not pass is not: a revision is a part of the answer, so no other order
-would give these answers. "No acknowledged write is lost" is a part of this: an acknowledged write must be the one that
-made its revision.
-
-All of it is checked while it happens. What is older than `kept_revisions` is forgotten, so a run may be of any length.
+The check is sound and complete, because the revision is part of the response and no other order could produce it. It
+also shows that no acknowledged write is lost. Revisions older than `kept_revisions` are discarded, so a run may be of
+any length.
 """
 
 from __future__ import annotations
@@ -35,39 +33,39 @@ from tests.judge.operations import Ending, Operation, brief
 from tests.judge.store import Changes, Store
 from tests.sim.trace import Violation
 
-#: A member that was away for a minute still answers serializable reads from what it had.
+#: Enough for the serializable reads of a member that has been away for a minute.
 KEPT_REVISIONS: Final = 20_000
 
 
 class Judge:
-    """Is told what clients ask and hear, from any thread. Whatever is called raises Violation."""
+    """The checker. Its methods are thread-safe, and any of them may raise Violation."""
 
     def __init__(self, clock: Callable[[], float], kept_revisions: int = KEPT_REVISIONS) -> None:
         self.store = Store()
         self.makers = Makers(self.store)
         self.lock = threading.RLock()
         self.counts: Counter[str] = Counter()
-        #: How often an operation ended in each way that is no answer.
+        #: The number of operations that failed in each way.
         self.failures: Counter[str] = Counter()
-        #: The highest revision that anybody was told.
+        #: The highest revision that any client has seen.
         self.known = 1
         self.next_number = 0
-        #: What ended last, for people.
+        #: The latest operations, for error reports.
         self.latest: deque[Operation] = deque(maxlen=40)
         self._clock = clock
         self._kept_revisions = kept_revisions
         self._compacted = 0
         self._asked_to_compact = 0
         self._open: dict[int, Operation] = {}
-        #: (revision, the next number when it was heard of, the time): an operation before that number made it.
+        #: Reported revisions, each with the next operation number and the time. An earlier operation created it.
         self._unsettled: deque[tuple[int, int, float]] = deque()
-        #: Answers at revisions that are not heard of yet.
+        #: Responses at revisions that no watch has reported yet.
         self._early: dict[int, list[Operation]] = {}
 
-    # --- What clients ask and are told ------------------------------------------------------------------------------
+    # --- Requests and responses ---------------------------------------------------------------------------------
 
     def begin(self, draw: Callable[[int], Any]) -> Operation:
-        """A client is about to send the request that `draw` makes for the number of the operation."""
+        """Record that a client is about to send the request that `draw` creates for the operation's number."""
         with self.lock:
             number = self.next_number
             self.next_number += 1
@@ -78,7 +76,7 @@ class Judge:
             return operation
 
     def done(self, operation: Operation, response: Any) -> None:
-        """It was answered."""
+        """Record a response."""
         with self.lock:
             operation.response = response
             self._end(operation, Ending.DONE)
@@ -97,7 +95,7 @@ class Judge:
             self._settle()
 
     def failed(self, operation: Operation, message: str, is_refusal: bool) -> None:
-        """It ended with an error. A refusal: it had no effect and will have none."""
+        """Record an error. A refusal guarantees that the request had, and will have, no effect."""
         with self.lock:
             operation.message = message
             self._end(operation, Ending.REFUSED if is_refusal else Ending.UNKNOWN)
@@ -113,18 +111,18 @@ class Judge:
         self.counts[f"calls {ending.value}"] += 1
 
     def tell(self, revision: int) -> None:
-        """Somebody was told of this revision: nobody may be told less who asks from here on."""
+        """Record that a client has seen this revision, so later operations must not return an older one."""
         with self.lock:
             self.known = max(self.known, revision)
 
     def may_be_compacted(self, revision: int) -> bool:
-        """Somebody has asked for it."""
+        """Record that a compaction has been requested."""
         return revision < self._asked_to_compact
 
-    # --- What was done ----------------------------------------------------------------------------------------------
+    # --- Committed changes --------------------------------------------------------------------------------------
 
     def hear(self, revision: int, changes: Changes) -> None:
-        """What a revision changed, from somebody who hears of everything. There may be several: all hear the same."""
+        """Record a revision's changes as a watch of all keys reports them. All such watches must agree."""
         with self.lock:
             store = self.store
             if revision > store.revision + 1:
@@ -142,7 +140,7 @@ class Judge:
             self._settle()
 
     def _settle(self) -> None:
-        """Looks at the revisions of which it is known who can have made them."""
+        """Check the revisions whose possible writers have all finished."""
         oldest_open = next(iter(self._open), self.next_number)
         while self._unsettled and self._unsettled[0][1] <= oldest_open:
             revision, _, heard_at = self._unsettled.popleft()
@@ -162,7 +160,7 @@ class Judge:
             raise Violation(f"{operation} says that it changed nothing, the model {brief(model.changes)}")
 
     def _check_error(self, operation: Operation) -> None:
-        """A past revision may be gone by compaction only, and one that was known cannot be in the future."""
+        """Check a revision error: only compaction removes a revision, and a known one cannot be in the future."""
         if not operation.is_read:
             return
         wanted = operation.request.revision
@@ -173,7 +171,7 @@ class Judge:
             raise Violation(f"{operation}: nobody asked to compact {wanted}")
 
     def finish(self) -> None:
-        """Everything has been heard. What is open still will not end any more."""
+        """Run the final checks, treating the operations that are still open as unknown."""
         with self.lock:
             for operation in list(self._open.values()):
                 self.failed(operation, "never ended", is_refusal=False)

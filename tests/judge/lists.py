@@ -1,6 +1,6 @@
-"""Does: a program that lists keys and then watches from the revision after the list's, as Kubernetes does.
+"""A client that lists keys and then watches from the next revision, as Kubernetes does.
 
-What it has in the end must be what the store had at the revision that it has come to.
+Its cache must always equal the store at the revision that it has reached.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _TIMEOUT_SECONDS: Final = 5.0
 
 
 class Informer(Stream):
-    """Lists in some way, watches for some seconds, and lists again."""
+    """Lists by a random method, watches for a few seconds, and lists again."""
 
     def __init__(self, judge: Judge, targets: list[str], dice: random.Random) -> None:
         self._v3, self._json = ClientV3(targets), JsonClient(targets)
@@ -59,7 +59,7 @@ class Informer(Stream):
 
     def _compare(self) -> None:
         if self._check.compactions:
-            return  # it was not told everything, and knows that
+            return  # The client knows that it has missed events.
         store, revision = self._judge.store, self._check.next_revision - 1
         wait_for(self._judge, revision)
         with self._judge.lock:
@@ -95,7 +95,7 @@ class Informer(Stream):
         return self._whole(lambda request: self._json.call(request, _TIMEOUT_SECONDS), "JSON of ")
 
     def _by_pages(self) -> tuple[int, Any] | None:
-        """All of the revision that the first page names."""
+        """List page by page, all at the revision of the first page."""
         key, revision, kvs = LISTED.low, 0, []
         while True:
             page = self._ask(self._call_v3, key=key, revision=revision, limit=250)

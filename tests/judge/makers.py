@@ -1,11 +1,11 @@
-"""Decides: which request made each revision, and whether it was to make just that.
+"""Attribution of each revision to the request that created it.
 
-Every answered write names its revision. For the others the values that are written begin with the number of their
-operation. A write without an answer may have been done once or not at all, at any time.
+A write with a response states its revision. The others are identified by their values, which start with the operation's
+number. A write without a response may have been applied at most once, at any later time.
 
-Deletions carry no value. A revision of deletions that nobody was answered for was made by one of the requests that are
-unknown, would have had just this effect, and were invoked early enough. Whether all such revisions can have a request
-of their own is a matching in a bipartite graph; any will do, since these requests have no upper bound in time.
+Deletions carry no value. A deletion without a response must match a request with an unknown outcome that would have had
+exactly this effect and was invoked early enough. Giving each such revision its own request is a bipartite matching. Any
+matching will do, because these requests have no upper bound in time.
 """
 
 from __future__ import annotations
@@ -21,47 +21,47 @@ from tests.judge.operations import Ending, Operation, brief
 from tests.judge.store import Changes, Store
 from tests.sim.trace import Violation
 
-#: Keys under this prefix are deleted by the end of their leases only.
+#: Keys under this prefix are deleted only when their leases end.
 LEASED: Final = b"l/"
-#: How many endings are remembered, to say what had become of an operation that is done once more.
+#: The number of outcomes retained, to report what had become of an operation that is applied twice.
 KEPT_ENDINGS: Final = 50_000
 
 
-#: From a key to the one behind the last.
+#: Half-open key ranges.
 Intervals = tuple[tuple[bytes, bytes], ...]
 
 
 class Makers:
-    """Takes the ends of writes, then revision after revision."""
+    """Matches the outcomes of writes with the revisions that watches report."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        #: Lease id -> when somebody first heard that its keys are gone.
+        #: For each lease ID, when the deletion of its keys was first observed.
         self.lease_ends: dict[int, float] = {}
-        #: Writes without an answer that were done all the same.
+        #: The number of writes that were applied without a response.
         self.found = 0
-        #: How long after their ends, at the most.
+        #: The longest delay between such a write's failure and its effect.
         self.latest_effect_seconds = 0.0
         self.latest = ""
         self._answered: dict[int, Operation] = {}
         self._unknown: dict[int, Operation] = {}
         self._endings: OrderedDict[int, str] = OrderedDict()
-        #: Of the unknown ones those that may have deleted and done nothing else, and what they would have deleted from.
+        #: The requests with unknown outcome that may have only deleted, with the ranges that they would delete.
         self._deletions: list[tuple[Operation, Intervals]] = []
-        #: Revision of deletions -> the requests that may have made it.
+        #: For each revision of deletions, the requests that may have created it.
         self._candidates: dict[int, list[Operation]] = {}
-        #: Number of a request -> the revision of deletions that it is taken for.
+        #: For each request number, the revision of deletions that it is matched with.
         self._taken: dict[int, int] = {}
 
     def take_answer(self, operation: Operation) -> None:
-        """Of a write that says which revision it made."""
+        """Record a write whose response states its revision."""
         other = self._answered.setdefault(operation.revision, operation)
         if other is not operation:
             raise Violation(f"{operation} and {other} both made revision {operation.revision}")
         self._remember(operation, f"made {operation.revision}")
 
     def take_failure(self, operation: Operation) -> None:
-        """Of a request that may be a write."""
+        """Record the failure of a request that may be a write."""
         if operation.ending is Ending.UNKNOWN and not operation.is_read:
             self._unknown[operation.number] = operation
             intervals = _deleted_alone(operation.request)
@@ -75,7 +75,7 @@ class Makers:
             self._endings.popitem(last=False)
 
     def settle(self, revision: int, heard_at: float) -> None:
-        """Called when every request that may have made it has ended, or never will."""
+        """Attribute a revision, once every request that may have created it has finished."""
         changes = self._store.changes_at(revision)
         operation, number = self._answered.pop(revision, None), _number_in(changes)
         if operation is None and number is None:
@@ -114,7 +114,7 @@ class Makers:
         return operation
 
     def _end_lease(self, revision: int, changes: Changes, heard_at: float) -> None:
-        """All keys of a lease go at one revision."""
+        """Check that all keys of a lease are deleted at one revision."""
         leases = {kv.lease for key, _, _ in changes if (kv := self._store.get(key, revision - 1)) is not None}
         if len(leases) != 1 or 0 in leases:
             raise Violation(f"revision {revision} deletes keys of leases {leases}: {brief(changes)}")
@@ -147,7 +147,7 @@ class Makers:
         return tuple(model.changes) == changes
 
     def _match(self, revision: int, tried: set[int]) -> bool:
-        """Kuhn's algorithm: a revision takes a request from another one that can take a further one."""
+        """Extend the matching along an augmenting path (Kuhn's algorithm)."""
         for operation in self._candidates[revision]:
             number = operation.number
             if number not in tried:
@@ -158,13 +158,13 @@ class Makers:
         return False
 
     def finish(self) -> None:
-        """Nothing more is heard."""
+        """Run the final checks, once no more revisions will be reported."""
         for operation in self._answered.values():
             raise Violation(f"{operation} made a revision which nobody has")
 
 
 def _deleted_alone(request: Any) -> Intervals:
-    """From where a request deletes in case that it puts nothing."""
+    """Return the ranges that a request deletes in the cases in which it puts nothing."""
     if isinstance(request, pb.DeleteRangeRequest):
         return ((request.key, request.range_end or request.key + b"\0"),)
     if not isinstance(request, pb.TxnRequest):
@@ -179,7 +179,7 @@ def _deleted_alone(request: Any) -> Intervals:
 
 
 def _number_in(changes: Changes) -> int | None:
-    """Of the operation that wrote the values."""
+    """Return the number of the operation that wrote these values."""
     values = [mvccpb.KeyValue.FromString(kv).value for _, is_delete, kv in changes if not is_delete]
     numbers = {int(value.split(b" ")[0]) for value in values}
     if len(numbers) > 1:

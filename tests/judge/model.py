@@ -1,7 +1,6 @@
-"""Decides: what an etcd of one thread would answer to a request at a revision.
+"""A sequential model of etcd's KV API.
 
-Written apart from the product's store, from the meaning of the requests that clients send here, so that a mistake made
-there is not made here too.
+It is written independently of the product's store, so that the two do not share bugs.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ _RELATIONS: Final = {
 
 
 class Model:
-    """The keys as they are at `revision`, and what requests change in them."""
+    """The keys at `revision`, and the changes that requests make to them."""
 
     def __init__(self, store: Store, revision: int) -> None:
         self._store = store
@@ -39,7 +38,7 @@ class Model:
         self.changes: list[Change] = []
 
     def execute(self, request: Any) -> Any:
-        """Gives the answer, without header."""
+        """Execute a request and return its response, without a header."""
         if isinstance(request, pb.PutRequest):
             return self._put(request)
         if isinstance(request, pb.DeleteRangeRequest):
@@ -56,7 +55,7 @@ class Model:
         return self._changed[key] if key in self._changed else self._store.get(key, self._revision)
 
     def select(self, request: Any) -> list[Any]:
-        """The KeyValues of an interval, in the order of keys."""
+        """Return the KeyValues in a request's range, in key order."""
         if not request.range_end:
             kv = self._get(request.key)
             return [] if kv is None else [kv]

@@ -1,4 +1,4 @@
-"""Decides: what is noted of a request and its end."""
+"""The record of a request and its outcome."""
 
 from __future__ import annotations
 
@@ -13,45 +13,45 @@ _PADDING: Final = re.compile("x{4,}")
 
 
 class Ending(Enum):
-    """What a client knows of its request."""
+    """What a client knows about the outcome of its request."""
 
     PENDING = "pending"
     DONE = "done"
-    REFUSED = "refused"  #: it had no effect and will have none
-    UNKNOWN = "unknown"  #: it may have one, now or later
+    REFUSED = "refused"  # It had, and will have, no effect.
+    UNKNOWN = "unknown"  # It may have taken effect, or may do so later.
 
 
 @dataclass(slots=True, eq=False)
 class Operation:
-    """One request of a program, however often its client library sent it."""
+    """One request of an application, however often its client library sent it."""
 
     number: int
     request: Any
-    #: The highest revision that anybody had been told when it was invoked.
+    #: The highest revision that any client had seen when it was invoked.
     known: int
-    #: The highest revision that was compacted by then, as far as anybody had been told.
+    #: The highest revision known to be compacted at that time.
     compacted: int = 0
     ending: Ending = Ending.PENDING
     response: Any = None
-    #: What the error said.
+    #: The error message.
     message: str = ""
     ended_at: float = 0.0
-    #: By what it was sent.
+    #: The kind of client that sent it.
     way: str = ""
 
     @property
     def is_read(self) -> bool:
-        """It may have no effect at any time."""
+        """Whether the request cannot modify the store."""
         return isinstance(self.request, pb.RangeRequest)
 
     @property
     def is_linearizable(self) -> bool:
-        """It was to be answered at the newest revision."""
+        """Whether the request must be served at the latest revision."""
         return not (self.is_read and self.request.serializable)
 
     @property
     def revision(self) -> int:
-        """In the header of its answer."""
+        """The revision in the response's header."""
         revision: int = self.response.header.revision
         return revision
 
@@ -62,5 +62,5 @@ class Operation:
 
 
 def brief(message: Any) -> str:
-    """A message in a line; it may hold a long list."""
+    """Format a message on one line, truncating it if it is long."""
     return _PADDING.sub("x..", " ".join(str(message).split()))[:500]

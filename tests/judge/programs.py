@@ -1,4 +1,4 @@
-"""Does: programs that do one thing after the other, each on a connection of its own."""
+"""Clients that make one request at a time, each on its own connection."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from tests.judge.operations import Ending
 from tests.judge.traffic import Keys, Traffic
 
 HOT: Final = Keys(tuple(b"h/%d" % number for number in range(8)), b"h/", b"h0")
-#: Enough for lists that take more than one turn of a member's loop.
+#: Enough keys that listing them takes a member more than one event-loop iteration.
 LISTED: Final = Keys(tuple(b"o/%04d" % number for number in range(1200)), b"o/", b"o0")
-#: The short ones run out while a member is frozen, the long ones outlive that.
+#: The short timeouts expire while a member is frozen, and the long ones outlast the freeze.
 _TIMEOUTS_SECONDS: Final = (0.2, 0.5, 2.0, 5.0)
 
 
 class Program:
-    """Tells the judge all that it asks and hears."""
+    """A client that reports all its requests and responses to the checker."""
 
     def __init__(self, judge: Judge, caller: Caller, dice: random.Random, calls_a_second: float) -> None:
         self._judge = judge
@@ -30,7 +30,7 @@ class Program:
         self._traffic = Traffic(dice, HOT, LISTED, lambda: judge.store.revision)
 
     def run(self, is_over: threading.Event) -> None:
-        """Until `is_over`."""
+        """Run until `is_over` is set."""
         while not is_over.wait(self._dice.expovariate(self._calls_a_second)):
             call = partial(self._caller.call, timeout_seconds=self._dice.choice(_TIMEOUTS_SECONDS))
             operation = ask(self._judge, call, self._traffic.draw)

@@ -1,4 +1,4 @@
-"""Decides: which of the keys of an interval a Range gives, and in what order."""
+"""The model of a Range: filtering, sorting and limiting."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _FIELDS: Final = {
 
 
 def answer(request: Any, found: list[Any]) -> Any:
-    """Without header. `found` has the KeyValues of the interval by key; all of them are counted."""
+    """Return the response, without a header, for the KeyValues `found` in key order. All of them are counted."""
     if request.count_only:
         return pb.RangeResponse(count=len(found))
     wanted = ordered(request, [kv for kv in found if _passes(request, kv)])
@@ -38,17 +38,17 @@ def _passes(request: Any, kv: Any) -> bool:
 
 
 def ordered(request: Any, kvs: list[Any]) -> list[Any]:
-    """Keys that are equal by what they are sorted by stay in the order of keys; etcd has them in any order."""
+    """Sort as requested. Ties stay in key order here, while etcd leaves their order unspecified."""
     return sorted(kvs, key=lambda kv: rank(request, kv), reverse=request.sort_order == pb.RangeRequest.DESCEND)
 
 
 def rank(request: Any, kv: Any) -> Any:
-    """What it is sorted by."""
+    """Return the value by which a KeyValue is sorted."""
     return getattr(kv, _FIELDS[request.sort_target])
 
 
 def is_the_same_but_for_ties(request: Any, got: Any, due: Any, found: list[Any]) -> bool:
-    """Whether two answers differ only in who stands where among equals, or comes last where a limit ends."""
+    """Return whether two responses differ only in the order of ties, or in which ties a limit cuts off."""
     by_key = {kv.key: kv for kv in found}
     return (
         (got.count, got.more) == (due.count, due.more)

@@ -1,4 +1,4 @@
-"""Does: members, programs and accidents for a time, then the verdict."""
+"""One run of the checker: members, clients and faults for a given time, and then the final checks."""
 
 from __future__ import annotations
 
@@ -49,18 +49,18 @@ PROGRAMS.update({fault: (sys.executable, "-m", "tests.judge.faults", fault, "mem
 
 @dataclass(frozen=True)
 class Plan:
-    """What a run is made of."""
+    """The parameters of a run."""
 
     seconds: float
     members: int
     seed: int = 1
-    #: Of the members in turn.
+    #: The programs that the members run, assigned in turn.
     programs: tuple[str, ...] = ("dualmode",)
-    #: Of each program that writes and reads.
+    #: The request rate of each client that writes and reads.
     calls_a_second: float = 8.0
-    #: Kinds of them; None: all that there are.
+    #: The kinds of faults, or None for all.
     accidents: tuple[str, ...] | None = None
-    #: Clients speak to `dualmode proxy`, which speaks to the members.
+    #: Whether clients connect through `dualmode proxy`.
     has_proxy: bool = False
 
 
@@ -91,7 +91,7 @@ class Run:
         return random.Random(self._dice.getrandbits(32))
 
     def live(self) -> None:
-        """Raises Violation."""
+        """Run the clients and faults. Raises Violation."""
         asking, is_over = Threads(), self._threads.is_over
         asking.is_over = is_over
         streams: list[Stream] = [*self._witnesses, *self._watchers]
@@ -107,7 +107,7 @@ class Run:
             is_over.set()
             for informer in self._informers:
                 informer.stop()
-            self._threads.check()  # what has been found ends the run, whoever still waits for an answer
+            self._threads.check()  # A violation ends the run even if clients are still waiting.
             asking.join()
             self._threads.check()
             self._reckon()
@@ -119,12 +119,12 @@ class Run:
         self.judge.finish()
 
     def _fill(self) -> None:
-        """What lists will be of."""
+        """Write the keys that lists read."""
         for first in range(0, len(LISTED.keys), _PUTS_A_TXN):
             self._ask(ClientV3(self._targets), partial(_puts, LISTED.keys[first : first + _PUTS_A_TXN]))
 
     def _reckon(self) -> None:
-        """Everybody is well again: all leases end, all members have the same, and all of it is heard of."""
+        """After recovery, check that all leases expire, the members agree, and the watches report everything."""
         self._wait("the ends of leases", lambda: [holder.check() for holder in self._holders].count(False) == 0)
         newest, _ = self._cluster.wait_until_equal()
         everything = pb.RangeRequest(key=b"a", range_end=b"z", serializable=True)
@@ -138,13 +138,13 @@ class Run:
         self._threads.check()
 
     def _ask(self, client: ClientV3, draw: Callable[[int], Any]) -> None:
-        """What must be answered."""
+        """Make a request that must succeed."""
         operation = ask(self.judge, lambda request: client.call(request, _RECKONING_SECONDS), draw)
         assert operation.ending is Ending.DONE, operation
         client.close()
 
     def figures(self) -> dict[str, Any]:
-        """What has happened."""
+        """Return the run's statistics."""
         judge, makers = self.judge, self.judge.makers
         return {
             "accidents": dict(self.accidents.counts),
@@ -164,7 +164,7 @@ def _puts(keys: tuple[bytes, ...], number: int) -> Any:
 
 
 def run(directory: Path, plan: Plan) -> dict[str, Any]:
-    """Gives figures. Raises Violation, with what led to it."""
+    """Run `plan` and return its statistics. Raises Violation, with the events that led to it."""
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster(directory, _FLAGS))
         cluster.start_new(dict(zip((f"m{number}" for number in range(plan.members)), cycle(plan.programs))))

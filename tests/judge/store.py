@@ -1,6 +1,6 @@
-"""Decides: what every key was at every revision of late: what the judge holds answers against.
+"""The recent history of every key, against which responses are checked.
 
-Filled with the changes that watches of all keys tell, so it knows nothing that a client could not know.
+It is filled from watches of all keys, so it contains only what a client could know.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any
 
 from dualmode.api import mvccpb
 
-#: (key, whether it was deleted, serialised KeyValue)
+#: A key, whether it was deleted, and its serialised KeyValue.
 Change = tuple[bytes, bool, bytes]
 Changes = tuple[Change, ...]
 
@@ -23,12 +23,12 @@ class Store:
         self.revision = 1
         self.oldest = 1
         self._changes: dict[int, Changes] = {}
-        #: Key -> (revision, KeyValue or None if deleted), ascending.
+        #: The versions of each key in ascending order: the revision, and the KeyValue or None for a deletion.
         self._versions: dict[bytes, deque[tuple[int, Any]]] = {}
         self._keys: list[bytes] = []
 
     def append(self, changes: Changes) -> None:
-        """The next revision."""
+        """Add the next revision."""
         self.revision += 1
         self._changes[self.revision] = changes
         for key, is_delete, kv in changes:
@@ -39,7 +39,7 @@ class Store:
             versions.append((self.revision, None if is_delete else mvccpb.KeyValue.FromString(kv)))
 
     def forget_before(self, revision: int) -> None:
-        """Answers at older revisions can't be judged from here on."""
+        """Discard older revisions. Responses at those can no longer be checked."""
         while self.oldest < revision:
             self.oldest += 1
             for key, _, _ in self._changes.pop(self.oldest, ()):
@@ -59,24 +59,24 @@ class Store:
         return self._changes[revision]
 
     def changes_of(self, revision: int, low: bytes, high: bytes | None) -> Changes:
-        """What a revision changed in an interval (`high` None: one key)."""
+        """Return a revision's changes in a key range, or of the single key `low` if `high` is None."""
         changes = self._changes[revision]
         if high is None:
             return tuple(change for change in changes if change[0] == low)
         return tuple(change for change in changes if low <= change[0] < high)
 
     def get(self, key: bytes, revision: int) -> Any:
-        """The KeyValue, or None."""
+        """Return a key's KeyValue at a revision, or None."""
         for made, kv in reversed(self._versions.get(key, ())):
             if made <= revision:
                 return kv
         return None
 
     def between(self, low: bytes, high: bytes, revision: int) -> list[Any]:
-        """The KeyValues of an interval, in the order of keys."""
+        """Return the KeyValues in a range at a revision, in key order."""
         found = (self.get(key, revision) for key in self.keys_between(low, high))
         return [kv for kv in found if kv is not None]
 
     def keys_between(self, low: bytes, high: bytes) -> list[bytes]:
-        """Ascending; also such as are deleted."""
+        """Return the keys in a range in ascending order, including deleted ones."""
         return self._keys[bisect_left(self._keys, low) : bisect_left(self._keys, high)]

@@ -1,4 +1,4 @@
-"""Does: threads of clients, whose first error ends a run."""
+"""The client threads of a run. The first error in any of them ends the run."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ _END_SECONDS: Final = 120.0
 
 
 class Threads:
-    """All of a run. `is_over` is set when the accidents are over, or by the first error."""
+    """The threads of one run. `is_over` is set when the faults end or a thread fails."""
 
     def __init__(self) -> None:
         self.is_over = threading.Event()
@@ -18,7 +18,7 @@ class Threads:
         self._threads: list[threading.Thread] = []
 
     def start(self, work: Callable[..., None], *arguments: Any) -> None:
-        """Does `work` in a thread of its own."""
+        """Run `work` in a new thread."""
 
         def run() -> None:
             try:
@@ -32,7 +32,7 @@ class Threads:
         thread.start()
 
     def join(self) -> None:
-        """Returns when all have ended. Raises the first error of any; nobody waits for the others then."""
+        """Wait for all threads, but raise the first error as soon as there is one."""
         for thread in self._threads:
             if self.error is None:
                 thread.join(_END_SECONDS)
@@ -41,6 +41,6 @@ class Threads:
         self.check()
 
     def check(self) -> None:
-        """Raises the first error of any."""
+        """Raise the first error of any thread."""
         if self.error is not None:
             raise self.error

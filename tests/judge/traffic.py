@@ -1,4 +1,4 @@
-"""Decides: what a program asks next: it writes and reads what others write and read, too."""
+"""The generator of random requests on keys that several clients share."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from dualmode.api import etcdserverpb as pb
 
-#: Of ranges: what is asked of the keys of an interval.
+#: The variants of Range options.
 _SHAPES: Final[tuple[dict[str, Any], ...]] = (
     {},
     {"limit": 3},
@@ -24,7 +24,7 @@ _SHAPES: Final[tuple[dict[str, Any], ...]] = (
 
 @dataclass(frozen=True)
 class Keys:
-    """All that are between `low` and `high`."""
+    """The keys between `low` and `high`."""
 
     keys: tuple[bytes, ...]
     low: bytes
@@ -36,7 +36,7 @@ class Keys:
 
 
 class Traffic:
-    """Of one program. Most of it goes to a few keys, so that programs get into each other's way."""
+    """One client's request generator. Most requests go to a few keys, so that clients conflict."""
 
     def __init__(
         self,
@@ -50,21 +50,21 @@ class Traffic:
         self._dice = dice
         self._few = few
         self._many = many
-        #: The revision up to which the judge has heard of everything, so that nothing is compacted before.
+        #: Returns the revision that the checker has seen completely. Nothing later may be compacted.
         self._newest = newest
-        #: Compaction leaves so many revisions to those who read the past.
+        #: The number of revisions that a compaction leaves for historical reads.
         self._history = history
         self._compactions = compactions
-        #: What it has read last.
+        #: The latest values that this client has read.
         self._seen: dict[bytes, Any] = {}
 
     def learn(self, response: Any) -> None:
-        """What it was answered."""
+        """Record the keys in a response."""
         for kv in getattr(response, "kvs", ()):
             self._seen[kv.key] = kv
 
     def draw(self, number: int) -> Any:
-        """The request that is operation `number`."""
+        """Return the request for operation `number`."""
         dice = self._dice
         if dice.random() < self._compactions:
             return pb.CompactionRequest(revision=max(1, self._newest() - self._history))
@@ -76,7 +76,7 @@ class Traffic:
         return dice.choice(draws)(key, number)
 
     def _value(self, number: int) -> bytes:
-        """Begins with the number of the operation that writes it."""
+        """Return a value that starts with the number of the operation that writes it."""
         return b"%d " % number + b"x" * self._dice.choice((1, 10, 100, 700, 700, 3000))
 
     def _put(self, key: bytes, number: int) -> Any:
@@ -88,7 +88,7 @@ class Traffic:
         return pb.DeleteRangeRequest(key=key, prev_kv=self._dice.random() < 0.5)
 
     def _is_as_seen(self, key: bytes) -> Any:
-        """The condition of a program that has read and will change."""
+        """Return the comparison that a key is unchanged since this client read it."""
         seen = self._seen.get(key)
         if seen is not None and self._dice.random() < 0.2:
             return pb.Compare(key=key, target=pb.Compare.VALUE, result=pb.Compare.EQUAL, value=seen.value)
@@ -98,12 +98,12 @@ class Traffic:
         return pb.Compare(key=key, target=pb.Compare.MOD, result=pb.Compare.EQUAL, mod_revision=revision)
 
     def _update(self, key: bytes, number: int) -> Any:
-        """As Kubernetes does it; who comes too late reads."""
+        """Return a conditional update in the style of Kubernetes, which reads the key on a conflict."""
         put = pb.PutRequest(key=key, value=self._value(number), prev_kv=self._dice.random() < 0.5)
         read = pb.RequestOp(request_range=pb.RangeRequest(key=key))
         written = [pb.RequestOp(request_put=put)]
         if self._dice.random() < 0.3:
-            written.append(read)  # sees what is written here
+            written.append(read)  # This read sees the transaction's own write.
         return pb.TxnRequest(compare=[self._is_as_seen(key)], success=written, failure=[read])
 
     def _remove(self, key: bytes, number: int) -> Any:
@@ -112,7 +112,7 @@ class Traffic:
         return pb.TxnRequest(compare=[self._is_as_seen(key)], success=[delete], failure=[read])
 
     def _change_several(self, key: bytes, number: int) -> Any:
-        """Two put, one deleted, one of them in an inner transaction: all at one revision."""
+        """Return a transaction with two puts and a deletion, one of them nested, all at one revision."""
         value, (first, second, third) = self._value(number), self._dice.sample(self._few.keys, 3)
         inner = pb.TxnRequest(success=[pb.RequestOp(request_put=pb.PutRequest(key=second, value=value))])
         return pb.TxnRequest(
@@ -140,7 +140,7 @@ class Traffic:
         return pb.RangeRequest(key=low, range_end=high, revision=revision, limit=20)
 
     def _read_together(self, key: bytes, number: int) -> Any:
-        """A transaction that only reads: all of one revision."""
+        """Return a read-only transaction, whose ranges must all come from one revision."""
         one, several = pb.RangeRequest(key=key), pb.RangeRequest(key=self._few.low, range_end=self._few.high)
         count = pb.RangeRequest(key=self._many.low, range_end=self._many.high, count_only=True)
         return pb.TxnRequest(success=[pb.RequestOp(request_range=read) for read in (one, several, count)])

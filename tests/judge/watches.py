@@ -1,4 +1,4 @@
-"""Does: watches at members that fail. Each goes on where it was, at whichever member it finds."""
+"""Watches on failing members, each of which resumes where it stopped on any available member."""
 
 from __future__ import annotations
 
@@ -20,28 +20,28 @@ from tests.sim.trace import Violation
 from tests.sim.watch_check import WatchCheck
 
 _PAUSE_SECONDS: Final = 0.05
-#: For what one watch was told, and no other yet.
+#: How long to wait for a witness to report a revision that another watch has received.
 _HEAR_TIMEOUT_SECONDS: Final = 600.0
 
 
 class Watching(Protocol):
-    """A stream of answers, which `cancel` ends from any thread."""
+    """A stream of watch responses, which `cancel` ends from any thread."""
 
     def __iter__(self) -> Iterator[Any]:
-        """Raises grpc.RpcError or CallFailedError when it ends."""
+        """Yield the responses, and raise grpc.RpcError or CallFailedError when the stream ends."""
 
     def cancel(self) -> object: ...
 
 
 class Client(Protocol):
-    """Of whichever kind."""
+    """A client of any kind that can watch."""
 
     def watch(self, requests: Iterator[Any], /) -> Watching: ...
     def close(self) -> None: ...
 
 
 class Requests:
-    """What a stream sends: it stays open until `close`."""
+    """The requests of a stream, which stays open until `close`."""
 
     def __init__(self, *requests: Any) -> None:
         self._queue: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -60,7 +60,7 @@ class Requests:
 
 
 class Stream:
-    """One watch: stream after stream until `stop`, each for so many seconds at the most."""
+    """One watch, resumed on stream after stream until `stop`. Each stream has a maximum duration."""
 
     def __init__(self, client: Client, dice: random.Random, longest_seconds: float) -> None:
         self._client = client
@@ -76,7 +76,7 @@ class Stream:
         self._client.close()
 
     def listen(self) -> None:
-        """Until the stream ends, or is left for another member."""
+        """Read until the stream ends or it is time to move to another member."""
         requests = Requests(self.request())
         leave_at = time.monotonic() + self._dice.uniform(0.0, self._longest_seconds)
         try:
@@ -94,7 +94,7 @@ class Stream:
             requests.close()
 
     def hang_up(self) -> None:
-        """From any thread."""
+        """Close the current stream. This may be called from any thread."""
         if self._watching is not None:
             self._watching.cancel()
 
@@ -103,16 +103,16 @@ class Stream:
         self.hang_up()
 
     def request(self) -> Any:
-        """What the next stream begins with."""
+        """Return the first request of the next stream."""
         raise NotImplementedError
 
     def take(self, response: Any) -> None:
-        """Raises Violation."""
+        """Check one response. Raises Violation."""
         raise NotImplementedError
 
 
 class Witness(Stream):
-    """Hears of everything at one member. What the first of them hears of is what was done."""
+    """A watch of all keys on one member. The first report of a revision defines what was committed."""
 
     def __init__(self, judge: Judge, client: Client, dice: random.Random) -> None:
         super().__init__(client, dice, longest_seconds=600.0)
@@ -140,7 +140,7 @@ class Witness(Stream):
 
 
 class Watcher(Stream):
-    """Hears of some keys, and what they were before."""
+    """A watch of some keys, with their previous values."""
 
     def __init__(self, judge: Judge, client: Client, dice: random.Random, check: WatchCheck) -> None:
         super().__init__(client, dice, longest_seconds=20.0)
@@ -160,7 +160,7 @@ class Watcher(Stream):
             self._check_before(event)
 
     def _check_before(self, event: Any) -> None:
-        """It comes with what the key was before, unless that is compacted."""
+        """Check that an event has the key's previous value, unless that has been compacted."""
         revision = event.kv.mod_revision - 1
         due = self._judge.store.get(event.kv.key, revision)
         told = event.prev_kv if event.HasField("prev_kv") else None
@@ -169,14 +169,14 @@ class Watcher(Stream):
 
 
 def wait_for(judge: Judge, revision: int) -> None:
-    """Until a witness has heard of a revision, or should have."""
+    """Wait until a witness has reported a revision, or the timeout has passed."""
     deadline = time.monotonic() + _HEAR_TIMEOUT_SECONDS
     while revision > judge.store.revision and time.monotonic() < deadline:
-        time.sleep(0.005)  # between two looks; bounded by the deadline
+        time.sleep(0.005)  # The deadline bounds this polling.
 
 
 def take(judge: Judge, check: WatchCheck, response: Any) -> None:
-    """Looks at what a watch is told."""
+    """Check a response of a watch."""
     wait_for(judge, response.header.revision)
     with judge.lock:
         check.take(response)

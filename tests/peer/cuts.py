@@ -1,4 +1,4 @@
-"""Decides: bytes of a stream, fed to its decoder in pieces."""
+"""Feeding a stream to its decoder in chunks."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -11,7 +11,7 @@ class Decoder(Protocol):
 
 
 def fed(decoder: Decoder, data: bytes, sizes: Sequence[int]) -> list[Message]:
-    """What a decoder makes of pieces of these sizes, which come round and round until all is fed."""
+    """Feed the data to a decoder in chunks that cycle through these sizes, and return the messages."""
     found: list[Message] = []
     at = turn = 0
     while at < len(data):

@@ -1,4 +1,4 @@
-"""Does: one end of the peer protocol on a loopback port of its own: a transport, its routes, and who hears it."""
+"""One end of the peer protocol on its own loopback port: a transport, its routes and a recording receiver."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ CLUSTER = 0xC1
 
 @dataclass
 class Heard:
-    """A RaftReceiver that remembers."""
+    """A RaftReceiver that records all calls."""
 
     messages: list[Message] = field(default_factory=list)
     unreachable: list[int] = field(default_factory=list)
@@ -80,7 +80,7 @@ class Heard:
 
 
 class Service:
-    """A PeerService with one lease, 5, and one hash; `refusal` is raised in place of any answer."""
+    """A PeerService with one lease (ID 5) and one hash. If `refusal` is set, it is raised instead."""
 
     refusal: errors.RpcError | None = None
 
@@ -123,7 +123,7 @@ class Service:
 
 @dataclass
 class End:
-    """One member's end."""
+    """One member's end of the protocol."""
 
     url: str
     heard: Heard
@@ -145,7 +145,7 @@ async def speaking(
     client_tls: Callable[[], ClientTls] | None = None,
     **bounds: Any,
 ) -> AsyncIterator[End]:
-    """Listens and speaks until it is left."""
+    """Run a transport and its listener for the duration of the block."""
     scheme = "https" if server_tls else "http"
     [listener] = bind_all(listen_sockets([f"{scheme}://{address}"]))
     url = f"{scheme}://{listener.address}"
@@ -171,7 +171,7 @@ async def speaking(
 
 
 def introduce(*ends: End) -> None:
-    """Tells each of all others."""
+    """Make each end a peer of all the others."""
     for end in ends:
         for other in ends:
             end.transport.add_peer(other.transport.identity.member_id, (other.url,))

@@ -1,4 +1,4 @@
-"""Decides: Raft messages of every shape, for hypothesis and by hand."""
+"""Hypothesis strategies and builders for Raft messages of every shape."""
 
 from hypothesis import strategies as st
 
@@ -10,7 +10,7 @@ ids = st.lists(numbers, max_size=4).map(tuple)
 entries = st.builds(Entry, st.sampled_from(EntryType), numbers, numbers, some_bytes)
 conf_states = st.builds(ConfState, ids, ids, ids, ids, st.booleans())
 snapshots = st.builds(Snapshot, some_bytes, st.builds(SnapshotMetadata, conf_states, numbers, numbers))
-#: Kinds that members send each other.
+#: The message types that members send each other.
 kinds = st.sampled_from([one for one in MessageType if one not in LOCAL_MESSAGES])
 
 

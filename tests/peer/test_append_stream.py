@@ -1,4 +1,4 @@
-"""The stream of appends, in every cut."""
+"""The append stream's codec, with the data split at every position."""
 
 import contextlib
 

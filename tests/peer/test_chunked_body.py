@@ -1,4 +1,4 @@
-"""A body in chunks, in every cut, beside h11's reading of it."""
+"""The chunked body decoder, compared with h11, with the data split at every position."""
 
 import h11
 import pytest

@@ -1,4 +1,4 @@
-"""Calls to other members: what they say, what they refuse, and what else may come."""
+"""Calls to other members: successful responses, errors and malformed responses."""
 
 from __future__ import annotations
 

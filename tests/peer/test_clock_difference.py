@@ -1,4 +1,4 @@
-"""A peer's clock counts as wrong where no delay on the way explains it."""
+"""A peer's clock counts as wrong only if the round-trip time cannot explain the difference."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Raft messages as bytes: against protobuf's own library, and against what etcd was seen to send."""
+"""The encoding of Raft messages, compared with protobuf's and with captures from etcd."""
 
 import contextlib
 

@@ -1,4 +1,4 @@
-"""Which peers are kept apart, by what two members know of each other's data dirs."""
+"""The conflicts that two members detect from their data directory IDs."""
 
 from __future__ import annotations
 

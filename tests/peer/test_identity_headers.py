@@ -1,4 +1,4 @@
-"""Who may speak to us, by headers."""
+"""Which senders are accepted, according to their identity headers."""
 
 import pytest
 from hypothesis import given

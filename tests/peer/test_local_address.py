@@ -1,4 +1,4 @@
-"""From which address a member calls the others."""
+"""The choice of the source address for peer connections."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The stream of all kinds of messages, in every cut."""
+"""The message stream's codec, with the data split at every position."""
 
 import pytest
 from hypothesis import given

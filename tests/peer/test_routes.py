@@ -1,4 +1,4 @@
-"""What the peer listener answers: status codes and texts as etcd has them."""
+"""The peer listener's status codes and response bodies, which match etcd's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ends of the peer protocol over loopback sockets: who comes, goes, is a stranger, is of elsewhere, or is removed."""
+"""Transports over loopback, with peers that connect, exit, are unknown, belong to another cluster or are removed."""
 
 from __future__ import annotations
 

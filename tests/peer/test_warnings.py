@@ -1,4 +1,4 @@
-"""What an operator reads of a peer that something is wrong with: one line with the cause and the next step."""
+"""A problem with a peer is logged as one line with the cause and the remedy."""
 
 from __future__ import annotations
 

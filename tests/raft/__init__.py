@@ -1,1 +1,1 @@
-"""Tests of the Raft core: transcripts, pure parts against naive twins, and small simulated groups."""
+"""Tests of the Raft core: transcripts, comparisons with naive implementations, and small simulated groups."""

@@ -1,15 +1,14 @@
-"""Decides: a group of cores on a simulated network, clock and disk, all of it drawn from one seed.
+"""A group of Raft nodes on a simulated network, clock and disk, all determined by one seed.
 
-Messages are lost, doubled, delayed and reordered; nodes are cut off, crash and come back with what their disk holds;
-the log is compacted, members come and go. After every step the safety of Raft is checked:
+Messages are lost, duplicated, delayed and reordered. Nodes are partitioned, crash and restart, logs are compacted, and
+the membership changes. Raft's safety properties are checked after every step:
 
-- at most one leader per term;
-- what one node has applied at an index, every node applies there, and the order of applying has no gap;
-- a new leader's log holds everything that anybody has applied;
-- a read is answered with an index that covers everything applied before it was asked for.
+    - There is at most one leader per term.
+    - All nodes apply the same entry at an index, without gaps.
+    - A new leader's log contains every entry that any node has applied.
+    - A read index covers everything that was applied before the read was requested.
 
-The disk of a synchronous node is written at once. That of an asynchronous one is a queue of writes; a crash loses those
-which have not been carried out.
+A synchronous node writes to its disk immediately. An asynchronous one queues its writes, and a crash loses the queue.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ ELECTION_TICKS = 10
 
 
 class Disk(MemoryStorage):
-    """A storage that offers a snapshot of what is applied now, as an application makes it when it is asked."""
+    """A storage that creates a snapshot of the applied state on request, as an application does."""
 
     def __init__(self, member: Member) -> None:
         super().__init__()
@@ -60,7 +59,7 @@ class Disk(MemoryStorage):
 
 
 class Member:
-    """One node: what survives a crash (storage, applied snapshot), and what does not (the core, the queues)."""
+    """One node, with state that survives a crash (storage, snapshot) and state that does not (core, queues)."""
 
     def __init__(self, group: Group, number: int, initial: Snapshot) -> None:
         self.group = group
@@ -73,7 +72,7 @@ class Member:
         self.start()
 
     def start(self) -> None:
-        """Also after a crash: everything from the stored snapshot on is applied again."""
+        """Start or restart the node, which applies everything after its stored snapshot again."""
         self.applied, self.conf_state = self.stored
         self.append_work: deque[Message] = deque()
         self.apply_work: deque[Message] = deque()
@@ -88,7 +87,7 @@ class Member:
     # --- work of the owner ------------------------------------------------------------------------------------
 
     def work(self) -> None:
-        """Whatever there is to do, as the owner of a core does it."""
+        """Handle one Ready and some queued work, as the owner of a node does."""
         if self.group.is_slow and self.group.random.random() < 0.2:
             self.node.resume_applying()
         if self.node.has_ready():
@@ -130,7 +129,7 @@ class Member:
                 self.group.send(response)
                 continue
             with suppress(RaftError):
-                # A node that has been removed is not its own peer any more.
+                # A removed node is no longer its own peer.
                 self.node.step(response)
 
     def _persist(self, hard_state: HardState | None, snapshot: Snapshot | None, entries: Sequence[Entry]) -> None:
@@ -144,7 +143,7 @@ class Member:
             self._remember(hard_state)
 
     def _remember(self, hard_state: HardState) -> None:
-        """A commit index never goes back, although a write that was ordered before a snapshot may end after it."""
+        """Store a hard state without lowering the commit index, since a write may complete after a later snapshot."""
         known = self.storage.hard_state.commit
         self.storage.set_hard_state(hard_state._replace(commit=max(known, hard_state.commit)))
 
@@ -155,12 +154,12 @@ class Member:
             assert entry.index == self.applied + 1, f"node {self.number} applies {entry.index} after {self.applied}"
             self.group.check_applied(self.number, entry)
             if entry.type != EntryType.NORMAL:
-                # The core may ask for a snapshot in here: until this returns, the change is not part of it.
+                # The core may request a snapshot during this call, which must not include the change yet.
                 self.conf_state = self.node.apply_conf_change(decode_change(entry), entry.index)
             self.applied = entry.index
 
     def compact(self) -> None:
-        """Make a snapshot of what is applied, and forget a part of the log before it."""
+        """Create a snapshot of the applied state, and discard part of the log before it."""
         if self.applied > self.stored[0]:
             self.stored = (self.applied, self.conf_state)
             self.storage.create_snapshot(self.applied, self.conf_state, b"")
@@ -171,11 +170,11 @@ class Member:
 
 
 class Group:
-    """All members, the network between them, and what is known to be true."""
+    """The nodes, the network between them, and the history that they are checked against."""
 
     def __init__(self, seed: int, size: int, **settings: object) -> None:
         self.random = Random(seed)
-        #: Whether members now and then need long for an entry, and ask for no more meanwhile.
+        #: Whether nodes occasionally apply only part of a Ready and pause the delivery of committed entries.
         self.is_slow = bool(settings.pop("is_slow", False))
         self.settings = settings
         self.asynchronous = bool(settings.get("async_storage_writes"))
@@ -203,7 +202,7 @@ class Group:
             self._report_snapshot(message, ok=False)
 
     def deliver(self) -> None:
-        """One message, usually an old one."""
+        """Deliver one message, usually the oldest."""
         if not self.network:
             return
         reach = len(self.network) if self.lossy and self.random.random() < 0.2 else 1
@@ -221,7 +220,7 @@ class Group:
             self._report_snapshot(message, ok=True)
 
     def _report_snapshot(self, message: Message, ok: bool) -> None:
-        """The leader sends nothing else until it is told, so the fate of every snapshot has to be reported."""
+        """Report a snapshot's outcome to its sender, which sends nothing else to that peer until then."""
         sender = self.members.get(message.sender)
         if sender is not None:
             sender.node.report_snapshot(message.to, ok)
@@ -229,7 +228,7 @@ class Group:
     # --- steps ------------------------------------------------------------------------------------------------
 
     def step(self) -> None:
-        """Something happens, and nothing that was true becomes false."""
+        """Perform one random action and check the invariants."""
         member = self.random.choice(list(self.members.values()))
         what = self.random.random()
         if what < 0.45:
@@ -274,11 +273,11 @@ class Group:
             return
 
     def change(self, member: Member) -> None:
-        """A random change among the same nodes, which keeps three voters at least.
+        """Propose a random configuration of the same nodes with at least three voters.
 
-        With two, a removed leader can be the only one with the longest log, not allowed to stand and not willing to
-        vote. Without check-quorum a node that has missed its group's changes can outlive it in a higher term, deaf to
-        a leader that never hears of it; so there the members stay what they are.
+        With two voters, a removed leader may have the longest log, and neither campaign nor vote for another. Without
+        check-quorum, a node that has missed changes may remain in a higher term and ignore the leader, so the
+        membership stays fixed.
         """
         if not self.settings.get("check_quorum"):
             return
@@ -304,7 +303,7 @@ class Group:
         member.node.read_index(context)
 
     def calm(self) -> None:
-        """The network heals: soon one leader leads, and everybody who belongs to the group has everything."""
+        """Heal the network, and check that a leader is elected and all members catch up."""
         self.cut_off = set()
         self.lossy = False
         for _ in range(400):
@@ -324,8 +323,11 @@ class Group:
         raise AssertionError("the group did not settle")
 
     def _settled(self) -> bool:
-        """Everybody in the leader's configuration follows it closely. A node that was removed while it led may go on
-        to believe that it leads; nobody listens, and its owner would stop it."""
+        """Return whether every node in the leader's configuration has caught up.
+
+        A leader that was removed may still consider itself the leader, but it has no followers and its owner would stop
+        it.
+        """
         leaders = [member for member in self.members.values() if member.node.state == StateType.LEADER]
         leader = max(leaders, key=lambda member: member.node.term, default=None)
         if leader is None:
@@ -337,7 +339,7 @@ class Group:
         top = max(self.history)
         return all(member.applied >= top - 2 and member.node.leader == leader.number for member in belonging)
 
-    # --- what must hold -----------------------------------------------------------------------------------------
+    # --- invariants ---------------------------------------------------------------------------------------------
 
     def check_leader(self, member: Member) -> None:
         node = member.node

@@ -1,4 +1,4 @@
-"""One node among several that leads them, as tests make it: elected by hand, with everybody up to date."""
+"""Helpers that elect one node of a group as leader, with all followers up to date."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ M = MessageType
 
 
 def leader(voters: tuple[int, ...] = (1, 2, 3), **settings: Any) -> Harness:
-    """Node 1 leads; everybody has its empty entry 11."""
+    """Return node 1 as the leader, with its empty entry 11 acknowledged by all voters."""
     harness = Harness(voters, **settings)
     harness.node.campaign()
     for kind in ([M.PRE_VOTE_RESPONSE] if settings.get("pre_vote") else []) + [M.VOTE_RESPONSE]:

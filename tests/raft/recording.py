@@ -1,4 +1,4 @@
-"""Decides: a logger that remembers, and small builders that the tests of the core share."""
+"""A recording logger, and the builders that the Raft tests share."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from dualmode.raft import (
 
 
 class RecordingLogger:
-    """Keeps `LEVEL text` lines."""
+    """A logger that stores lines of the form `LEVEL text`."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
@@ -53,7 +53,7 @@ def snapshot_of(voters: tuple[int, ...], index: int = 10, term: int = 1, **parts
 
 
 class Harness:
-    """A core whose storage always works, for tests that speak with one node."""
+    """A single node with reliable storage, for tests that exchange messages with it."""
 
     def __init__(
         self, voters: tuple[int, ...], *, number: int = 1, hard_state: HardState | None = None, **settings: Any
@@ -74,19 +74,19 @@ class Harness:
         self.storage.append(ready.entries)
 
     def turn(self) -> Ready:
-        """One Ready, persisted, applied and advanced."""
+        """Persist, apply and advance one Ready."""
         ready = self.node.ready()
         self.persist(ready)
         self.node.advance(ready)
         return ready
 
     def settle(self) -> list[Ready]:
-        """Readys until there is nothing to do."""
+        """Handle Readys until there is none, and return them."""
         readys = []
         while self.node.has_ready():
             readys.append(self.turn())
         return readys
 
     def messages(self) -> list[Message]:
-        """What the node says until there is nothing to do."""
+        """Handle all Readys, and return their messages."""
         return [message for ready in self.settle() for message in ready.messages]

@@ -1,4 +1,4 @@
-"""Configuration changes as bytes: ours, and those of protobuf's own encoder."""
+"""The encoding of configuration changes, compared with protobuf's."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Changes of configurations: random walks keep the invariants, and a snapshot leads to the same place."""
+"""Random configuration changes keep the invariants, and restoring a snapshot gives the same configuration."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whole groups from a seed: whatever happens to network, nodes and disks, nothing committed is lost or contradicted."""
+"""Simulated groups never lose or contradict a committed entry, whatever happens to the network, nodes and disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The transcript format itself: cases, directives, expected outputs."""
+"""The parser of the transcript format: cases, directives and expected output."""
 
 from __future__ import annotations
 

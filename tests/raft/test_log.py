@@ -1,4 +1,4 @@
-"""The log against a plain list, and its unstable tail case by case."""
+"""The log compared with a plain list, and the cases of its unstable tail."""
 
 from __future__ import annotations
 

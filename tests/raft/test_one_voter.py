@@ -1,4 +1,4 @@
-"""The group most members are: one voter, driven as its owner drives it."""
+"""A group with a single voter, driven as the replica drives it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One node of three, told by hand what the others say: what transcripts cannot set up."""
+"""One node of three with handwritten messages from the others, for cases that transcripts cannot set up."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Printed forms that transcripts do not reach: quoting, and the rarer parts of messages."""
+"""The formats that transcripts do not cover: quoting, and the rarer fields of messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Progress of one peer, and the window of messages on their way to it."""
+"""The progress of one peer and its in-flight window."""
 
 from __future__ import annotations
 

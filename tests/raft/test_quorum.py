@@ -1,4 +1,4 @@
-"""Quorum arithmetic against twins that are too slow to be wrong."""
+"""Quorum arithmetic, compared with naive implementations."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads: which index a leader answers with, and when it may."""
+"""Which read index a leader returns, and when."""
 
 from __future__ import annotations
 

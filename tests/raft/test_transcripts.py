@@ -1,4 +1,4 @@
-"""Replays every transcript: the project's own, and the shared ones where they lie beside the checkout."""
+"""Replays the project's transcripts, and external ones if they are present next to the checkout."""
 
 from __future__ import annotations
 

@@ -1,12 +1,12 @@
-"""Does: replay transcript files and say where they first differ.
+"""Replay transcript files and report the first difference in each.
 
     python -m tests.raft.transcripts FOLDER
 
-prints a line per failing file, then `N passed, N failed`; the exit code is 1 if any failed.
+prints a line for each failing file and then `N passed, N failed`. The exit status is 1 if any failed.
 
     python -m tests.raft.transcripts --rewrite FOLDER
 
-writes what the commands produce now into the files. Read the difference before you believe it.
+replaces the expected output with the actual output. Review the diff afterwards.
 """
 
 from __future__ import annotations

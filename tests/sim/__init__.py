@@ -1,1 +1,1 @@
-"""The simulation: whole members on a simulated clock, network and disk, all from one seed (docs/testing.md)."""
+"""Deterministic simulation of whole members on a simulated clock, network and disk (see docs/testing.md)."""

@@ -1,4 +1,4 @@
-"""Does: the command line of the simulation: `python -m tests.sim --seeds 1000`, or one seed with its whole trace."""
+"""The simulation's command line: `python -m tests.sim --seeds 1000`, or `--seed N` to replay one run with its trace."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does: what happens to the cluster: crashes, partitions, weather, slow disks; and at the end that nothing does."""
+"""The faults injected into a simulated cluster: crashes, partitions, lossy networks and failing disks."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Accidents:
-    """Draws one after the other. Each kind is a method, found by its name in the plan."""
+    """Injects random faults one after another. The plan selects the kinds by name."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -40,7 +40,7 @@ class Accidents:
         }
 
     async def run(self, seconds: float) -> None:
-        """As the plan has them, for so long."""
+        """Inject the plan's faults for `seconds`."""
         plan, dice = self._world.plan, self._dice
         names, weights = list(plan.accidents), list(plan.accidents.values())
         with trio.move_on_after(seconds):
@@ -51,7 +51,7 @@ class Accidents:
                 await self._kinds[name]()
 
     def end(self) -> None:
-        """Everything works again, and whoever is down comes back."""
+        """Repair all faults, so that the members that are down can restart."""
         world = self._world
         world.network.heal()
         self.set_weather()
@@ -61,7 +61,7 @@ class Accidents:
             disk.files.before_change, disk.files.failing_syncs, disk.files.is_full = None, 0, False
 
     def set_weather(self) -> None:
-        """As it usually is."""
+        """Reset the network's loss, duplication, reordering and delay to the plan's values."""
         network, plan = self._world.network, self._world.plan
         network.loss, network.duplication, network.disorder = plan.loss, plan.duplication, plan.disorder
         network.delay_seconds = plan.delay_seconds
@@ -72,7 +72,7 @@ class Accidents:
         return [life.node for life in self._world.lives]
 
     async def _crash(self, nodes: list[Node]) -> None:
-        """All at once, some by their power."""
+        """Crash `nodes` together, about half of them by a power failure."""
         with trio.CancelScope(shield=True):
             for node in nodes:
                 await node.crash(is_power_cut=self._dice.random() < 0.5)
@@ -90,12 +90,12 @@ class Accidents:
             await self._crash(self._dice.sample(up, self._dice.randint(1, len(up))))
 
     async def _crash_at_work(self) -> None:
-        """Between any two things that it does to its files."""
+        """Crash a member between two of its file operations."""
         if up := self._up():
             self._dice.choice(up).crash_at_change(self._dice.randrange(30), self._dice.random() < 0.5)
 
     async def _crash_in_start(self) -> None:
-        """The same, of one that is down and comes back."""
+        """Crash a member, and crash it again during its restart."""
         if up := self._up():
             node = self._dice.choice(up)
             await self._crash([node])
@@ -189,7 +189,7 @@ class Accidents:
         disk.stalled_until = trio.current_time() + self._dice.choice((0.05, 0.5, 2.0, 5.0))
 
     async def _failed_sync(self) -> None:
-        """The member ends; what the kernel has dropped is still there to be read, until the power is cut."""
+        """Fail a sync. The member exits, and the unsynced data stays readable until a power failure."""
         if up := self._up():
             node = self._dice.choice(up)
             node.disk.files.failing_syncs = 1

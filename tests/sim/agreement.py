@@ -1,4 +1,4 @@
-"""Does: the reckoning when nothing is wrong any more: members must come to have the same, and what was agreed on."""
+"""The checks after all faults are repaired: the members must converge on the state that was committed."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ from tests.sim.node import Life
 from tests.sim.trace import Violation
 from tests.sim.world import World
 
-#: Within this time, and then go on.
+#: The time that the cluster has to recover.
 _RECOVERY_SECONDS = 60.0
 
 
 async def agree(world: World, operator: Operator) -> None:
-    """Returns when all members are up and have applied the same. Raises Violation: when that never is, when they do not
-    have the same, or not what the ledger has."""
+    """Wait until all members are up and have applied the same entries.
+
+    Raises Violation if that does not happen, or if their states differ from each other or from the ledger.
+    """
     with trio.move_on_after(_RECOVERY_SECONDS):
         while True:
             operator.start_added()
@@ -32,7 +34,7 @@ async def agree(world: World, operator: Operator) -> None:
 
 
 def _members(world: World, leader: Life) -> list[Life]:
-    """The members by the leader's word; none while somebody is missing."""
+    """Return the members that the leader lists, or none while any of them is down."""
     by_id = {life.node.member_id: life for life in world.lives}
     wanted = [one.id for one in leader.member.cluster.members]
     return [by_id[one] for one in wanted] if all(one in by_id for one in wanted) else []
@@ -58,7 +60,7 @@ def _state(life: Life) -> str:
 
 
 def compare(members: list[Life], ledger: Ledger) -> None:
-    """All of them have the same, and it is what was agreed on. Raises Violation."""
+    """Raise Violation unless all members have the same state and it matches the ledger."""
     first = facts(members[0])
     if first["alarms"]:
         raise Violation(f"alarms are raised: {first['alarms']}")
@@ -77,7 +79,7 @@ def compare(members: list[Life], ledger: Ledger) -> None:
 
 
 def facts(life: Life) -> dict[str, Any]:
-    """What must be equal on all members."""
+    """Return the state that must be equal on all members."""
     member = life.member
     membership = member.replica.applier.membership
     return {

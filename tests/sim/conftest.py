@@ -1,4 +1,4 @@
-"""Members of the simulation log nothing: `python -m tests.sim --seed N --log debug` shows what they would say."""
+"""Silences the simulated members' logs. `python -m tests.sim --seed N --log debug` shows them."""
 
 import logging
 from collections.abc import Iterator

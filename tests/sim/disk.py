@@ -1,10 +1,8 @@
-"""Does: one machine's disk: how long it takes, and what becomes of its files when a member ends.
+"""A simulated disk: its latency, and the fate of its files when a member crashes.
 
-The files are simulated (`files.py`), so that everything which a member asks of its file system may be the last thing it
-does: a crash comes before a change of chance, in a start as well as under load. Then the power is cut, or just the
-process killed. RocksDB runs without a log of its own, so what is in its memory is lost with the process.
-
-A sync takes its time as the plan says; until that is over nobody has heard of it.
+The files are simulated (`files.py`), so a crash can precede any file operation, during start-up or under load. A crash
+is either a power failure or a killed process. RocksDB runs without its own log, so its memtables are lost with the
+process. Syncs take the time that the plan specifies.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ from tests.sim.files import FileSystem
 
 
 class Disk:
-    """What is slow and what is durable on one machine. `folder` is where its files are, until the next crash."""
+    """The disk of one machine. `folder` is the path of its files until the next crash."""
 
     def __init__(self, name: str, dice: random.Random, slow_syncs: float, sync_seconds: float) -> None:
         self._name = name
@@ -32,7 +30,7 @@ class Disk:
         self._generation = 0
         self.files = FileSystem(dice)
         system_calls.MACHINES[self._mount] = self.files
-        #: Times the usual, during an accident.
+        #: The factor by which a fault slows the disk.
         self.slowness = 1.0
         self.stalled_until = 0.0
 
@@ -42,25 +40,28 @@ class Disk:
 
     @property
     def folder(self) -> Path:
-        """Another one after each crash: who has not heard that he is dead finds nothing."""
+        """The data directory.
+
+        It changes at each crash, so code of the crashed process can no longer reach the files.
+        """
         return Path(system_calls.ROOT, self._mount, "data")
 
     @property
     def is_quick(self) -> bool:
-        """Whether the next sync is done without anybody noticing."""
+        """Whether the next sync is done inline, in no simulated time."""
         is_troubled = self.slowness > 1 or trio.current_time() < self.stalled_until
         return not is_troubled and self._dice.random() >= self._slow_syncs
 
     async def wait(self) -> None:
-        """As long as a sync takes."""
+        """Sleep for the duration of a sync."""
         await trio.sleep(self._dice.expovariate(1 / self._sync_seconds) * self.slowness)
         if self.stalled_until > trio.current_time():
             await trio.sleep_until(self.stalled_until)
 
-    # --- What happens to it -------------------------------------------------------------------------------------
+    # --- Faults -------------------------------------------------------------------------------------------------
 
     def crash(self, is_power_cut: bool) -> None:
-        """Whoever is at work here is dead from now on."""
+        """Replace the file system with what survives a crash, and cut off the running process from it."""
         former = self.files
         self.files = former.after_power_cut() if is_power_cut else former.after_kill()
         self.files.is_full, self.files.has_quota, self.files.lies = former.is_full, former.has_quota, former.lies
@@ -70,7 +71,7 @@ class Disk:
         system_calls.MACHINES[self._mount] = self.files
 
     def strike_after(self, changes: int, strike: Callable[[], None]) -> None:
-        """Calls this in place of a change of the files, so many from now."""
+        """Call `strike` instead of performing the file operation that follows the next `changes` ones."""
         left = changes
 
         def count_down() -> None:
@@ -84,7 +85,7 @@ class Disk:
 
 
 class SimulatedDiskSync:
-    """See environment.DiskSyncing. Unlike the real one it can be cancelled: that is a crash."""
+    """A simulated `DiskSync`. Unlike the real one it can be cancelled, which models a crash."""
 
     def __init__(self, disk: Disk, observe: Callable[[float], None]) -> None:
         self._disk = disk
@@ -93,7 +94,7 @@ class SimulatedDiskSync:
     def is_quick(self) -> bool:
         return self._disk.is_quick
 
-    #: Who waits alone is served as everybody is: it is the same way.
+    #: A single client gets no special treatment, since it would take the same inline path.
     is_bearable = False
 
     def sync_inline(self, sync: Callable[[], None]) -> None:
@@ -108,14 +109,14 @@ class SimulatedDiskSync:
         await self._disk.wait()
 
     async def let_finish(self) -> None:
-        """There is no thread."""
+        """Return immediately, because there is no thread."""
 
     def close(self) -> None:
-        """The same."""
+        """Do nothing."""
 
 
 def make_run_blocking(disk: Disk) -> Any:
-    """See environment.RunBlocking: inline, between two waits."""
+    """Return a `RunBlocking` that runs the function inline, between two disk delays."""
 
     async def run_blocking(function: Callable[..., Any], /, *arguments: Any) -> Any:
         await disk.wait()

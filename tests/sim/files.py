@@ -1,14 +1,14 @@
-"""Decides: the file system of one machine, in memory: what programs see of it, and what a power cut leaves.
+"""An in-memory file system that distinguishes what programs see from what survives a power failure.
 
-What was written is in the page cache: every program sees it, and it outlives a killed one. Durable is only what was
-synced. A power cut takes the rest in part:
+Written data is in the page cache, where every program sees it and it survives a killed process. Only synced data is
+durable. A power failure loses part of the rest:
 
-- of the bytes that were written and not synced, pieces of 512 or 4096 bytes are there and others are as before;
-- of the names that were made, changed or deleted since their folder was synced, the first ones have lasted (a journal
-  keeps their order), and a folder's sync says nothing about the folder that it stands in.
+    - Of the unsynced bytes, some blocks of 512 or 4096 bytes are written and others keep their old content.
+    - Of the directory changes since the directory's last sync, a prefix survives, because a journal orders them.
+      Syncing a directory does not sync its parent.
 
-A sync that fails has written some pieces. The others are clean for the kernel from then on: the next sync succeeds
-without them, programs still see them, and the next power cut takes them.
+A failed sync writes only some blocks. The kernel then treats the others as clean: the next sync succeeds without them,
+programs still see them, and the next power failure loses them.
 """
 
 from __future__ import annotations
@@ -20,24 +20,26 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
-#: What a disk writes whole or not at all.
+#: The possible sizes of a disk's atomic writes.
 PIECES_BYTES = (512, 4096)
 
 
 @dataclass(slots=True, eq=False)
 class File:
-    """`data` is what programs see, `disk` what has lasted; `dirty` are the parts that the next sync writes, `lost`
-    those that none will."""
+    """A file. `data` is what programs see and `disk` is what is durable.
+
+    `dirty` holds the ranges that the next sync writes, and `lost` those that no sync will write.
+    """
 
     data: bytearray = field(default_factory=bytearray)
     disk: bytearray = field(default_factory=bytearray)
     dirty: list[tuple[int, int]] = field(default_factory=list)
     lost: list[tuple[int, int]] = field(default_factory=list)
-    #: Who has locked it.
+    #: The holder of the file's lock.
     holder: object = None
 
     def write(self, data: Any, offset: int) -> None:
-        """As pwrite."""
+        """Write at an offset, like pwrite."""
         end = offset + len(data)
         if offset > len(self.data):
             self.data.extend(bytes(offset - len(self.data)))
@@ -45,7 +47,7 @@ class File:
         self.dirty.append((offset, end))
 
     def resize(self, size: int) -> None:
-        """As ftruncate."""
+        """Change the length, like ftruncate."""
         del self.data[size:]
         if size > len(self.data):
             self.data.extend(bytes(size - len(self.data)))
@@ -58,7 +60,7 @@ class File:
             self.disk[low:high] = self.data[low:high]
 
     def sync(self) -> None:
-        """Everything dirty is durable."""
+        """Make all dirty data durable."""
         size = len(self.data)
         if len(self.disk) != size:
             del self.disk[size:]
@@ -68,15 +70,15 @@ class File:
         self.dirty.clear()
 
     def fail_to_sync(self, dice: random.Random) -> None:
-        """Some of it is, and of the rest nobody speaks any more."""
+        """Make part of the dirty data durable, and mark the rest as clean."""
         self.lost += self._keep_some(dice)
         self.dirty.clear()
 
     def left(self, dice: random.Random) -> File:
-        """What a power cut leaves."""
+        """Return the file as a power failure leaves it."""
         if not self.dirty and not self.lost and len(self.disk) == len(self.data):
             return File(bytearray(self.disk), bytearray(self.disk))
-        if dice.random() < 0.5:  # the length is a matter of its own
+        if dice.random() < 0.5:  # The length is persisted separately from the data.
             size = len(self.data)
             del self.disk[size:]
             self.disk.extend(bytes(size - len(self.disk)))
@@ -84,7 +86,7 @@ class File:
         return File(bytearray(self.disk), bytearray(self.disk))
 
     def _keep_some(self, dice: random.Random) -> list[tuple[int, int]]:
-        """Writes some of the dirty pieces; gives the others."""
+        """Persist some of the dirty blocks, and return the others."""
         size = dice.choice(PIECES_BYTES)
         pieces = sorted(
             {
@@ -96,8 +98,8 @@ class File:
         how, first = dice.randrange(4), dice.randrange(len(pieces) + 1)
         left_out = []
         for number, (low, high) in enumerate(pieces):
-            # None, all, the first ones, or any. One that reaches over the end of the file takes it along: a disk writes
-            # it whole. One behind the end is of no use.
+            # Keep none, all, a prefix or a random subset. A block that crosses the end of the file extends it, because
+            # it is written atomically. A block past the end is dropped.
             if (False, True, number < first, dice.random() < 0.5)[how]:
                 if low < len(self.disk):
                     self._put(low, high)
@@ -106,13 +108,13 @@ class File:
         return left_out
 
     def copy(self) -> File:
-        """For a machine whose programs were killed: locks are gone, all else stays."""
+        """Return the file as a killed process leaves it: unchanged, but unlocked."""
         return File(bytearray(self.data), bytearray(self.disk), list(self.dirty), list(self.lost))
 
 
 @dataclass(slots=True, eq=False)
 class Folder:
-    """`names` is what programs see, `disk` what has lasted. `rows` is a RocksDB in it, as of its last flush."""
+    """A directory. `names` is what programs see, `disk` what is durable, and `rows` a flushed RocksDB."""
 
     names: dict[str, File | Folder] = field(default_factory=dict)
     disk: dict[str, File | Folder] = field(default_factory=dict)
@@ -120,34 +122,34 @@ class Folder:
     holder: object = None
 
 
-#: Names that change together: (folder, name, what it stands for from then on).
+#: An atomic set of directory changes, each a directory, a name and its new target.
 Change = tuple[tuple[Folder, str, File | Folder | None], ...]
 
 
 class FileSystem:
-    """One, from one crash to the next. Paths are lists of names. Raises `OSError` as the calls of the same name do."""
+    """A file system between two crashes. Paths are lists of names, and errors are the system calls' `OSError`s."""
 
     def __init__(self, dice: random.Random, root: Folder | None = None) -> None:
         self.dice = dice
         self.root = root or Folder()
-        #: Changes of names that no folder's sync has made durable, oldest first.
+        #: The directory changes that are not durable yet, oldest first.
         self._journal: list[Change] = []
         self.is_gone = False
         self.is_full = False
-        #: Whether that shows only to who writes, or syncs, and not to who asks how much room there is.
+        #: Whether a full disk shows only in writes and syncs, and not in the reported free space.
         self.has_quota = False
-        #: So many of the next syncs fail.
+        #: The number of upcoming syncs that fail.
         self.failing_syncs = 0
         self.failed_syncs = 0
-        #: A disk that says it has synced and has not: for tests of the checkers.
+        #: Whether syncs succeed without persisting anything, to test the checkers.
         self.lies = False
-        #: Called before everything that changes something.
+        #: Called before every modification.
         self.before_change: Callable[[], None] | None = None
 
-    # --- Finding -------------------------------------------------------------------------------------------------
+    # --- Lookup -------------------------------------------------------------------------------------------------
 
     def find(self, path: list[str]) -> File | Folder:
-        """What stands there."""
+        """Return the file or directory at a path."""
         if self.is_gone:
             raise OSError(errno.EIO, "the machine is off")
         found: File | Folder = self.root
@@ -160,16 +162,16 @@ class FileSystem:
         return found
 
     def folder(self, path: list[str]) -> Folder:
-        """The same, of a folder."""
+        """Return the directory at a path."""
         found = self.find(path)
         if not isinstance(found, Folder):
             raise NotADirectoryError(errno.ENOTDIR, os.strerror(errno.ENOTDIR), "/".join(path))
         return found
 
-    # --- Changing ------------------------------------------------------------------------------------------------
+    # --- Modification -------------------------------------------------------------------------------------------
 
     def will_change(self, needs_room: bool = False) -> None:
-        """Somebody is about to change something."""
+        """Run the fault hooks that precede a modification."""
         if self.before_change is not None:
             self.before_change()
         if self.is_gone:
@@ -186,7 +188,7 @@ class FileSystem:
         self._journal.append(names)
 
     def make(self, path: list[str], what: File | Folder) -> None:
-        """A new name."""
+        """Create a directory entry."""
         self.will_change(needs_room=True)
         folder = self.folder(path[:-1])
         if path[-1] in folder.names:
@@ -194,7 +196,7 @@ class FileSystem:
         self._change((folder, path[-1], what))
 
     def remove(self, path: list[str], is_folder: bool) -> None:
-        """A file, or a folder that is empty."""
+        """Remove a file or an empty directory."""
         self.will_change()
         found = self.find(path)
         if isinstance(found, Folder) != is_folder:
@@ -205,7 +207,7 @@ class FileSystem:
         self._change((self.folder(path[:-1]), path[-1], None))
 
     def rename(self, path: list[str], to: list[str]) -> None:
-        """One step, also over something that is there."""
+        """Rename atomically, replacing any existing target."""
         self.will_change()
         found, target = self.find(path), self.folder(to[:-1])
         there = target.names.get(to[-1])
@@ -216,7 +218,7 @@ class FileSystem:
     # --- Syncing -------------------------------------------------------------------------------------------------
 
     def sync(self, what: File | Folder) -> None:
-        """A file's bytes, or a folder's names."""
+        """Make a file's data or a directory's entries durable."""
         self.will_change()
         if self.lies:
             return
@@ -239,10 +241,10 @@ class FileSystem:
                 left.append(change)
         self._journal = left
 
-    # --- Ending --------------------------------------------------------------------------------------------------
+    # --- Crashes ------------------------------------------------------------------------------------------------
 
     def after_power_cut(self) -> FileSystem:
-        """What is there when the power is back."""
+        """Return the file system as it is after a power failure."""
         for change in self._journal[: self.dice.randrange(len(self._journal) + 1)]:
             _make_last(change)
         return FileSystem(self.dice, self._left(self.root))
@@ -255,7 +257,7 @@ class FileSystem:
         return Folder(names, dict(names), folder.rows)
 
     def after_kill(self) -> FileSystem:
-        """The same for the next program when this one was killed."""
+        """Return the file system as it is after the process has been killed."""
         copies: dict[int, File | Folder] = {}
 
         def copy(what: File | Folder) -> File | Folder:

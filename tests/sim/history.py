@@ -1,4 +1,4 @@
-"""Does: tells the judge what clients ask and hear, and the trace, too."""
+"""Records the clients' requests and responses in the linearizability checker and in the trace."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.judge.linearizability import Judge
 from tests.judge.operations import Operation
 from tests.sim.trace import Trace
 
-#: Errors that say that nothing was done and nothing will be.
+#: The errors that guarantee that a request had, and will have, no effect.
 _REFUSALS = (Code.NOT_FOUND, Code.INVALID_ARGUMENT, Code.OUT_OF_RANGE, Code.RESOURCE_EXHAUSTED, Code.ALREADY_EXISTS)
 
 
@@ -24,16 +24,16 @@ class History:
         self.judge = Judge(trio.current_time)
 
     def begin(self, draw: Callable[[int], Any]) -> Operation:
-        """A client sends a request."""
+        """Record that a client sends a request."""
         return self.judge.begin(draw)
 
     def done(self, operation: Operation, response: Any) -> None:
-        """It was answered."""
+        """Record a response."""
         self.judge.done(operation, response)
         self._note(operation)
 
     def failed(self, operation: Operation, error: RpcError | None) -> None:
-        """It ended with an error; None: the connection broke, or it took too long."""
+        """Record an error. None stands for a lost connection or a timeout."""
         is_refusal = error is not None and error.code in _REFUSALS
         self.judge.failed(operation, "" if error is None else error.message, is_refusal)
         self._note(operation)

@@ -1,8 +1,8 @@
-"""Does: clients that hold leases, and the check that none of them ended early.
+"""Clients that hold leases, and the check that no lease expired early.
 
-A holder grants a lease, hangs a key on it, keeps it alive for a while and then forgets it, or revokes it. Each time it
-is told a time to live, the lease is alive from the moment it asked until that time has passed, by the fastest clock of
-the cluster. The key must not go before, unless somebody asked for that; and it must go some time after.
+A holder grants a lease, attaches a key, keeps the lease alive for a while, and then abandons or revokes it. Each TTL
+that it receives is guaranteed from the time of the request, measured by the fastest clock in the cluster. The key must
+not disappear before that unless the lease was revoked, and must disappear eventually.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ _RESPONSE_SECONDS = 2.0
 
 @dataclass(slots=True)
 class Held:
-    """What a client knows of one lease."""
+    """A client's knowledge of one lease."""
 
     lease_id: int
-    #: Alive at least until then.
+    #: The time until which the lease is guaranteed to be alive.
     until: float
     is_revoked: bool = False
     renewals: int = 0
 
 
 class LeaseHolder:
-    """One client, one lease after the other."""
+    """A client that holds one lease after another."""
 
     def __init__(self, world: World, history: History, name: str) -> None:
         self._world = world
@@ -49,7 +49,7 @@ class LeaseHolder:
         self.held: list[Held] = []
 
     async def run(self) -> None:
-        """Until the accidents are over."""
+        """Run until the faults have ended."""
         while not self._world.is_over.is_set():
             lease = await self._grant()
             if lease is not None and await self._hang_key(lease):
@@ -89,7 +89,7 @@ class LeaseHolder:
             await trio.sleep(0.05)
 
     async def _keep_at_one(self, lease: Held, give_up_at: float) -> bool:
-        """At one member until it is lost; False when the lease is."""
+        """Keep the lease alive through one member until that member is lost. Return False if the lease is gone."""
         life = await any_life(self._world, self._dice)
         answers: list[int] = []
         answered = trio.Event()
@@ -132,7 +132,7 @@ class LeaseHolder:
             return
 
     def check(self, ends: dict[int, float]) -> None:
-        """`ends` has when the keys of leases went. Raises Violation."""
+        """Raise Violation if a lease expired early. `ends` holds the times at which the leases' keys were deleted."""
         for lease in self.held:
             ended_at = ends.get(lease.lease_id, math.inf)
             if ended_at < lease.until and not lease.is_revoked:

@@ -1,17 +1,15 @@
-"""Decides: what the cluster has agreed on, and that every member has the same (log matching, leader uniqueness, applied
-alike).
+"""The record of what the cluster has committed, and Raft's safety checks against it.
 
-Fed by taps in every member, before anybody else hears of it:
+Hooks in every member feed it before any client or peer can observe the event. It checks:
 
-- **Leader uniqueness**: whoever sends an append, a heartbeat or a snapshot in a term leads in it; there is one.
-- **Log matching**: two entries of equal index and term, in any logs at any time, are equal and stand behind entries of
-  equal term. By induction over the indexes that is the property of the Raft paper (figure 3).
-- **State machine safety**: what is applied at an index is the same on every member, at any time.
-- **Applied alike**: a revision has the same changes on every member, byte for byte, and after the same entry every
-  member is at the same revision.
+    - Leader uniqueness: only one member sends appends, heartbeats or snapshots in a term.
+    - Log matching: entries with equal index and term are equal and follow entries of equal term. By induction,
+      this is the property in figure 3 of the Raft paper.
+    - State machine safety: every member applies the same entry at an index.
+    - Determinism: a revision has the same changes on every member, byte for byte, and an entry leads to the same
+      revision on every member.
 
-The first member that applies something writes it into the ledger; that is what the other checkers hold clients'
-experience against.
+The first member to apply something records it. The other checkers compare the clients' observations with that record.
 """
 
 from __future__ import annotations
@@ -25,18 +23,18 @@ from tests.sim.trace import Trace, Violation
 
 _LEADERS_WORDS = (MessageType.APPEND, MessageType.HEARTBEAT, MessageType.SNAPSHOT)
 
-#: (key, whether it was deleted, serialised KeyValue)
+#: The changes of a revision: each key, whether it was deleted, and its serialised KeyValue.
 Changes = tuple[tuple[bytes, bool, bytes], ...]
 
 
 class Ledger(Observer):
-    """One per run."""
+    """The committed history of one run."""
 
     def __init__(self, trace: Trace) -> None:
         self._trace = trace
-        #: Revision -> its changes, without holes from revision 2 on.
+        #: The changes of every revision from 2 on.
         self.commits: dict[int, Changes] = {}
-        #: Is told what each revision changed when somebody first has it.
+        #: Called with a revision's changes when the first member applies it.
         self.on_revision: Callable[[int, Changes], None] = lambda revision, changes: None
         #: (index, term) -> (type, data, term of the entry before)
         self._entries: dict[tuple[int, int], tuple[int, bytes, int]] = {}
@@ -46,20 +44,20 @@ class Ledger(Observer):
 
     @property
     def revision(self) -> int:
-        """The newest revision that anybody has."""
+        """The latest revision on any member."""
         return len(self.commits) + 1
 
-    # --- Taps ---------------------------------------------------------------------------------------------------
+    # --- Hooks --------------------------------------------------------------------------------------------------
 
     def on_sent(self, message: Message) -> None:
-        """A member has said something to another."""
+        """Check a message that a member sends."""
         if message.type in _LEADERS_WORDS:
             leader = self.leaders.setdefault(message.term, message.sender)
             if leader != message.sender:
                 raise Violation(f"two leaders in term {message.term}: {leader:x} and {message.sender:x}")
 
     def on_opened(self, life: Life) -> None:
-        """What a member finds on its disk must be a part of what was agreed on."""
+        """Check that the state that a member recovers from its disk is part of the committed history."""
         storage = life.opened.raft_storage
         first, last = storage.first_index(), storage.last_index()
         if last >= first:
@@ -107,10 +105,10 @@ class Ledger(Observer):
         if known != found:
             raise Violation(f"{life.node.name} is at {found} after entry {store.applied_index}, others at {known}")
 
-    # --- What it says -------------------------------------------------------------------------------------------
+    # --- Queries ------------------------------------------------------------------------------------------------
 
     def changes_of(self, revision: int, low: bytes, high: bytes | None) -> Changes:
-        """What a revision changed in an interval (`high` None: one key)."""
+        """Return a revision's changes in a key range, or of the single key `low` if `high` is None."""
         changes = self.commits[revision]
         if high is None:
             return tuple(change for change in changes if change[0] == low)

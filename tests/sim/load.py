@@ -1,4 +1,4 @@
-"""Does: all clients of a run, and at its end the checks of what they have seen."""
+"""All clients of a run, and the final checks of what they have observed."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from tests.sim.watchers import WatchClient
 from tests.sim.world import World
 from tests.sim.writers import Writer
 
-#: The longest time to live of a lease, an election timeout, and time for a new leader and a lost proposal.
+#: Enough for the longest TTL, an election timeout, a new leader and a lost proposal.
 _LEASES_END_SECONDS = 40.0
 
 
 class Load:
-    """See World."""
+    """The writers, watchers, lease holders and operator of one run."""
 
     def __init__(self, world: World) -> None:
         plan = world.plan
@@ -30,7 +30,7 @@ class Load:
         self.operator = Operator(world)
 
     def start(self, until_over: trio.Nursery, for_ever: trio.Nursery) -> None:
-        """Tasks of the first nursery end by themselves when the accidents are over."""
+        """Start the clients. Those in the first nursery stop when the faults end."""
         for client in (*self.writers, *self.holders):
             until_over.start_soon(client.run)
         if self._world.plan.changes_members:
@@ -39,10 +39,10 @@ class Load:
             for_ever.start_soon(watcher.run)
 
     async def finish(self) -> None:
-        """Returns when all leases are over and all watches have heard everything. Raises Violation."""
+        """Wait until all leases have expired and all watches have caught up. Raises Violation."""
         with trio.move_on_after(_LEASES_END_SECONDS) as scope:
             while self._has_leases():
-                self.operator.start_added()  # an addition that a disk has held up may come through only now
+                self.operator.start_added()  # A slow disk may have delayed an addition until now.
                 await trio.sleep(0.2)
         if scope.cancelled_caught:
             raise Violation("leases that nobody keeps alive do not end")
@@ -50,14 +50,14 @@ class Load:
             await watcher.finish()
 
     def _has_leases(self) -> bool:
-        """On any member: who was removed while it was down may not have heard so, and hears nothing else either."""
+        """Return whether a member still has leases. One that was removed while it was down may never learn of it."""
         leader = self._world.leader
         return leader is None or any(
             len(life.member.lessor) for life in self._world.lives if not leader.receiver.is_removed(life.node.member_id)
         )
 
     def check(self) -> None:
-        """Raises Violation."""
+        """Run the final checks. Raises Violation."""
         judge = self.history.judge
         judge.finish()
         for holder in self.holders:

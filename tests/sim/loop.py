@@ -1,4 +1,4 @@
-"""Does: runs one seed's loop: simulated time, and tasks in an order that the seed decides."""
+"""A deterministic trio loop, with simulated time and a task order that the seed determines."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from typing import TypeVar
 
 import trio
-from trio._core import _run  # the switch that Hypothesis uses is nowhere else
+from trio._core import _run  # Hypothesis uses the same private switch.
 
 from dualmode.member.maintenance import hashes
 
@@ -21,9 +21,9 @@ _MOST_IDLE_TURNS = 100
 
 
 class Clock(trio.abc.Clock):
-    """Jumps to whatever comes next as soon as no task can go on: a task's deadline, or an action that was put here.
+    """A clock that jumps to the next deadline or scheduled action as soon as no task can run.
 
-    Actions run beside the tasks, as what a network does; that is cheaper than a task for each.
+    Actions are plain callbacks, such as message deliveries, which are cheaper than a task each.
     """
 
     def __init__(self) -> None:
@@ -35,7 +35,7 @@ class Clock(trio.abc.Clock):
         self._failed: trio.Event
 
     def at(self, due: float, action: Callable[[], None]) -> None:
-        """Does something at a time."""
+        """Schedule `action` at the time `due`."""
         heapq.heappush(self._actions, (due, next(self._numbers), action))
 
     def start_clock(self) -> None:
@@ -46,10 +46,10 @@ class Clock(trio.abc.Clock):
         return self._now
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Asked when all tasks wait, the first of them until `deadline`."""
+        """Advance the clock. trio calls this when all tasks are waiting, the first of them until `deadline`."""
         actions = self._actions
         if not actions or deadline < actions[0][0]:
-            if deadline == math.inf:  # trio ends the loop by a message to itself, through a socket
+            if deadline == math.inf:  # trio ends the loop with a message to itself through a socket.
                 self._idle_turns += 1
                 assert self._idle_turns < _MOST_IDLE_TURNS, "nothing will ever happen again"
                 return 0.001
@@ -65,8 +65,7 @@ class Clock(trio.abc.Clock):
         return 0.0
 
     async def sleep(self, seconds: float) -> None:
-        """In place of trio.sleep: the same without a cancel scope and a deadline of its own, which cost more than all
-        else that most tasks do here."""
+        """Replace trio.sleep with a version that needs no cancel scope, which would dominate the cost of a run."""
         if seconds <= 0:
             await trio.lowlevel.checkpoint()
             return
@@ -85,7 +84,7 @@ class Clock(trio.abc.Clock):
         await trio.lowlevel.wait_task_rescheduled(abort)
 
     async def run(self, main: Callable[[], Awaitable[T]]) -> T:
-        """Raises what an action has raised, too."""
+        """Run `main`, and raise any exception from an action as well."""
         self._failed = trio.Event()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._raise_failure)
@@ -100,7 +99,7 @@ class Clock(trio.abc.Clock):
 
 
 def run(seed: int, main: Callable[[Clock], Awaitable[T]]) -> T:
-    """Runs `main` on a clock that jumps to the next timer as soon as nothing else can happen."""
+    """Run `main` on a simulated clock."""
     clock = Clock()
     with _deterministic(seed, clock):
         return trio.run(clock.run, lambda: main(clock), clock=clock)
@@ -108,8 +107,8 @@ def run(seed: int, main: Callable[[Clock], Awaitable[T]]) -> T:
 
 @contextmanager
 def _deterministic(seed: int, clock: Clock) -> Iterator[None]:
-    """Trio shuffles the tasks of each turn on purpose; here by a dice of ours, after sorting them by age."""
-    # A hash sizes its steps by what they take on this machine.
+    """Make trio sort each batch of tasks by age and shuffle it with the seed."""
+    # Hashing sizes its steps by measured time.
     hashes.time = SimpleNamespace(perf_counter=trio.current_time)  # type: ignore[assignment]
     before, state = _run._ALLOW_DETERMINISTIC_SCHEDULING, _run._r.getstate()
     _run._ALLOW_DETERMINISTIC_SCHEDULING = True  # type: ignore[misc]

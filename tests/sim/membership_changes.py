@@ -1,4 +1,4 @@
-"""Does: an operator who adds, promotes and removes members while clients are at work, and starts what was added."""
+"""An operator that adds, promotes, removes and starts members while clients are running."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _MOST_MEMBERS = 6
 
 
 class Operator:
-    """One person, who does one thing after the other and looks what became of it."""
+    """Makes one membership change at a time and checks its outcome."""
 
     def __init__(self, world: World) -> None:
         self._world = world
@@ -28,7 +28,7 @@ class Operator:
         self._numbers = len(world.nodes)
 
     async def run(self) -> None:
-        """Until the accidents are over."""
+        """Run until the faults have ended."""
         while not self._world.is_over.is_set():
             await trio.sleep(self._dice.expovariate(1 / 0.25))
             life = await any_life(self._world, self._dice)
@@ -40,7 +40,7 @@ class Operator:
                 await self._add(life)
             elif len(members) - len(learners) > self._world.plan.fewest_voters:
                 await self._remove_one(life, members)
-                if self._dice.random() < 0.5:  # another one in its place
+                if self._dice.random() < 0.5:  # Add a replacement.
                     await self._add(life)
             self.start_added()
 
@@ -64,7 +64,7 @@ class Operator:
             trace.note(f"{what} done")
 
     def start_added(self) -> None:
-        """Whoever is a member by the word of any other and has no machine yet gets one."""
+        """Start a machine for every member that another member lists and that has none yet."""
         known = {node.peer_url for node in self._world.nodes.values()}
         for life in self._world.lives:
             members = tuple(life.member.cluster.members)

@@ -1,7 +1,7 @@
-"""Does: the way between members and from clients to them: everything on it may be late, lost, twice or out of order.
+"""The simulated network, on which messages may be delayed, lost, duplicated or reordered.
 
-Messages travel as the bytes of etcd's protocol, so that members share nothing. A link may be cut in one direction. What
-comes to a member that is down is lost; what a member had sent before it went down arrives all the same.
+Messages travel in etcd's wire format, so members share no objects. A link can be cut in one direction. Messages to a
+member that is down are lost, and those that it sent before it went down still arrive.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from tests.sim.trace import Trace
 if TYPE_CHECKING:
     from tests.sim.node import Life
 
-#: Deliveries are rounded up to this, so that the loop wakes for several at once.
+#: Delivery times are rounded up to this, so that the loop handles several deliveries at once.
 _GRAIN_SECONDS = 0.0005
 
 
 class Network:
-    """All links. `lives` has who is up, by member id; the world keeps it."""
+    """The links between all members. `lives` holds the running members by ID."""
 
     def __init__(self, clock: Clock, dice: random.Random, trace: Trace, on_sent: Callable[[Message], None]) -> None:
         self._clock = clock
@@ -45,10 +45,10 @@ class Network:
         self._healed_at: dict[tuple[int, int], float] = {}
         self._last: dict[tuple[int, int], float] = {}
 
-    # --- Its state ----------------------------------------------------------------------------------------------
+    # --- Link state ---------------------------------------------------------------------------------------------
 
     def cut(self, sender: int, to: int) -> None:
-        """Nothing gets from one to the other from now on."""
+        """Drop all messages from `sender` to `to`."""
         self._cut[sender, to] = None
 
     def restore(self, sender: int, to: int) -> None:
@@ -77,13 +77,13 @@ class Network:
                 self.report_down(observer, member_id)
 
     def heal(self) -> None:
-        """All links work again."""
+        """Repair all links."""
         for link in self._cut:
             self._healed_at[link] = trio.current_time()
         self._cut = {}
 
     def connected_since(self, one: int, other: int) -> float | None:
-        """Since when both hear each other; None when they do not."""
+        """Return the time since which two members have been connected in both directions, or None."""
         links = ((one, other), (other, one))
         if one not in self.lives or other not in self.lives or any(link in self._cut for link in links):
             return None
@@ -91,27 +91,27 @@ class Network:
         return max(healed, self.lives[one].began_at, self.lives[other].began_at)
 
     def reaches(self, sender: int, to: int) -> bool:
-        """Whether somebody is there to take what is sent now."""
+        """Return whether a message sent now would be delivered."""
         return to in self.lives and (sender, to) not in self._cut
 
     def delay(self) -> float:
-        """Of one message: mostly short, now and then long."""
+        """Return a random message delay, which is usually short and occasionally long."""
         dice = self._dice
         seconds = self.delay_seconds * (0.5 + dice.expovariate(1.0))
         return seconds * 50 if dice.random() < 0.005 else seconds
 
-    # --- Carrying -----------------------------------------------------------------------------------------------
+    # --- Delivery -----------------------------------------------------------------------------------------------
 
     def later(self, seconds: float, action: Callable[[], None]) -> None:
-        """Does something after a while."""
+        """Schedule `action` after `seconds`."""
         self.at(trio.current_time() + seconds, action)
 
     def at(self, due: float, action: Callable[[], None]) -> None:
-        """Does something at a time."""
+        """Schedule `action` at the time `due`."""
         self._clock.at((int(due / _GRAIN_SECONDS) + 1) * _GRAIN_SECONDS, action)
 
     def send(self, life: Life, message: Message) -> None:
-        """A member says something to another one."""
+        """Send a Raft message from one member to another."""
         if not life.is_alive:
             return
         self.on_sent(message)
@@ -124,8 +124,8 @@ class Network:
                 life.receiver.report_unreachable(message.to)
             return
         body = encode_message(message)
-        # A forwarded proposal is a request to do something once more; nothing between members is sent twice that was
-        # sent once, neither by etcd nor by us, so that doubling it would blame Raft for what no transport does.
+        # A duplicated proposal would be applied twice. Neither etcd's transport nor dualmode's duplicates messages, so
+        # that would not be a real bug.
         may_double = message.type is not MessageType.PROPOSAL
         for _ in range(2 if may_double and dice.random() < self.duplication else 1):
             due = trio.current_time() + self.delay()
@@ -157,7 +157,7 @@ def _short(message: Message) -> str:
 
 
 class _Link:
-    """One peer, as far as anybody asks a transport about it."""
+    """The part of `RemotePeer` that a member reads."""
 
     def __init__(self, network: Network, own_id: int, member_id: int) -> None:
         self._network = network
@@ -170,7 +170,7 @@ class _Link:
 
 
 class SimulatedTransport:
-    """Stands in for `peer.transport.PeerTransport`: the same words, other wires."""
+    """A `PeerTransport` on the simulated network."""
 
     def __init__(
         self,
@@ -194,7 +194,7 @@ class SimulatedTransport:
             self.peers[member_id] = _Link(self._network, self.identity.member_id, member_id)
 
     def heard_of(self, member_id: int) -> None:
-        """Somebody speaks to us whom the log has not named yet: answers can go there (`add_remote`)."""
+        """Add a sender that the log has not announced yet, like `PeerTransport.add_remote`."""
         self.add_peer(member_id, ())
 
     def remove_peer(self, member_id: int) -> None:
@@ -278,7 +278,7 @@ class SimulatedTransport:
         return outcome == [True] and network.reaches(message.to, message.sender)
 
     async def take_snapshot(self, message: Message, database: bytes) -> bool:
-        """The other end of `send_snapshot`."""
+        """Receive a snapshot that `send_snapshot` has sent."""
         assert message.snapshot is not None
         self._network.trace.note("snapshot", f"{_short(message)} at {message.snapshot.metadata.index}")
         self.heard_of(message.sender)
@@ -298,7 +298,7 @@ async def _all(chunks: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
 
 
 class SimulatedPeerClient:
-    """Stands in for `peer.client.PeerClient`: calls that one member makes to another."""
+    """A `PeerClient` on the simulated network."""
 
     def __init__(self, network: Network, own_id: int) -> None:
         self._network = network

@@ -1,4 +1,4 @@
-"""Does: one machine of the simulated cluster, and the member that lives on it, again and again."""
+"""A machine of the simulated cluster, and the successive member processes that run on it."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ _DATE_SECONDS = 1_700_000_000.0
 
 
 class LostError(Exception):
-    """The client's connection to a member broke: nobody knows what became of its request."""
+    """The client's connection broke, so the outcome of its request is unknown."""
 
 
 class Observer:
-    """Who is told what members do; the checkers. All calls come before anybody else hears of it."""
+    """The hooks through which checkers observe a member, before any client or peer can."""
 
     def on_opened(self, life: Life) -> None: ...
 
@@ -52,7 +52,7 @@ class Observer:
 
 
 class Life:
-    """A member from its start to its crash."""
+    """One run of a member process, from its start to its exit."""
 
     def __init__(self, node: Node, number: int) -> None:
         self.node = node
@@ -61,7 +61,7 @@ class Life:
         self.has_crashed = False
         self.began_at = trio.current_time()
         self.scope = trio.CancelScope()
-        #: Cancelled at the crash, in whatever task they are: streams of clients.
+        #: The client streams to close when the process exits.
         self.streams: dict[Any, None] = {}
         self._dice = random.Random(f"reads {node.plan.seed} {node.name} {number}")
         self._open(random.Random(f"{node.plan.seed} {node.name} {number}"))
@@ -115,7 +115,7 @@ class Life:
         self._observe(node.observer)
 
     def _turn_clocks(self) -> None:
-        """This machine's clock runs at its own rate."""
+        """Make the member's lease clocks run at this machine's rate."""
         member: Any = self.member
         rate = self.node.clock_rate
 
@@ -124,7 +124,7 @@ class Life:
 
         member.lease_expiry._now = member.lease._now = member.replica.applier._leases._now = now
         if self.node.plan.lease_checkpoints:
-            member.lessor._checkpoint_interval_seconds = 1.0  # of leases that live for some seconds
+            member.lessor._checkpoint_interval_seconds = 1.0  # The simulation's leases last only seconds.
 
     def _observe(self, observer: Observer) -> None:
         passes: Any = self.member.replica._batches
@@ -150,8 +150,7 @@ class Life:
         observer.on_opened(self)
 
     async def live(self) -> None:
-        """Runs until the crash, an orderly stop, its removal from the cluster, or a sync that failed. What else a
-        member raises ends the run."""
+        """Run the member until it crashes, stops, is removed or fails a sync. Any other error fails the run."""
         node = self.node
         try:
             with self.scope:
@@ -177,7 +176,7 @@ class Life:
 
     @property
     def _may_fail(self) -> bool:
-        """Whether its disk has given it a reason to end."""
+        """Whether a disk fault justifies the member's exit with an error."""
         return self.has_crashed or self._files.failed_syncs > 0
 
     async def _stop_when_removed(self) -> None:
@@ -198,14 +197,14 @@ class Life:
                 stream.go()
 
     def crash(self, is_power_cut: bool) -> None:
-        """What others hear from here on is nothing."""
+        """Kill the member, so that nothing more is heard from it."""
         self._be_gone(is_power_cut)
         self.has_crashed = True
         self.node.disk.crash(is_power_cut)
         self.scope.cancel()
 
     async def call(self, handler: Callable[[Any, bytes], None], message: bytes, timeout_seconds: float = 2.0) -> bytes:
-        """A client's unary call. Raises the call's `RpcError`, or `LostError`."""
+        """Make a unary call as a client. Raises the call's `RpcError`, or `LostError`."""
         network = self.node.network
         await trio.sleep(network.delay_seconds)
         if not self.is_alive:
@@ -217,7 +216,7 @@ class Life:
             except RpcError as error:
                 refusal = error
             await trio.sleep(network.delay_seconds)
-        # What a process says while it dies reaches nobody.
+        # A response from a process that has died meanwhile is lost.
         if scope.cancelled_caught or not self.is_alive:
             raise LostError
         if refusal is not None:
@@ -242,7 +241,7 @@ class Life:
 
 
 class Node:
-    """A machine: its disk, its clock, its place in the cluster. `start` and `stop` are for the world."""
+    """A machine with a disk, a clock and a member's identity."""
 
     def __init__(
         self,
@@ -263,7 +262,7 @@ class Node:
         self.bootstrap = bootstrap
         self.member_id = member_id
         self.disk = disk
-        #: Where snapshots from the leader arrive: real files, since they are mapped into memory. A start needs none.
+        #: The directory for incoming snapshots. It is a real one, because the files are memory-mapped.
         self.snapshots = snapshots
         snapshots.mkdir()
         self.plan = plan
@@ -275,17 +274,17 @@ class Node:
         self.is_removed = False
         self.life: Life | None = None
         self._lives = 0
-        #: Told when a member has ended here that is to live on.
+        #: Called when the member has exited and should be restarted.
         self.on_ended: Callable[[Node], None] = lambda _: None
         self._ended = trio.Event()
 
     @property
     def is_up(self) -> bool:
-        """Whether a member lives here."""
+        """Whether a member process is running."""
         return self.life is not None
 
     def start(self, nursery: trio.Nursery) -> None:
-        """A member begins to live here, on what the disk has."""
+        """Start a member on the disk's current content."""
         assert self.life is None
         self._lives += 1
         self.trace.note("start", self.name)
@@ -294,7 +293,7 @@ class Node:
         files = self.disk.files
         try:
             self.life = Life(self, self._lives)
-        except NoSpaceError:  # a start needs some room, and says so: whoever looks after members starts it again
+        except NoSpaceError:  # Starting needs disk space. The supervisor tries again.
             self._end()
             return
         except (StorageError, StartError):
@@ -315,14 +314,14 @@ class Node:
 
     def _end(self) -> None:
         if self.disk.files.failed_syncs:
-            # The process is gone, and what it had not synced is where it was: in the kernel's memory.
+            # The process is gone, and its unsynced data remains in the page cache.
             self.trace.note("failed sync", self.name)
             self.disk.crash(is_power_cut=False)
         if not self.is_removed:
             self.on_ended(self)
 
     async def crash(self, is_power_cut: bool) -> None:
-        """Returns when all traces of the process are gone."""
+        """Crash the member and wait until its tasks have ended."""
         life = self.life
         if life is None or not life.is_alive:
             return
@@ -331,19 +330,19 @@ class Node:
         await self._ended.wait()
 
     def crash_at_change(self, changes: int, is_power_cut: bool) -> None:
-        """The same in the middle of its work: before it changes its files for the so-manieth time from now."""
+        """Crash the member in place of the file operation that follows the next `changes` ones."""
 
         def strike() -> None:
             self.trace.note("power cut at work" if is_power_cut else "kill at work", self.name)
             if self.life is not None:
                 self.life.crash(is_power_cut)
-            else:  # it was about to start
+            else:  # The member is still starting.
                 self.disk.crash(is_power_cut)
 
         self.disk.strike_after(changes, strike)
 
     async def stop(self) -> None:
-        """In order, as by SIGTERM."""
+        """Shut the member down gracefully, as SIGTERM does."""
         if self.life is None or not self.life.is_alive:
             return
         self.trace.note("stop", self.name)
@@ -354,5 +353,5 @@ class Node:
 
 
 def bootstrap_id(name: str, bootstrap: Bootstrap) -> int:
-    """The member id that a bootstrap gives."""
+    """Return the member ID that `bootstrap` yields for `name`."""
     return identity.member_id(bootstrap.members[name], bootstrap.cluster_token)

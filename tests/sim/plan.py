@@ -1,7 +1,7 @@
-"""Decides: what a seed stands for: how many members, how bad the weather, which accidents, which load.
+"""The parameters that a seed selects: cluster size, network quality, faults and load.
 
-Each run gets some kinds of accidents only, and those often: a run with everything at once hardly gets anywhere, and
-what needs two faults in a row would never happen ("swarm testing", Groce et al., 2012).
+Each run uses only some kinds of faults, and uses them often. A run with all kinds would make little progress, and would
+rarely hit a bug that needs two particular faults in a row ("swarm testing", Groce et al., 2012).
 """
 
 from __future__ import annotations
@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-#: Accidents and how often they are drawn when a run has them.
+#: The kinds of faults and their relative frequencies.
 ACCIDENTS = {
     "crash": 6,
     "crash the leader": 4,
@@ -30,51 +30,51 @@ ACCIDENTS = {
     "failed sync": 3,
     "full disk": 3,
 }
-#: Kinds that members do not stand yet.
+#: The kinds of faults that are disabled because members do not survive them yet.
 FAULTY: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Times are in simulated seconds."""
+    """The parameters of one run. Times are in simulated seconds."""
 
     seed: int
     members: int
     seconds: float
     accidents: dict[str, int]
     seconds_between_accidents: float
-    #: Of a message, at the best of times.
+    #: The baseline behaviour of the network, per message.
     loss: float
     duplication: float
     disorder: float
     delay_seconds: float
-    #: Greatest difference between a member's clock and the true one, as a factor; and the offset of its date.
+    #: The maximum relative drift of a member's clock, and the maximum offset of its wall time.
     clock_drift: float
     date_offset_seconds: float
-    #: How often a sync is not done inline, and what it takes then.
+    #: The share of syncs that are not inline, and their mean duration.
     slow_syncs: float
     sync_seconds: float
     writers: int
     watchers: int
     lease_holders: int
-    #: Whether the leader notes in the log what remains of leases, once a second.
+    #: Whether the leader checkpoints the leases' remaining TTLs once per second.
     lease_checkpoints: bool
     compacts: bool
     changes_members: bool
-    #: Nobody is removed when there would be less.
+    #: No member is removed if fewer voters would remain.
     fewest_voters: int
-    #: Short logs: snapshots after so many entries, and so many kept.
+    #: Log compaction settings, kept small so that it happens often.
     snapshot_count: int
     catch_up_entries: int
     segment_bytes: int
     segments_kept: int
     pre_vote: bool
-    #: Of a tenth of a second each.
+    #: The election timeout in ticks of 0.1 s.
     election_ticks: int
 
 
 def make_plan(seed: int) -> Plan:
-    """The same for the same seed, always."""
+    """Return the plan for `seed`."""
     dice = random.Random(f"plan {seed}")
     names = sorted(ACCIDENTS.keys() - FAULTY)
     chosen = [name for name in names if dice.random() < 0.5] or [dice.choice(names)]

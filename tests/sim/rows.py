@@ -1,7 +1,7 @@
-"""Does: stands in for RocksDB on a simulated machine: the same calls of its binding, rows in memory.
+"""An in-memory replacement for RocksDB on a simulated machine.
 
-What it keeps is what RocksDB promises: a batch whole or not at all; after a crash a prefix of the batches, which
-reaches at least to the last flush. It flushes of its own accord now and then, as RocksDB does when its memory is full.
+It keeps RocksDB's guarantees: a batch is atomic, and a crash leaves a prefix of the batches that includes at least the
+last flush. It also flushes spontaneously, as RocksDB does when a memtable is full.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from dualmode.storage import backend, table_files
 from tests.sim.files import File, Folder
 from tests.sim.system_calls import place
 
-#: How often a write is followed by a flush that nobody asked for.
+#: The probability of a spontaneous flush after a write.
 _OWN_FLUSHES: Final = 0.01
-#: How often one has failed just before a write, where the disk is full and does not say so.
+#: The probability that a flush has failed just before a write, on a full disk that reports free space.
 _FAILED_FLUSHES: Final = 0.2
-#: Of a row, about.
+#: The approximate size of a row.
 _ROW_BYTES: Final = 100
 _RECOVERY_SECONDS: Final = 5.0
 _NO_SPACE: Final = "IO error: No space left on device: While appending to file"
@@ -32,7 +32,7 @@ _LOCKED: Final = "IO error: lock hold by current process, acquire time 0 : LOCK:
 
 
 class _State(NamedTuple):
-    """Never changed in place, so whoever reads it sees one moment."""
+    """An immutable version of the rows, which gives readers a consistent view."""
 
     keys: list[bytes]
     values: dict[bytes, bytes]
@@ -59,7 +59,7 @@ class Batch(list[tuple[str, bytes, bytes]]):
 
 
 class ReadOptions:
-    """See rocksdict.ReadOptions: they make a difference to the disk alone."""
+    """A stand-in for rocksdict.ReadOptions, which affect only disk access."""
 
     def set_iterate_upper_bound(self, _: bytes) -> None: ...
 
@@ -69,7 +69,7 @@ class ReadOptions:
 
 
 class Table:
-    """See rocksdict.SstFileWriter: the file holds its rows."""
+    """A stand-in for rocksdict.SstFileWriter."""
 
     def __init__(self, _: None) -> None:
         self._rows: list[tuple[bytes, bytes]] = []
@@ -97,7 +97,7 @@ class Table:
 
 @contextmanager
 def _in_its_words() -> Iterator[None]:
-    """What the file system refuses, RocksDB tells."""
+    """Convert file system errors into RocksDB's errors."""
     try:
         yield
     except OSError as error:
@@ -163,7 +163,7 @@ class Database:
     def write(self, batch: Batch) -> None:
         files = self._files
         if files.is_full and files.has_quota and files.dice.random() < _FAILED_FLUSHES:
-            self._has_met_full_disk = True  # who sees that there is no room does not have it flushed
+            self._has_met_full_disk = True  # A store that sees a full disk does not flush.
             self._errors += 1
         self._check()
         keys, values = list(self._state.keys), dict(self._state.values)
@@ -195,7 +195,7 @@ class Database:
             self._files.remove(place(path)[1], is_folder=False)
 
     def _check(self) -> None:
-        """Once a flush has met a full disk nothing is written until some time after there is room."""
+        """Refuse writes after a flush has met a full disk, until some time after space has been freed."""
         if self._files.is_gone:
             raise Exception("IO error: the machine is off")
         if self._has_met_full_disk:
@@ -257,7 +257,7 @@ class Database:
 
 @contextmanager
 def in_place_of_rocksdb() -> Iterator[None]:
-    """While this lasts, stores are opened here."""
+    """Make stores that are opened in the block use this module instead of RocksDB."""
     stand_ins: tuple[tuple[Any, str, Any], ...] = (
         (backend, "Database", Database),
         (table_files, "SstFileWriter", Table),

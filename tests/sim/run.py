@@ -1,4 +1,4 @@
-"""Does: a whole run of one seed: a cluster, its clients, its accidents, and at the end the reckoning."""
+"""One complete run: a cluster, its clients, its faults and the final checks."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.sim.system_calls import simulated
 from tests.sim.trace import Trace, Violation
 from tests.sim.world import World
 
-#: A run holds some ten megabytes.
+#: The free space required in /dev/shm. A run uses some tens of megabytes.
 _ROOM_BYTES = 1 << 30
 _RUNS_PER_COLLECTION = 10
 _COLLECTOR_THRESHOLD = 100_000
@@ -32,7 +32,7 @@ _numbers = count()
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a run came to. `fault` is None when nothing was wrong."""
+    """The result of a run. `fault` is None if no violation was found."""
 
     seed: int
     digest: str
@@ -43,7 +43,7 @@ class Outcome:
 
 
 async def live_through(world: World) -> None:
-    """Raises `Violation`, or whatever a member raised."""
+    """Run the plan and check the result. Raises `Violation`, or any exception from a member."""
     load, accidents = Load(world), Accidents(world)
     async with trio.open_nursery() as world.nursery:
         accidents.set_weather()
@@ -64,7 +64,7 @@ async def live_through(world: World) -> None:
 
 
 async def _cut_the_power(world: World) -> None:
-    """Of everybody at once: what is left is what was durable."""
+    """Cut the power of all members at once and restart them, which leaves only durable data."""
     world.trace.note("accident", "the power is cut")
     nodes = [life.node for life in world.lives]
     for node in nodes:
@@ -74,15 +74,14 @@ async def _cut_the_power(world: World) -> None:
 
 
 def run_seed(seed: int, echo: Callable[[str], None] | None = None) -> Outcome:
-    """One whole run, of what the seed stands for."""
+    """Run the plan for `seed`."""
     return run_plan(make_plan(seed), echo)
 
 
 def run_plan(
     plan: Plan, echo: Callable[[str], None] | None = None, prepare: Callable[[World], None] = lambda world: None
 ) -> Outcome:
-    """The same for a plan, in a folder of its own in memory where there is room for it. `prepare` may spoil the world
-    beforehand."""
+    """Run `plan` in a temporary directory. `prepare` may modify the world first, for example to inject a bug."""
     trace = Trace(echo)
     folder = Path(tempfile.mkdtemp(prefix=f"sim-{plan.seed}-", dir=_memory()))
     seconds = 0.0
@@ -109,7 +108,7 @@ def run_plan(
 
 
 def _collect_now_and_then() -> None:
-    """What runs leave is let go of between them, some at a time. Modules never go, so nobody looks at them again."""
+    """Collect garbage between runs, only occasionally, and exclude the imported modules from collection."""
     number = next(_numbers)
     if number % _RUNS_PER_COLLECTION == 0:
         gc.collect()
@@ -127,7 +126,7 @@ def _told(error: BaseException) -> list[str]:
 
 
 def _memory() -> str | None:
-    """A file system in memory: syncs cost nothing there. None: wherever temporary files go."""
+    """Return /dev/shm, where syncs are free, or None to use the default temporary directory."""
     memory = Path("/dev/shm")
     try:
         return str(memory) if shutil.disk_usage(memory).free > _ROOM_BYTES else None

@@ -1,4 +1,4 @@
-"""Does: a client's end of a streaming call to a member of the simulation."""
+"""The client's end of a streaming call to a simulated member."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dualmode.rpc.local_calls import LOCAL
 from dualmode.rpc.metadata import CallMetadata
 from tests.sim.node import Life
 
-#: What one message counts as while its client does not read, so that few of them fill a stream.
+#: The size that a message counts as while its client is stalled, so that a few of them fill the stream.
 _STALLED_BYTES = 50_000
 
 
 class ClientStream:
-    """A `calls.ServerStream`. `on_message` hears each answer; `gone` is set when the stream is over, for any reason."""
+    """A `calls.ServerStream`. `on_message` receives each response, and `gone` is set when the stream ends."""
 
     def __init__(self, life: Life, on_message: Callable[[bytes], None]) -> None:
         self.metadata: Any = CallMetadata(())
@@ -35,13 +35,13 @@ class ClientStream:
         self._on_gone: list[Callable[[], None]] = []
 
     async def serve(self, handler: Callable[[Any], Awaitable[None]]) -> None:
-        """The member's side of the call, until its end."""
+        """Run the member's handler until the call ends."""
         self._life.streams[self] = None
         try:
             if self._life.is_alive:
                 await handler(self)
         except RpcError:
-            pass  # the client goes to another member
+            pass  # The client moves to another member.
         finally:
             self._life.streams.pop(self, None)
             self.go()
@@ -49,22 +49,22 @@ class ClientStream:
     # --- The client ---------------------------------------------------------------------------------------------
 
     def request(self, message: Any) -> None:
-        """Sends."""
+        """Send a request."""
         if self.is_open:
             self._to_member.send_nowait(message.SerializeToString())
 
     @property
     def has_leader(self) -> bool:
-        """Whether the member that serves it knows one."""
+        """Whether the serving member knows a leader."""
         return self._life.member.replica.has_leader
 
     def stall(self) -> None:
-        """Reads no more."""
+        """Stop reading responses."""
         if self._unread is None:
             self._unread = []
 
     def read_on(self) -> None:
-        """Reads what has gathered, and goes on."""
+        """Read the buffered responses and resume reading."""
         unread, self._unread, self.unsent_bytes = self._unread or [], None, 0
         for message in unread:
             if self.is_open:
@@ -73,7 +73,7 @@ class ClientStream:
             callback()
 
     def go(self) -> None:
-        """The connection ends: what was under way is lost."""
+        """Close the connection, losing anything in flight."""
         if self.is_open:
             self.is_open = False
             self._to_member.close()
@@ -90,7 +90,7 @@ class ClientStream:
             return None
 
     def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
-        """Nobody has to: what is not offered is received."""
+        """Decline the fast path, so that the handler receives requests normally."""
 
     def send_frames(self, data: bytes, count: int) -> None:
         messages = list(unframed(data))

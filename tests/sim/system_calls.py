@@ -1,7 +1,7 @@
-"""Does: leads what a program asks the operating system about files below `/simulated` to a simulated machine.
+"""Redirection of file system calls for paths under `/simulated` to a simulated machine.
 
-So the members' storage code runs as it is, and what fails, fails where it does on a real machine. Paths are
-`/simulated/MACHINE/...`. A call that is missing here fails at once, since such files do not exist.
+The members' storage code therefore runs unchanged, and fails where it would on a real machine. Paths have the form
+`/simulated/MACHINE/...`. A call that is not redirected fails, because no such files exist.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ _FIRST_DESCRIPTOR: Final = 1 << 30
 _BLOCK_BYTES: Final = 4096
 _FREE_BLOCKS: Final = 1 << 24
 
-#: Machines by name: the files that are there now. One that is gone has none.
+#: The current file system of each machine, by name.
 MACHINES: dict[str, FileSystem] = {}
 
 
 class _Open:
-    """An open file or folder."""
+    """An open file or directory."""
 
     __slots__ = ("files", "what")
 
@@ -47,7 +47,7 @@ _numbers = count(_FIRST_DESCRIPTOR)
 
 
 def place(path: str) -> tuple[FileSystem, list[str]]:
-    """The machine that a path names, and the names below it."""
+    """Return the machine that a path names, and the path components below it."""
     machine, *names = [name for name in path.removeprefix(ROOT).split("/") if name]
     if machine not in MACHINES:
         raise OSError(errno.EIO, "the machine is off")
@@ -127,7 +127,7 @@ def _sync(descriptor: int) -> None:
 
 
 def _lock(descriptor: int, command: int, argument: Any = 0, *_: Any) -> Any:
-    """All of them are of the open file, and for writing."""
+    """Take a lock. All locks are exclusive and belong to the open file."""
     opened = _descriptors[descriptor]
     if opened.what.holder not in (None, opened):
         raise BlockingIOError(errno.EAGAIN, os.strerror(errno.EAGAIN))
@@ -219,7 +219,7 @@ def _statvfs(files: FileSystem) -> os.statvfs_result:
 
 
 class _Stream(io.RawIOBase):
-    """What `open` gives, below its buffer."""
+    """The raw stream underneath the buffered object that `open` returns."""
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
@@ -302,7 +302,7 @@ _BY_DESCRIPTOR: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
 )
 
 
-#: They were given the real call when they were defined.
+#: Functions whose default arguments captured the real system calls.
 _WITH_CALLS_AS_DEFAULTS: Final[tuple[Any, ...]] = (reserve_of, FlushControl.__init__)
 
 
@@ -326,13 +326,13 @@ def _by_descriptor(real: Callable[..., Any], simulated: Callable[..., Any]) -> C
 
 
 def _nameless(real: Callable[..., Any]) -> Callable[..., Any]:
-    """Files without a name belong to one process alone: real ones serve."""
+    """Create an anonymous temporary file. A real one will do, because it cannot outlive its process."""
     return lambda **options: real(**{name: value for name, value in options.items() if name != "dir"})
 
 
 @contextmanager
 def simulated() -> Iterator[None]:
-    """While this lasts, files below `ROOT` are those of `MACHINES`."""
+    """Redirect the calls for paths under `ROOT` to `MACHINES` for the duration of the block."""
     before = [(module, name, getattr(module, name)) for module, name, _ in _BY_PATH + _BY_DESCRIPTOR]
     statvfs = os.statvfs
     before.append((tempfile, "TemporaryFile", tempfile.TemporaryFile))

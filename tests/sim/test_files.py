@@ -1,4 +1,4 @@
-"""Files of a simulated machine: what programs see, and what a power cut leaves."""
+"""The simulated file system: what programs see, and what survives a power failure."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Some seeds, as part of every test run; that a seed is a run; and that what is broken on purpose is found."""
+"""A sample of seeds, the determinism of a run, and the detection of deliberately injected bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The check of watches, on responses written by hand."""
+"""The watch checker, on handwritten responses."""
 
 from __future__ import annotations
 

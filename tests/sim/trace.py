@@ -1,4 +1,4 @@
-"""Decides: what is remembered of a run: a digest of everything that happened, and the last lines of it for people."""
+"""The trace of a run: a digest of all events, and the last lines for error reports."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ import trio
 
 
 class Violation(Exception):  # noqa: N818 - it is no error of the program that raises it
-    """A run has shown something that must never be."""
+    """A run has violated a guarantee."""
 
 
 class Trace:
-    """Two runs of one seed have equal digests. `echo` gets every line as it is written."""
+    """The events of a run. Runs of one seed have equal digests. `echo` receives each line as it is recorded."""
 
     def __init__(self, echo: Callable[[str], None] | None = None) -> None:
         self._digest = hashlib.sha256()
         self._echo = echo
-        #: How often each kind of thing happened.
+        #: The number of events of each kind.
         self.counts: Counter[str] = Counter()
         self.last_lines: deque[str] = deque(maxlen=60)
 
     def note(self, kind: str, text: str = "") -> None:
-        """Something has happened now."""
+        """Record an event at the current time."""
         self.counts[kind] += 1
         line = f"{trio.current_time():10.4f} {kind} {text}"
         self._digest.update(line.encode())
@@ -34,5 +34,5 @@ class Trace:
 
     @property
     def digest(self) -> str:
-        """Of all lines so far."""
+        """The digest of all lines so far."""
         return self._digest.hexdigest()

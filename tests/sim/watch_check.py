@@ -1,15 +1,14 @@
-"""Decides: whether a watch hears what etcd guarantees (its API guarantees, "Watch APIs").
+"""The check of a watch against etcd's API guarantees.
 
-- **Ordered**: events come by revision.
-- **Unique**: none comes twice.
-- **Atomic**: all events of one revision come in one response.
-- **Reliable**: none is left out between two that come.
-- **Resumable**: a watch that begins at a past revision hears everything from there on, if it is not compacted.
-- **Bookmarkable**: a response says in its header up to where the watch has heard everything: nothing up to there comes
-  later, and who goes on from there on any member has missed nothing.
+    - Ordered: events arrive in order of revision.
+    - Unique: no event arrives twice.
+    - Atomic: all events of a revision arrive in one response.
+    - Reliable: no event is skipped.
+    - Resumable: a watch from a past revision receives everything since, unless it has been compacted.
+    - Bookmarkable: nothing up to a response's header revision arrives later, so a watch can resume from there.
 
-All of it is one comparison: a response with header revision R must hold exactly what the ledger has for the watched
-keys from the revision after the last response's up to R.
+One comparison covers them all: a response with header revision R must contain exactly the ledger's changes to the
+watched keys after the previous response's revision, up to R.
 """
 
 from __future__ import annotations
@@ -21,16 +20,16 @@ from tests.sim.trace import Violation
 
 
 class Ledger(Protocol):
-    """Knows what was done."""
+    """The source of the committed changes."""
 
     @property
     def revision(self) -> int: ...
     def changes_of(self, revision: int, low: bytes, high: bytes | None) -> tuple[tuple[bytes, bool, bytes], ...]:
-        """What a revision changed in an interval (`high` None: one key), as (key, whether it was deleted, KeyValue)."""
+        """Return a revision's changes in a key range, or of the single key `low` if `high` is None."""
 
 
 class WatchCheck:
-    """One watch, over all connections that it had. `next_revision` is where it goes on from."""
+    """The expected state of one watch across its connections. It resumes from `next_revision`."""
 
     def __init__(
         self, ledger: Ledger, key: bytes, range_end: bytes, next_revision: int, filters: tuple[int, ...]
@@ -44,7 +43,7 @@ class WatchCheck:
         self.compactions = 0
 
     def request(self, watch_id: int) -> Any:
-        """What goes on with it."""
+        """Return the request that resumes the watch."""
         create = pb.WatchCreateRequest(
             key=self._key,
             range_end=self._range_end,
@@ -56,7 +55,7 @@ class WatchCheck:
         return pb.WatchRequest(create_request=create)
 
     def take(self, response: Any) -> None:
-        """One response for this watch. Raises Violation."""
+        """Check one response. Raises Violation."""
         if response.created:
             return
         if response.canceled:

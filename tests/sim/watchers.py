@@ -1,4 +1,4 @@
-"""Does: clients that watch, at one member after the other, some of them slowly."""
+"""Clients that watch keys on one member after another, some of them slowly."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ class WatchClient:
             WatchCheck(world.ledger, *self._dice.choice(_INTERVALS), _FIRST_REVISION, one) for one in ((), filters)
         ]
         self._stream: ClientStream | None = None
-        #: By watch id: asked for, and (afterwards also) created.
+        #: The watches by ID: those requested, and those confirmed as created.
         self._asked: dict[int, WatchCheck] = {}
         self._active: dict[int, WatchCheck] = {}
         self._ids = count(1)
 
     async def run(self) -> None:
-        """Until cancelled: connects anew whenever the connection is lost, and of its own accord now and then."""
+        """Watch until cancelled, reconnecting when the connection is lost and occasionally at random."""
         while True:
             life = await any_life(self._world, self._dice)
             stream = self._stream = ClientStream(life, self._take)
@@ -72,7 +72,7 @@ class WatchClient:
         response = pb.WatchResponse.FromString(message)
         watch_id, stream = response.watch_id, self._stream
         if watch_id == _ALL:
-            # Says of all watches of the stream that they have heard everything.
+            # A progress notification applies to all watches of the stream.
             for check in self._active.values():
                 check.take(response)
             return
@@ -86,9 +86,9 @@ class WatchClient:
                 self._watch(stream, check)
 
     async def finish(self) -> None:
-        """Returns when everything has been heard; `run` goes on meanwhile. Raises Violation when that never is.
+        """Wait until all events have been received, while `run` continues. Raises Violation on a timeout.
 
-        A member without a leader is left: one that was removed before it had heard that it is one hears nothing more.
+        The client leaves a member without a leader, which may have been removed without ever learning of it.
         """
         due = self._world.ledger.revision
         with trio.move_on_after(30):

@@ -1,4 +1,4 @@
-"""Does: the machines of one run, what lies between them, and what they have agreed on."""
+"""The machines, the network and the ledger of one run."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _DOWN_SECONDS = (0.01, 0.1, 0.3, 1.0)
 
 
 class World:
-    """Everything of one run."""
+    """The complete state of one run."""
 
     def __init__(self, plan: Plan, clock: Clock, folder: Path, trace: Trace) -> None:
         self.plan = plan
@@ -29,11 +29,11 @@ class World:
         self.ledger = Ledger(trace)
         self.network = Network(clock, self.fork("network"), trace, self.ledger.on_sent)
         self.nodes: dict[str, Node] = {}
-        #: A real one: snapshots on their way are mapped into memory.
+        #: A real directory, because snapshots in transit are memory-mapped.
         self._folder = folder
-        #: Everything that lives as long as the run.
+        #: Owns the tasks that last for the whole run.
         self.nursery: trio.Nursery
-        #: Set when accidents are over: clients finish what they are at.
+        #: Set when the faults have ended, which tells the clients to finish.
         self.is_over = trio.Event()
         members = {f"m{number}": (f"http://m{number}:2380",) for number in range(plan.members)}
         for name in members:
@@ -41,11 +41,11 @@ class World:
             self.add_node(name, bootstrap, bootstrap_id(name, bootstrap))
 
     def fork(self, name: str) -> random.Random:
-        """A dice of its own, so that who throws when changes nothing for others."""
+        """Return an independent random generator, so that one component's draws do not affect another's."""
         return random.Random(f"{self.plan.seed} {name}")
 
     def add_node(self, name: str, bootstrap: Bootstrap, member_id: int) -> Node:
-        """One more machine, not started."""
+        """Add a machine without starting it."""
         plan, dice = self.plan, self.fork(f"node {name}")
         disk = Disk(name, self.fork(f"disk {name}"), plan.slow_syncs, plan.sync_seconds)
         node = Node(
@@ -66,20 +66,20 @@ class World:
 
     @property
     def lives(self) -> list[Life]:
-        """Who is up, in a fixed order."""
+        """The running members, in a fixed order."""
         return [node.life for node in self.nodes.values() if node.life is not None and node.life.is_alive]
 
     @property
     def leader(self) -> Life | None:
-        """Who takes itself for the leader in the highest term."""
+        """The member that considers itself the leader in the highest term."""
         leading = [life for life in self.lives if life.member.replica.is_leader]
         return max(leading, key=lambda life: life.member.replica.node.term, default=None)
 
     def _start_again(self, node: Node) -> None:
-        """As whoever looks after services on a machine does it, sooner or later."""
+        """Restart a member after a random delay, as a service manager would."""
         self.network.later(self.dice.choice(_DOWN_SECONDS), lambda: self.start(node))
 
     def start(self, node: Node) -> None:
-        """A member begins to live on a machine, unless one does, or was told that it is no member any more."""
+        """Start a member on `node`, unless one is running or it has been removed."""
         if not node.is_up and not node.is_removed:
             node.start(self.nursery)

@@ -1,4 +1,4 @@
-"""Does: clients that write and read a few keys, each at whichever member it finds, and note what they are told."""
+"""Clients that write and read a few keys through random members, and record the results."""
 
 from __future__ import annotations
 
@@ -28,14 +28,14 @@ _RESPONSES = {
 
 
 async def any_life(world: World, dice: random.Random) -> Life:
-    """A member that is up and votes; waits for one."""
+    """Wait for a running voter and return it."""
     while not (lives := [life for life in world.lives if not life.member.replica.is_learner]):  # noqa: ASYNC110 - the clock is simulated
         await trio.sleep(0.05)
     return dice.choice(lives)
 
 
 async def ask(history: History, life: Life, draw: Callable[[int], Any]) -> Operation:
-    """Sends the KV request that `draw` makes for the number of the operation, notes its outcome and gives it."""
+    """Send the KV request that `draw` creates for the operation's number, and return the recorded operation."""
     operation = history.begin(draw)
     name, response_class = _RESPONSES[type(operation.request)]
     try:
@@ -50,7 +50,7 @@ async def ask(history: History, life: Life, draw: Callable[[int], Any]) -> Opera
 
 
 class Writer:
-    """One client, which does one thing after the other."""
+    """A client that makes one request at a time."""
 
     def __init__(self, world: World, history: History, name: str) -> None:
         self._world = world
@@ -60,7 +60,7 @@ class Writer:
         self._traffic = Traffic(self._dice, _ALL, _ALL, lambda: history.judge.store.revision, 20, compactions)
 
     async def run(self) -> None:
-        """Until the accidents are over."""
+        """Run until the faults have ended."""
         world, dice = self._world, self._dice
         while not world.is_over.is_set():
             life = await any_life(world, dice)

@@ -1,4 +1,4 @@
-"""What keeps the loop busy lets the disk's thread finish."""
+"""Incremental work lets the sync thread finish."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Etcd's line about a leader that is held up, and no flood of it."""
+"""The warning about late heartbeats is rate-limited."""
 
 from structlog.testing import capture_logs
 

@@ -1,4 +1,4 @@
-"""Which streams end with the leader."""
+"""Streams that require a leader are closed when there is none."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who leads, as told to whoever depends on it, and the words of requests that did not get through."""
+"""Notifications of leader changes, and the errors of requests that time out."""
 
 from dataclasses import dataclass
 from typing import cast

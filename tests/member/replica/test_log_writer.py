@@ -1,4 +1,4 @@
-"""The owner of the log, when it is stopped in the middle of something."""
+"""Closing the log writer while a write is incomplete."""
 
 from __future__ import annotations
 

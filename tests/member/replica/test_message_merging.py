@@ -1,4 +1,4 @@
-"""Fewer messages that say the same: what is left out, and what never is."""
+"""Which outgoing messages are merged, and that merging does not change their effect."""
 
 from __future__ import annotations
 

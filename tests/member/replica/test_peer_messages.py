@@ -1,4 +1,4 @@
-"""Messages in and out of one node: bounds, reports, and what is refused."""
+"""The incoming and outgoing messages of one node: limits, reports and rejections."""
 
 from collections.abc import Sequence
 from typing import Any, cast

@@ -1,4 +1,4 @@
-"""Changes of members on their way: into the log, to their entry, or out of time."""
+"""Membership changes are proposed, retried, completed or timed out."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The replica on real files: batches, restarts, a full disk, the end."""
+"""The replica on real files: batching, restarts, a full disk and shutdown."""
 
 from contextlib import nullcontext
 from dataclasses import replace

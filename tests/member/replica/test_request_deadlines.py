@@ -1,4 +1,4 @@
-"""Whose time is over, where only ticks look at the clock."""
+"""Requests expire on ticks, possibly late but never early."""
 
 from dualmode.member.replica.pending_requests import RequestDeadlines
 

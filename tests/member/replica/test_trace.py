@@ -1,4 +1,4 @@
-"""Traces of steps."""
+"""The step timings of a slow operation."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""The log behind a snapshot is kept for whoever gets it."""
+"""The log after a snapshot is retained for the member that receives it."""
 
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.raft import Message, MessageType, Snapshot

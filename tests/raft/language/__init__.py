@@ -1,1 +1,1 @@
-"""The language of Raft transcripts: lists of commands with the exact text that each must produce."""
+"""The format of Raft transcripts: commands, each with the exact output that it must produce."""

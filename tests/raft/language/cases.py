@@ -1,4 +1,4 @@
-"""Decides: how a transcript file divides into cases, and a directive into arguments."""
+"""Parsing of a transcript file into cases, and of a directive into arguments."""
 
 from __future__ import annotations
 

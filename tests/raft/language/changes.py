@@ -1,4 +1,4 @@
-"""Decides: configuration changes in letters: `v1` voter, `l2` learner, `r3` removal, `u4` update."""
+"""The short form of configuration changes: `v1` voter, `l2` learner, `r3` removal, `u4` update."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides: the commands of confchange transcripts: changes on a bare progress tracker."""
+"""The commands of confchange transcripts, which modify a bare progress tracker."""
 
 from __future__ import annotations
 

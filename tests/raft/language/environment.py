@@ -1,4 +1,4 @@
-"""Decides: the little world of interaction transcripts: nodes, one network, one output; and what moves in it."""
+"""The environment of interaction transcripts: nodes, a network and the output."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides: the commands of interaction transcripts, each from its arguments to what it does in the environment."""
+"""The commands of interaction transcripts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Decides: one node of the interaction environment: a core, its storage, its queues of local work, its history."""
+"""One node of an interaction transcript, with its storage, local work queues and history."""
 
 from __future__ import annotations
 

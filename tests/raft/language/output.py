@@ -1,4 +1,4 @@
-"""Decides: what of a command's doings is written: the level of log lines, and indented blocks."""
+"""The output of a transcript command, with log levels and indented blocks."""
 
 from __future__ import annotations
 

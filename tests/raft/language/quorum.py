@@ -1,4 +1,4 @@
-"""Decides: the commands of quorum transcripts: `committed` and `vote`, each on a configuration of its own."""
+"""The commands of quorum transcripts, `committed` and `vote`."""
 
 from __future__ import annotations
 
