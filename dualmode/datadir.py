@@ -83,13 +83,13 @@ def check_is_member(listing: Listing) -> None:
         raise StartError(f"there is no member in {listing.path}: specify the data dir that the member was started with")
 
 
-def check_mode(listing: Listing, wanted: Mode) -> None:
-    """Raise StartError if the data directory belongs to a mode other than `wanted`."""
+def check_mode(listing: Listing, expected: Mode) -> None:
+    """Raise StartError if the data directory belongs to a mode other than `expected`."""
     found = identify(listing)
-    if found is not None and found is not wanted:
+    if found is not None and found is not expected:
         raise StartError(
-            f"{listing.path} is the data dir of a {found}, and a {wanted} was asked for: "
-            f"give the {wanted} a --data-dir of its own, or run `dualmode {found}`"
+            f"{listing.path} is the data dir of a {found}, and a {expected} was asked for: "
+            f"give the {expected} a --data-dir of its own, or run `dualmode {found}`"
         )
 
 
@@ -116,22 +116,22 @@ def _check_member(listing: Listing) -> None:
                 "empty data dir"
             )
         return
-    found = _format(listing)
-    if found > FORMAT:
+    version = _format(listing)
+    if version > FORMAT:
         raise StartError(
-            f"{listing.path} was written by a newer dualmode (format {found}, this one knows {FORMAT}): "
+            f"{listing.path} was written by a newer dualmode (format {version}, this one knows {FORMAT}): "
             "run the newer release"
         )
 
 
 def _format(listing: Listing) -> int:
     try:
-        found = json.loads(listing.marker or "")["format"]
+        version = json.loads(listing.marker or "")["format"]
     except (ValueError, KeyError, TypeError, RecursionError):
-        found = None
-    if type(found) is not int or found < 1:
+        version = None
+    if type(version) is not int or version < 1:
         raise StartError(f'{listing.path}/member/{MARKER} is damaged; it should hold {{"format": {FORMAT}}}')
-    return found
+    return version
 
 
 # --- File system access --------------------------------------------------------------------------------------

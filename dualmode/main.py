@@ -132,7 +132,7 @@ def _config(arguments: Sequence[str], environ: Mapping[str, str]) -> int:
 
     command, flags = split_command(arguments)
     loaded = load(command, flags, environ, WRITE_OUT)
-    if loaded.asks_for("help"):
+    if loaded.has_flag("help"):
         return _help(["config"], environ)
     choice = choose(loaded)
     print(show(loaded, choice.mode))

@@ -47,10 +47,10 @@ class Choice:
 def serve(command: str, arguments: Sequence[str], environ: Mapping[str, str], run_mode: Runner) -> int:
     """Run a member or a proxy, as the command or the data directory determines, and return the exit code."""
     loaded = load(command, arguments, environ)
-    if loaded.asks_for("help"):
+    if loaded.has_flag("help"):
         print(help_text(loaded.command))
         return 0
-    if loaded.asks_for("version"):
+    if loaded.has_flag("version"):
         print(version_text())
         return 0
     platform.require_posix("run a member or a proxy")

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from dualmode.config.features import IGNORED_GATES, parse_gates
-from dualmode.config.given import Given
+from dualmode.config.given import RawValue
 from dualmode.config.kinds import DURATION
 from dualmode.config.option import Mode
 from dualmode.config.resolve import bcrypt_cost
@@ -18,10 +18,10 @@ from dualmode.limits import HTTP2_CONCURRENT_STREAMS
 #: An unexpanded placeholder, such as `$(hostname)`, `${POD_IP}` or `{{ name }}`.
 _PLACEHOLDER: Final = re.compile(r"\$[({]\w|\{\{")
 #: A scheme, path, wildcard or port. The host whitelist matches bare host names only.
-_NO_HOST: Final = re.compile(r"[/*]|^[^:]*:[0-9]*$")
+_NOT_A_HOST: Final = re.compile(r"[/*]|^[^:]*:[0-9]*$")
 #: In nanoseconds. A shorter duration is probably a bare number in the YAML file that was meant as seconds.
 _MICROSECOND: Final = 1_000
-_EVERYWHERE: Final = ("0.0.0.0", "::")  # noqa: S104
+_WILDCARD_HOSTS: Final = ("0.0.0.0", "::")  # noqa: S104
 #: Options that affect only TLS listeners.
 _CLIENT_TLS: Final = (
     "cert-file",
@@ -47,11 +47,11 @@ _PEER_TLS: Final = (
 
 def advice(values: Values, mode: Mode) -> Iterator[str]:
     """Yield a warning, with its source, for each suspicious value. `values` must have passed validation."""
-    for one in values.given():
-        if has_placeholder(one):
-            yield f"{one.source}: {one.text} contains an unexpanded placeholder"
-        if one.option.kind is DURATION and 0 < values[one.option.name] < _MICROSECOND:
-            yield f"{one.source}: {one.text} is under 1 microsecond; a bare number means nanoseconds, so add a unit"
+    for raw in values.given():
+        if has_placeholder(raw):
+            yield f"{raw.source}: {raw.text} contains an unexpanded placeholder"
+        if raw.option.kind is DURATION and 0 < values[raw.option.name] < _MICROSECOND:
+            yield f"{raw.source}: {raw.text} is under 1 microsecond; a bare number means nanoseconds, so add a unit"
     if values["mode"] != "tcp":  # TCP mode reports its unused options separately
         yield from _listener_warnings(values)
     if mode is Mode.MEMBER:
@@ -61,9 +61,9 @@ def advice(values: Values, mode: Mode) -> Iterator[str]:
         yield from _proxy_warnings(values)
 
 
-def has_placeholder(one: Given) -> bool:
+def has_placeholder(raw: RawValue) -> bool:
     """Return whether the value contains an unexpanded placeholder. Secrets are exempt, since they may look like one."""
-    return not one.option.is_secret and _PLACEHOLDER.search(one.text) is not None
+    return not raw.option.is_secret and _PLACEHOLDER.search(raw.text) is not None
 
 
 def _listener_warnings(values: Values) -> Iterator[str]:
@@ -72,7 +72,7 @@ def _listener_warnings(values: Values) -> Iterator[str]:
         if not is_origin(origin):
             yield f"{values.source('cors')}: {origin} matches no origin; write one such as https://example.org:8080"
     for name in values["host-whitelist"]:
-        if name != "*" and _NO_HOST.search(name):
+        if name != "*" and _NOT_A_HOST.search(name):
             yield f"{values.source('host-whitelist')}: {name} matches no host; omit schemes, ports and wildcards"
     if values["max-concurrent-streams"] > HTTP2_CONCURRENT_STREAMS:
         yield f"{values.source('max-concurrent-streams')}: capped at the maximum of {HTTP2_CONCURRENT_STREAMS}"
@@ -90,7 +90,7 @@ def _member_warnings(values: Values) -> Iterator[str]:
     source = values.source
     for name in ("advertise-client-urls", "initial-advertise-peer-urls"):
         for url in values[name]:
-            if url.host in _EVERYWHERE:
+            if url.host in _WILDCARD_HOSTS:
                 yield f"{source(name)}: {url} is a wildcard address; advertise an address that others can reach"
     for gate in parse_gates(values["feature-gates"]):
         if gate in IGNORED_GATES:
@@ -101,8 +101,8 @@ def _member_warnings(values: Values) -> Iterator[str]:
 
 def _proxy_warnings(values: Values) -> Iterator[str]:
     plain = [str(url) for url in values["endpoints"] if not url.is_tls]
-    is_named = values.is_given("endpoints") and values["mode"] != "tcp"
-    if plain and is_named and (values["cacert"] or values["cert"]):
+    has_explicit_endpoints = values.is_given("endpoints") and values["mode"] != "tcp"
+    if plain and has_explicit_endpoints and (values["cacert"] or values["cert"]):
         yield f"--cacert and --cert have no effect for {', '.join(plain)}; write https:// to connect with TLS"
     if values.is_given("unknown-users") and not values["user-credentials"]:
         yield f"{values.source('unknown-users')} has no effect without --user-credentials"

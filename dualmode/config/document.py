@@ -91,8 +91,8 @@ def _row(option: Option) -> str:
     notes = [f"etcd's default: {option.etcd_default}."] if option.etcd_default else []
     if option.modes == (Mode.PROXY,):
         notes.append("Proxy only.")
-    if option.place is not None:
-        notes.append(f"YAML: `{'.'.join(option.place)}`.")
+    if option.yaml_path is not None:
+        notes.append(f"YAML: `{'.'.join(option.yaml_path)}`.")
     if option.since:
         notes.append("dualmode only." if option.since == DUALMODE else f"Since etcd {option.since}.")
     return f"| {_names(option)} | {_cell(default)} | {_cell(' '.join([option.help, *notes]))} |"
@@ -100,8 +100,8 @@ def _row(option: Option) -> str:
 
 def _names(option: Option) -> str:
     value = "" if option.kind.is_bool else f" {option.kind.placeholder}"
-    also = "".join(f", `--{name}`" for name in option.also if len(name) > 1)
-    return _cell(f"`--{option.name}{value}`{also}")
+    aliases = "".join(f", `--{name}`" for name in option.aliases if len(name) > 1)
+    return _cell(f"`--{option.name}{value}`{aliases}")
 
 
 def _cell(text: str) -> str:

@@ -20,12 +20,12 @@ _UNITS: Final = {
     "h": 3600 * SECOND,
 }
 #: Go's time.Duration is a signed 64-bit count of nanoseconds, or about 292 years.
-LONGEST: Final = 2**63 - 1
+MAX_NANOSECONDS: Final = 2**63 - 1
 _PART: Final = re.compile(rf"([0-9]*)(?:\.([0-9]*))?({'|'.join(_UNITS)})")
 #: Maximum length of a duration string.
-_TEXT_CHARACTERS: Final = 64
+_MAX_CHARACTERS: Final = 64
 #: Scale factor for summing components exactly, whatever their number of decimals.
-_EXACT: Final[int] = 10**_TEXT_CHARACTERS
+_EXACT: Final[int] = 10**_MAX_CHARACTERS
 
 
 def parse_duration(text: str) -> int:
@@ -33,18 +33,18 @@ def parse_duration(text: str) -> int:
     sign, rest = (-1, text[1:]) if text.startswith("-") else (1, text.removeprefix("+"))
     if rest == "0":
         return 0
-    if not rest or len(text) > _TEXT_CHARACTERS:
-        raise ValueError(f'invalid duration "{text[:_TEXT_CHARACTERS]}"')
-    total = at = 0
-    while at < len(rest):
-        part = _PART.match(rest, at)
+    if not rest or len(text) > _MAX_CHARACTERS:
+        raise ValueError(f'invalid duration "{text[:_MAX_CHARACTERS]}"')
+    total = position = 0
+    while position < len(rest):
+        part = _PART.match(rest, position)
         if part is None or not (part[1] or part[2]):
-            raise ValueError(_problem(text, rest[at:]))
+            raise ValueError(_problem(text, rest[position:]))
         whole, decimals = part[1], part[2] or ""
-        total += int(whole + decimals.ljust(_TEXT_CHARACTERS, "0")) * _UNITS[part[3]]
-        at = part.end()
+        total += int(whole + decimals.ljust(_MAX_CHARACTERS, "0")) * _UNITS[part[3]]
+        position = part.end()
     nanoseconds = total // _EXACT  # Go also truncates fractions of a nanosecond.
-    if nanoseconds > LONGEST:
+    if nanoseconds > MAX_NANOSECONDS:
         raise ValueError(f'invalid duration "{text}": longer than 292 years')
     return sign * nanoseconds
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from dualmode.config.given import Given, Reading, Source, hint
+from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.options import OPTIONS
 from dualmode.config.wrapping import trim, unquote
 
@@ -25,14 +25,14 @@ def _problem(text: str) -> str:
     return ""
 
 
-def read_environment(environ: Mapping[str, str]) -> Reading:
+def read_environment(environ: Mapping[str, str]) -> ReadResult:
     """Read the options set in `environ`. As in etcd, an empty variable counts as unset; so does a pair of empty quotes.
 
     Unknown variables cause a notice rather than an error, because Kubernetes injects names such as `ETCD_SERVICE_HOST`.
     """
-    reading = Reading()
+    result = ReadResult()
     if not any(prefix in variable for variable in environ for prefix in PREFIXES):
-        return reading
+        return result
     environ = {trim(variable): text for variable, text in environ.items()}  # the first name may carry a BOM
     known = set(_KNOWN_ELSEWHERE)
     for option in OPTIONS:
@@ -40,15 +40,15 @@ def read_environment(environ: Mapping[str, str]) -> Reading:
         for variable in reversed(option.variables):
             text = environ.get(variable, "")
             if not option.is_secret and (problem := _problem(trim(text))):
-                reading.errors.append(f"{variable}: {problem}")
+                result.errors.append(f"{variable}: {problem}")
             elif unquote(trim(text)):
-                reading.given.append(Given(option, text, Source("environment", variable)))
+                result.given.append(RawValue(option, text, Source("environment", variable)))
     for variable in sorted(environ):
         if variable.startswith(PREFIXES) and ": " in variable:
             name, _, text = variable.partition(": ")
-            reading.notices.append(f"{variable}: invalid variable name; in a Compose list, write {name}={text}")
+            result.notices.append(f"{variable}: invalid variable name; in a Compose list, write {name}={text}")
         elif variable.startswith(PREFIXES) and variable not in known:
             prefix, name = variable.partition("_")[0] + "_", variable.partition("_")[2]
-            close = hint(name, sorted(other.partition("_")[2] for other in known), prefix)
-            reading.notices.append(f"{variable}: unrecognized environment variable{close}")
-    return reading
+            suggestion = hint(name, sorted(other.partition("_")[2] for other in known), prefix)
+            result.notices.append(f"{variable}: unrecognized environment variable{suggestion}")
+    return result

@@ -10,29 +10,29 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from dualmode.config.given import Given, Reading, Source, hint
+from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.option import Option
 
 
-def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> Reading:
+def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> ReadResult:
     """Parse `arguments`, collecting errors in the result. `options` maps every name and alias to its option."""
-    reading = Reading()
+    result = ReadResult()
     remaining = list(reversed(arguments))
     while remaining:
         argument = remaining.pop()
         if argument == "--":
-            reading.errors += [_positional(word, None) for word in reversed(remaining)]
+            result.errors += [_positional(word, None) for word in reversed(remaining)]
             break
         if len(argument) < 2 or not argument.startswith("-"):
-            reading.errors.append(_positional(argument, reading.given[-1] if reading.given else None))
+            result.errors.append(_positional(argument, result.given[-1] if result.given else None))
             continue
         name, equals, text = argument.removeprefix("-").removeprefix("-").partition("=")
         if not name or name.startswith("-"):
-            reading.errors.append(f"bad flag syntax: {argument}")
+            result.errors.append(f"bad flag syntax: {argument}")
             continue
         option = options.get(name)
         if option is None:
-            reading.errors.append(f"flag provided but not defined: --{name}{hint(name, list(options), '--')}")
+            result.errors.append(f"flag provided but not defined: --{name}{hint(name, list(options), '--')}")
             if not equals and remaining and not remaining[-1].startswith("-"):
                 remaining.pop()  # probably the unknown flag's value
             continue
@@ -42,16 +42,16 @@ def parse_flags(arguments: Sequence[str], options: Mapping[str, Option]) -> Read
             elif remaining:
                 text = remaining.pop()
             else:
-                reading.errors.append(f"flag needs an argument: --{name}")
+                result.errors.append(f"flag needs an argument: --{name}")
                 continue
-        reading.given.append(Given(option, text, Source("flag", f"--{name}")))
-    return reading
+        result.given.append(RawValue(option, text, Source("flag", f"--{name}")))
+    return result
 
 
-def _positional(word: str, before: Given | None) -> str:
+def _positional(word: str, previous: RawValue | None) -> str:
     """Return etcd's error for a positional argument, with the likely cause, such as `--pre-vote false` without `=`."""
-    if before is not None and before.option.kind.is_bool and word in ("true", "false"):
-        return f"'{word}' is not a valid flag, did you mean {before.source}={word}?"
+    if previous is not None and previous.option.kind.is_bool and word in ("true", "false"):
+        return f"'{word}' is not a valid flag, did you mean {previous.source}={word}?"
     cause = next((text for pattern, text in _PASTE_MISTAKES if pattern.match(word)), "")
     return f"'{word}' is not a valid flag{cause}"
 

@@ -22,7 +22,7 @@ DEFAULT = Source("default", "default")
 
 
 @dataclass(frozen=True, slots=True)
-class Given:
+class RawValue:
     """An option's value as supplied by the user, before parsing."""
 
     option: Option
@@ -31,10 +31,10 @@ class Given:
 
 
 @dataclass(slots=True)
-class Reading:
+class ReadResult:
     """The result of reading one source. Later values override earlier ones."""
 
-    given: list[Given] = field(default_factory=list)
+    given: list[RawValue] = field(default_factory=list)
     #: Errors that prevent start-up, each naming its source.
     errors: list[str] = field(default_factory=list)
     #: Warnings to log once at start-up.

@@ -14,7 +14,7 @@ from dualmode.urls import Url, parse_endpoint
 
 _DECIMAL: Final = re.compile(r"[+-]?[0-9]+(\.[0-9]*)?([eE][+-]?[0-9]+)?")
 #: Limits that keep the arithmetic cheap on hostile input.
-_TEXT_CHARACTERS: Final = 40
+_MAX_CHARACTERS: Final = 40
 _LARGEST_EXPONENT: Final = 20
 
 #: The boolean spellings of Go's flag package and of YAML, in lower case.
@@ -30,16 +30,16 @@ def parse_integer(text: str) -> int:
     """
     text = text.strip()
     if re.fullmatch(r"[+-]?0[0-9_]+", text) and text.strip("+-0_"):
-        raise ValueError(f'"{text[:_TEXT_CHARACTERS]}" has a leading zero, which etcd reads as octal; remove it')
+        raise ValueError(f'"{text[:_MAX_CHARACTERS]}" has a leading zero, which etcd reads as octal; remove it')
     try:
         return int(text, 0)
     except ValueError:
         pass
-    if len(text) <= _TEXT_CHARACTERS and _DECIMAL.fullmatch(text):
+    if len(text) <= _MAX_CHARACTERS and _DECIMAL.fullmatch(text):
         number = Decimal(text)
         if number.adjusted() <= _LARGEST_EXPONENT and number == number.to_integral_value():
             return int(number)
-    raise ValueError(f'"{text[:_TEXT_CHARACTERS]}" is not an integer')
+    raise ValueError(f'"{text[:_MAX_CHARACTERS]}" is not an integer')
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,9 +118,9 @@ def _show_cluster(members: Mapping[str, tuple[Url, ...]]) -> str:
     return _join(f"{name}={url}" for name, urls in members.items() for url in urls)
 
 
-def choice(*values: str, also: Mapping[str, str] | None = None) -> Kind:
-    """Return a type that accepts one of `values`, in any letter case. `also` maps aliases to values."""
-    by_folded = {value.casefold(): value for value in values} | dict(also or {})
+def choice(*values: str, aliases: Mapping[str, str] | None = None) -> Kind:
+    """Return a type that accepts one of `values`, in any letter case. `aliases` maps aliases to values."""
+    by_folded = {value.casefold(): value for value in values} | dict(aliases or {})
 
     def parse(text: str) -> str:
         value = by_folded.get(text.casefold())

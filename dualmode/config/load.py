@@ -14,14 +14,14 @@ from dualmode.config.advice import advice
 from dualmode.config.check import check
 from dualmode.config.environment import read_environment
 from dualmode.config.flags import parse_flags
-from dualmode.config.given import Given, Reading
+from dualmode.config.given import RawValue, ReadResult
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME
 from dualmode.config.overrides import Override, find_overrides, is_etcd_variable
-from dualmode.config.proxy_commands import ETCD_COMMANDS, completed_addresses, join_repeated, without_member_variables
+from dualmode.config.proxy_commands import ETCD_COMMANDS, addresses_with_scheme, join_repeated, without_member_variables
 from dualmode.config.resolve import PEER_TLS_OF_PROXIES, member_settings, proxy_settings, uses_peer_tls
 from dualmode.config.settings import MemberSettings, ProxySettings
-from dualmode.config.tcp_mode import means_nothing
+from dualmode.config.tcp_mode import has_no_effect
 from dualmode.config.values import Values
 from dualmode.errors import ConfigError
 
@@ -46,9 +46,9 @@ class Loaded:
         """Validate the options and return the settings for `mode`. Raises ConfigError listing every error."""
         errors = self.errors + check(self.values, mode)
         errors += [
-            f"{one.variable} turns off the TLS setting of {one.replaced}. {one.remedy}"
-            for one in self.overrides(mode)
-            if one.turns_off_tls and self.values.are_valid(one.option)
+            f"{override.variable} turns off the TLS setting of {override.replaced}. {override.remedy}"
+            for override in self.overrides(mode)
+            if override.turns_off_tls and self.values.are_valid(override.option)
         ]
         if errors:
             raise ConfigError(errors)
@@ -58,13 +58,13 @@ class Loaded:
         """Return the options that ETCD_* variables change although a configuration file is given."""
         return find_overrides(self.values, self.without_etcd_variables, mode)
 
-    def asks_for(self, switch: str) -> bool:
+    def has_flag(self, flag: str) -> bool:
         """Return whether a flag such as `--help` is set, even if other options are invalid."""
-        return bool(self.values[switch])
+        return bool(self.values[flag])
 
     def notices_for(self, mode: Mode) -> list[str]:
         """Return warnings about options that have no effect in `mode` or are probably mistakes."""
-        lines = [*self.notices, *(one.notice for one in self.overrides(mode))]
+        lines = [*self.notices, *(override.notice for override in self.overrides(mode))]
         for option in self.values.given_options():
             source = self.values.source(option.name)
             if option.ignored:
@@ -74,7 +74,7 @@ class Loaded:
             elif mode not in option.modes and source.kind != "environment":
                 # A member and a proxy may share an environment, but a flag was meant for this process.
                 lines.append(f"{source} has no effect on a {mode}")
-            elif mode is Mode.PROXY and source.kind != "environment" and means_nothing(option.name, self.values):
+            elif mode is Mode.PROXY and source.kind != "environment" and has_no_effect(option.name, self.values):
                 lines.append(f"{source} has no effect with --mode {self.values['mode']}")
         return [*lines, *advice(self.values, mode)]
 
@@ -95,35 +95,35 @@ def load(
         command = Mode.PROXY
         flags.given = join_repeated(flags.given)
         environment = without_member_variables(environment)
-    elif sum(one.option.name == "endpoints" for one in flags.given) > 1:
+    elif sum(raw.option.name == "endpoints" for raw in flags.given) > 1:
         flags.notices.append("--endpoints is repeated and only the last value is used; separate endpoints with commas")
     file = _read_file([*environment.given, *flags.given])
-    of_table = [one for one in flags.given if one.option.name not in extra]
-    of_call = Values(command, [one for one in flags.given if one.option.name in extra], tuple(extra.values()))
-    given = [*file.given, *environment.given, *of_table]
+    option_flags = [raw for raw in flags.given if raw.option.name not in extra]
+    extra_values = Values(command, [raw for raw in flags.given if raw.option.name in extra], tuple(extra.values()))
+    given = [*file.given, *environment.given, *option_flags]
     values = _values(command, given, is_etcd_command)
-    others = [one for one in given if not is_etcd_variable(one.source)]
+    others = [raw for raw in given if not is_etcd_variable(raw.source)]
     return Loaded(
         command,
         values,
-        errors=[*flags.errors, *environment.errors, *file.errors, *values.errors, *of_call.errors],
+        errors=[*flags.errors, *environment.errors, *file.errors, *values.errors, *extra_values.errors],
         notices=[*flags.notices, *environment.notices, *file.notices],
-        extra=of_call,
+        extra=extra_values,
         without_etcd_variables=_values(command, others, is_etcd_command) if values["config-file"] else values,
     )
 
 
-def _values(command: str, given: Sequence[Given], is_etcd_command: bool) -> Values:
+def _values(command: str, given: Sequence[RawValue], is_etcd_command: bool) -> Values:
     """Parse `given`, after adding a scheme to the addresses that have none."""
     values = Values(command, given, is_etcd_command=is_etcd_command)
-    completed = completed_addresses(values)
+    completed = addresses_with_scheme(values)
     return Values(command, [*given, *completed], is_etcd_command=is_etcd_command) if completed else values
 
 
-def _read_file(given: Sequence[Given]) -> Reading:
-    paths = [one for one in given if one.option.name == "config-file" and one.text]
+def _read_file(given: Sequence[RawValue]) -> ReadResult:
+    paths = [raw for raw in given if raw.option.name == "config-file" and raw.text]
     if not paths:
-        return Reading()
+        return ReadResult()
     from dualmode.config.file_text import decode  # deferred, because PyYAML is slow to import
     from dualmode.config.yaml_file import parse_file
 
@@ -133,10 +133,10 @@ def _read_file(given: Sequence[Given]) -> Reading:
         with open(path, "rb") as file:
             data = file.read(CONFIG_FILE_BYTES + 1)
         if len(data) > CONFIG_FILE_BYTES:
-            return Reading(errors=[f"{source}: {path} is larger than {CONFIG_FILE_BYTES} bytes"])
+            return ReadResult(errors=[f"{source}: {path} is larger than {CONFIG_FILE_BYTES} bytes"])
         text = decode(data)
     except OSError as error:
-        return Reading(errors=[f"{source}: cannot read {path}: {error.strerror}"])
+        return ReadResult(errors=[f"{source}: cannot read {path}: {error.strerror}"])
     except ValueError as error:
-        return Reading(errors=[f"{source}: {path}: {error}"])
+        return ReadResult(errors=[f"{source}: {path}: {error}"])
     return parse_file(text, path)

@@ -44,9 +44,9 @@ class Option:
     #: The etcd release that introduced the option; empty for 3.4 and earlier.
     since: str = ""
     #: Aliases, such as a former experimental- name.
-    also: tuple[str, ...] = ()
+    aliases: tuple[str, ...] = ()
     #: The key path in etcd's YAML file, if it is not the option's name at the top level.
-    place: tuple[str, ...] | None = None
+    yaml_path: tuple[str, ...] | None = None
     #: If not empty, the reason why this etcd option is accepted but has no effect.
     ignored: str = ""
     #: The default for `dualmode proxy`, if it differs.
@@ -63,7 +63,7 @@ class Option:
 
     @property
     def names(self) -> tuple[str, ...]:
-        return (self.name, *self.also)
+        return (self.name, *self.aliases)
 
     @property
     def variables(self) -> tuple[str, ...]:

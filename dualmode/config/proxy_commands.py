@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from dualmode.config.given import Given, Reading
+from dualmode.config.given import RawValue, ReadResult
 from dualmode.config.option import MEMBER, Mode
 from dualmode.config.options import BY_NAME
 from dualmode.config.values import Values
@@ -24,34 +24,36 @@ _MEMBER_IDENTITY: Final = ("name", "data-dir", "advertise-client-urls")
 _UPSTREAM_TLS: Final = ("cacert", "cert", "key", "insecure-skip-tls-verify")
 
 
-def join_repeated(flags: Sequence[Given]) -> list[Given]:
+def join_repeated(flags: Sequence[RawValue]) -> list[RawValue]:
     """Return `flags` with the values of each repeated list flag joined, as etcd's proxy commands do."""
     joined = list(flags)
     for name in _REPEATABLE:
-        repeats = [one for one in flags if one.option.name == name]
+        repeats = [raw for raw in flags if raw.option.name == name]
         if len(repeats) > 1:
-            joined.append(Given(repeats[-1].option, ",".join(unwrap(one.text) for one in repeats), repeats[-1].source))
+            joined.append(
+                RawValue(repeats[-1].option, ",".join(unwrap(raw.text) for raw in repeats), repeats[-1].source)
+            )
     return joined
 
 
-def without_member_variables(environment: Reading) -> Reading:
+def without_member_variables(environment: ReadResult) -> ReadResult:
     """Drop the member options from an environment that was written for a member.
 
     etcd's proxy commands read no variables, so they are often run with the environment of the member next to them.
     DUALMODE_* variables and proxy-only options still apply.
     """
     shared = [
-        one for one in environment.given if one.source.text.startswith("ETCD_") and Mode.MEMBER in one.option.modes
+        raw for raw in environment.given if raw.source.text.startswith("ETCD_") and Mode.MEMBER in raw.option.modes
     ]
-    if not any(one.option.modes == MEMBER or one.option.name in _MEMBER_IDENTITY for one in shared):
+    if not any(raw.option.modes == MEMBER or raw.option.name in _MEMBER_IDENTITY for raw in shared):
         return environment
-    names = ", ".join(one.source.text for one in shared)
+    names = ", ".join(raw.source.text for raw in shared)
     notice = f"ignoring {names}: these variables configure a member; use flags or DUALMODE_* variables for this proxy"
-    kept = [one for one in environment.given if one not in shared]
-    return Reading(kept, environment.errors, [*environment.notices, notice])
+    kept = [raw for raw in environment.given if raw not in shared]
+    return ReadResult(kept, environment.errors, [*environment.notices, notice])
 
 
-def completed_addresses(values: Values) -> list[Given]:
+def addresses_with_scheme(values: Values) -> list[RawValue]:
     """Return overrides that turn bare `host:port` addresses into URLs, using https where certificates are given."""
     has_listener_tls = bool(values["cert-file"] or values["auto-tls"])
     completed = _completed(values, "listen-client-urls", lambda text: _listen_url(text, has_listener_tls))
@@ -60,7 +62,7 @@ def completed_addresses(values: Values) -> list[Given]:
     return completed
 
 
-def _completed(values: Values, name: str, complete: Callable[[str], str]) -> list[Given]:
+def _completed(values: Values, name: str, complete: Callable[[str], str]) -> list[RawValue]:
     text = unwrap(values.as_given(name))
     if not values.is_given(name) and values.is_etcd_command:
         text = ",".join(url.address for url in values[name])  # etcd's defaults have no scheme either
@@ -70,7 +72,9 @@ def _completed(values: Values, name: str, complete: Callable[[str], str]) -> lis
     if not bare or not values.are_valid(name) or (name == "listen-client-urls" and bare != parts):
         return []
     return [
-        Given(BY_NAME[name], ",".join(complete(part) if part in bare else part for part in parts), values.source(name))
+        RawValue(
+            BY_NAME[name], ",".join(complete(part) if part in bare else part for part in parts), values.source(name)
+        )
     ]
 
 

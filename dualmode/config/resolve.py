@@ -45,8 +45,8 @@ def data_dir(values: Values, command: str) -> Path:
     It defaults to NAME.etcd, or to NAME.proxy for `dualmode proxy`, so both can coexist.
     """
     given = values["data-dir"]
-    ending = "proxy" if command == Mode.PROXY else "etcd"
-    return Path(given or f"{values['name']}.{ending}")
+    suffix = "proxy" if command == Mode.PROXY else "etcd"
+    return Path(given or f"{values['name']}.{suffix}")
 
 
 def retention(mode: str, text: str) -> tuple[int, int]:
@@ -166,7 +166,7 @@ def proxy_settings(values: Values) -> ProxySettings:
         follows_new_cluster=values.is_etcd_command,
         own_user=_own_user(values["proxy-user"]),
         credentials_file=Path(values["user-credentials"]) if values["user-credentials"] else None,
-        lets_unknown_users_pass=values["unknown-users"] == "anonymous",
+        allows_unknown_users=values["unknown-users"] == "anonymous",
         relays_bytes=values["mode"] == "tcp",
         retry_delay_seconds=_seconds(values, "retry-delay"),
         is_readonly=values["proxy"] == "readonly",
@@ -318,7 +318,7 @@ def _cluster(values: Values) -> ClusterSettings:
         discovery=discovery,
         force_new_cluster=values["force-new-cluster"],
         replace_lost_member=values["replace-lost-member"],
-        calls_from_advertised=has_gate(values, "SetMemberLocalAddr"),
+        dials_from_advertised_address=has_gate(values, "SetMemberLocalAddr"),
     )
 
 
@@ -348,21 +348,21 @@ def _tls_group(values: Values, prefix: str) -> TlsSettings:
     is_peer = bool(prefix)
     certificate_prefix = "peer-cert" if is_peer else "client-cert"
 
-    def of_group(name: str) -> Any:
+    def prefixed(name: str) -> Any:
         return values[prefix + name]
 
     return TlsSettings(
-        cert_file=of_group("cert-file"),
-        key_file=of_group("key-file"),
-        trusted_ca_file=of_group("trusted-ca-file"),
-        client_cert_auth=of_group("client-cert-auth"),
-        client_cert_file=of_group("client-cert-file"),
-        client_key_file=of_group("client-key-file"),
+        cert_file=prefixed("cert-file"),
+        key_file=prefixed("key-file"),
+        trusted_ca_file=prefixed("trusted-ca-file"),
+        client_cert_auth=prefixed("client-cert-auth"),
+        client_cert_file=prefixed("client-cert-file"),
+        client_key_file=prefixed("client-key-file"),
         crl_file=values["peer-crl-file" if is_peer else "client-crl-file"],
         allowed_common_names=values[f"{certificate_prefix}-allowed-cn"],
         allowed_hostnames=values[f"{certificate_prefix}-allowed-hostname"],
         checks_caller_address=is_peer and not values["peer-skip-client-san-verification"],
-        is_automatic=of_group("auto-tls"),
+        is_automatic=prefixed("auto-tls"),
         self_signed_validity_years=values["self-signed-cert-validity"],
         cipher_suites=values["cipher-suites"],
         min_version=values["tls-min-version"],

@@ -131,7 +131,7 @@ class ClusterSettings:
     discovery: DiscoverySettings
     force_new_cluster: bool
     replace_lost_member: bool
-    calls_from_advertised: bool = False  # whether to connect to peers from the advertised address
+    dials_from_advertised_address: bool = False  # whether to connect to peers from the advertised address
 
 
 @dataclass(frozen=True, slots=True)
@@ -281,7 +281,7 @@ class ProxySettings:
     own_user: tuple[str, str] | None  # the name and password that the proxy uses for its own calls
     #: The file of passwords for the common names of client certificates; None: certificates do not identify users.
     credentials_file: Path | None
-    lets_unknown_users_pass: bool
+    allows_unknown_users: bool
     relays_bytes: bool  # --mode tcp: traffic is relayed without being parsed
     retry_delay_seconds: float  # --mode tcp: interval between probes of a failed endpoint
     is_readonly: bool

@@ -10,7 +10,7 @@ from dualmode.config.load import Loaded
 from dualmode.config.option import Mode, Option
 from dualmode.config.options import OPTIONS
 
-_OPTION: Final = Option("write-out", choice("table", "json"), "table", "Output format.", also=("w",))
+_OPTION: Final = Option("write-out", choice("table", "json"), "table", "Output format.", aliases=("w",))
 #: The flags that only `dualmode config` has.
 WRITE_OUT: Final = dict.fromkeys(_OPTION.names, _OPTION)
 #: Flags that exit before the configuration is shown.

@@ -14,7 +14,7 @@ from dualmode.config.values import Values
 
 _CALLS: Final = "the gateway does not inspect requests"
 _TLS: Final = "the gateway does not terminate TLS; the members verify their clients"
-_NO_ANSWERS: Final = "the gateway serves no HTTP on its client port"
+_NO_HTTP: Final = "the gateway serves no HTTP on its client port"
 
 #: The options that are refused unless they have their default value, with the reason.
 REFUSED: Final = {
@@ -35,11 +35,11 @@ REFUSED: Final = {
     "enforce-revocation": _TLS,
     "client-cert-allowed-cn": _TLS,
     "client-cert-allowed-hostname": _TLS,
-    "listen-client-http-urls": _NO_ANSWERS,
+    "listen-client-http-urls": _NO_HTTP,
 }
 
 #: The options that the gateway uses.
-_MEANINGFUL: Final = frozenset(
+_APPLICABLE: Final = frozenset(
     """
     mode endpoints discovery-srv discovery-srv-name insecure-discovery retry-delay proxy-dial-timeout
     proxy-write-timeout workers
@@ -54,7 +54,7 @@ _ONLY_TCP: Final = frozenset({"retry-delay"})
 def errors(values: Values) -> Iterator[str]:
     """Yield the configuration errors of a proxy with `--mode tcp`."""
     for name, reason in REFUSED.items():
-        if _asks_for_it(name, values):
+        if _is_enabled(name, values):
             shown = "--proxy readonly" if name == "proxy" else f"--{name}"
             yield f"{shown} cannot be used with --mode tcp: {reason}"
     for name in ("listen-client-urls", "listen-metrics-urls"):
@@ -65,7 +65,7 @@ def errors(values: Values) -> Iterator[str]:
         yield "--mode tcp needs --endpoints or --discovery-srv: it cannot discover members through peers"
 
 
-def _asks_for_it(name: str, values: Values) -> bool:
+def _is_enabled(name: str, values: Values) -> bool:
     value = values[name]
     if name == "proxy":
         return bool(value == "readonly")
@@ -74,8 +74,8 @@ def _asks_for_it(name: str, values: Values) -> bool:
     return bool(value)
 
 
-def means_nothing(name: str, values: Values) -> bool:
+def has_no_effect(name: str, values: Values) -> bool:
     """Return whether an option has no effect in the proxy mode that `values` selects."""
     if values["mode"] == "tcp":
-        return name not in _MEANINGFUL and name not in REFUSED
+        return name not in _APPLICABLE and name not in REFUSED
     return name in _ONLY_TCP

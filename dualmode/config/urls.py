@@ -10,7 +10,7 @@ from dualmode.urls import Url, parse_url
 
 #: A web origin: scheme, host and optional port. Local files and sandboxed pages send "null" instead.
 _ORIGIN: Final = re.compile(r"([a-z][a-z0-9+.-]*)://([a-z0-9._-]+|\[[0-9a-f:.]+\])(:[0-9]+)?/?")
-_USUAL_PORTS: Final = {"http": ":80", "https": ":443"}
+_DEFAULT_PORTS: Final = {"http": ":80", "https": ":443"}
 
 
 def parse_urls(text: str) -> tuple[Url, ...]:
@@ -63,4 +63,4 @@ def _origin(text: str) -> str:
     if found is None:
         return text.lower() if is_origin(text) else text
     scheme, host, port = found.groups(default="")
-    return f"{scheme}://{host}{'' if port == _USUAL_PORTS.get(scheme) else port}"
+    return f"{scheme}://{host}{'' if port == _DEFAULT_PORTS.get(scheme) else port}"

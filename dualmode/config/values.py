@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from dualmode.config.given import DEFAULT, Given, Source
+from dualmode.config.given import DEFAULT, RawValue, Source
 from dualmode.config.option import Option
 from dualmode.config.options import OPTIONS
 
@@ -20,7 +20,7 @@ class Values:
     def __init__(
         self,
         command: str,
-        given: Iterable[Given],
+        given: Iterable[RawValue],
         options: Sequence[Option] = OPTIONS,
         *,
         is_etcd_command: bool = False,
@@ -32,22 +32,22 @@ class Values:
         self.invalid: set[str] = set()
         self._values: dict[str, Any] = {}
         self._sources: dict[str, Source] = {}
-        self._given: dict[str, Given] = {}
-        strongest = {one.option.name: one for one in given}
+        self._given: dict[str, RawValue] = {}
+        effective = {raw.option.name: raw for raw in given}
         for option in options:
             self._values[option.name] = option.kind.parse(option.default_for(command))
             self._sources[option.name] = DEFAULT
-            if option.name in strongest:
-                self._take(strongest[option.name])
+            if option.name in effective:
+                self._set(effective[option.name])
 
-    def _take(self, one: Given) -> None:
-        name = one.option.name
-        self._sources[name] = one.source
-        self._given[name] = one
+    def _set(self, raw: RawValue) -> None:
+        name = raw.option.name
+        self._sources[name] = raw.source
+        self._given[name] = raw
         try:
-            self._values[name] = one.option.parse(one.text)
+            self._values[name] = raw.option.parse(raw.text)
         except ValueError as error:
-            self.errors.append(f"{one.source}: {error}")
+            self.errors.append(f"{raw.source}: {error}")
             self.invalid.add(name)
 
     def __getitem__(self, name: str) -> Any:
@@ -60,7 +60,7 @@ class Values:
         """Return the option's text exactly as supplied, with any quotes and whitespace, or "" if it was not set."""
         return self._given[name].text if name in self._given else ""
 
-    def given(self) -> Iterable[Given]:
+    def given(self) -> Iterable[RawValue]:
         """Return the supplied value that took precedence for each option that was set."""
         return self._given.values()
 

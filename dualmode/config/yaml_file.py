@@ -12,36 +12,36 @@ from collections.abc import Iterator
 import yaml
 
 from dualmode.config.file_text import lookalike
-from dualmode.config.given import Given, Reading, Source, hint
+from dualmode.config.given import RawValue, ReadResult, Source, hint
 from dualmode.config.kinds import parse_integer
 from dualmode.config.option import Option
-from dualmode.config.options import BY_PLACE, YAML_GROUPS
+from dualmode.config.options import BY_YAML_PATH, YAML_GROUPS
 
 _NULL = "tag:yaml.org,2002:null"
 _QUOTED_OR_TAB = re.compile(r"""\"(?:[^"\\]|\\.)*"|'[^']*'|\t""", re.DOTALL)
 
 
-def parse_file(text: str, path: str) -> Reading:
+def parse_file(text: str, path: str) -> ReadResult:
     """Parse the YAML document `text`, collecting errors in the result. `path` is used only in messages."""
-    reading = Reading()
+    result = ReadResult()
     try:
         root = yaml.compose(_without_tabs(text), yaml.SafeLoader)
     except yaml.YAMLError as error:
-        reading.errors.append(f"{path}: invalid YAML: {_cause(error, text)}")
-        return reading
+        result.errors.append(f"{path}: invalid YAML: {_cause(error, text)}")
+        return result
     except RecursionError:
-        reading.errors.append(f"{path}: nested too deeply")
-        return reading
+        result.errors.append(f"{path}: nested too deeply")
+        return result
     if root is None:
-        reading.notices.append(f"{path}: the file is empty")
-        return reading
+        result.notices.append(f"{path}: the file is empty")
+        return result
     if isinstance(root, yaml.MappingNode):
-        _read_group(root, (), path, reading)
-        _report_conflicts(reading)
+        _read_group(root, (), path, result)
+        _report_conflicts(result)
     else:
         found = lookalike(text, root.end_mark.line + 1)
-        reading.errors.append(f"{path}: {found or 'expected keys and values (name: default)'}")
-    return reading
+        result.errors.append(f"{path}: {found or 'expected keys and values (name: default)'}")
+    return result
 
 
 def _without_tabs(text: str) -> str:
@@ -53,10 +53,10 @@ def _without_tabs(text: str) -> str:
         return text
     if text.lstrip().startswith("{"):
         return _QUOTED_OR_TAB.sub(lambda found: " " if found[0] == "\t" else found[0], text)
-    return "\n".join(map(_spaced, text.split("\n")))
+    return "\n".join(map(_replace_tabs, text.split("\n")))
 
 
-def _spaced(line: str) -> str:
+def _replace_tabs(line: str) -> str:
     """Replace the tabs before the line's first quote with spaces, and strip trailing tabs."""
     if line.lstrip(" ")[:1] in ("", "\t"):
         return line
@@ -65,46 +65,46 @@ def _spaced(line: str) -> str:
     return line.rstrip("\t")
 
 
-def _read_group(mapping: yaml.MappingNode, group: tuple[str, ...], path: str, reading: Reading) -> None:
-    """Read the options in `mapping` into `reading`. `group` is the mapping's key path, empty at the top level."""
-    known = {place[-1] for place in BY_PLACE.keys() | YAML_GROUPS if place[:-1] == group}
-    for key, node, where in _pairs(mapping, path, group, reading):
-        place = (*group, key.lower())  # Go's decoder is also case-insensitive.
-        if place in YAML_GROUPS:
+def _read_group(mapping: yaml.MappingNode, group: tuple[str, ...], path: str, result: ReadResult) -> None:
+    """Read the options in `mapping` into `result`. `group` is the mapping's key path, empty at the top level."""
+    known = {yaml_path[-1] for yaml_path in BY_YAML_PATH.keys() | YAML_GROUPS if yaml_path[:-1] == group}
+    for key, node, location in _pairs(mapping, path, group, result):
+        yaml_path = (*group, key.lower())  # Go's decoder is also case-insensitive.
+        if yaml_path in YAML_GROUPS:
             if isinstance(node, yaml.MappingNode):
-                _read_group(node, place, path, reading)
+                _read_group(node, yaml_path, path, result)
             elif node.tag != _NULL:
-                reading.errors.append(f"{where}: expected a group of keys")
-        elif place in BY_PLACE:
-            _take(BY_PLACE[place], node, where, reading)
+                result.errors.append(f"{location}: expected a group of keys")
+        elif yaml_path in BY_YAML_PATH:
+            _add_option(BY_YAML_PATH[yaml_path], node, location, result)
         else:
-            reading.errors.append(f"{where}: unknown key{hint(key, sorted(known))}")
+            result.errors.append(f"{location}: unknown key{hint(key, sorted(known))}")
 
 
 def _pairs(
-    mapping: yaml.MappingNode, path: str, group: tuple[str, ...], reading: Reading
+    mapping: yaml.MappingNode, path: str, group: tuple[str, ...], result: ReadResult
 ) -> Iterator[tuple[str, yaml.Node, str]]:
     """Yield each key with its value and location. A duplicate key is recorded as an error and skipped."""
     seen: dict[str, int] = {}
     for key_node, node in mapping.value:
         line = key_node.start_mark.line + 1
         key = key_node.value if isinstance(key_node, yaml.ScalarNode) else "?"
-        where = f"{path} line {line}, {'.'.join((*group, key))}"
+        location = f"{path} line {line}, {'.'.join((*group, key))}"
         if key.lower() in seen:
-            reading.errors.append(f"{where}: duplicate key, first set on line {seen[key.lower()]}")
+            result.errors.append(f"{location}: duplicate key, first set on line {seen[key.lower()]}")
             continue
         seen[key.lower()] = line
-        yield key, node, where
+        yield key, node, location
 
 
-def _take(option: Option, node: yaml.Node, where: str, reading: Reading) -> None:
+def _add_option(option: Option, node: yaml.Node, location: str, result: ReadResult) -> None:
     if node.tag == _NULL:
         return  # an empty value means unset, as in etcd's sample file
     text = _text(option, node)
     if text is None:
-        reading.errors.append(f"{where}: expected a {option.kind.name}, not a nested value")
+        result.errors.append(f"{location}: expected a {option.kind.name}, not a nested value")
         return
-    reading.given.append(Given(option, text, Source("file", where)))
+    result.given.append(RawValue(option, text, Source("file", location)))
 
 
 def _text(option: Option, node: yaml.Node) -> str | None:
@@ -126,13 +126,13 @@ def _text(option: Option, node: yaml.Node) -> str | None:
     return value
 
 
-def _report_conflicts(reading: Reading) -> None:
+def _report_conflicts(result: ReadResult) -> None:
     """Record an error for each option that two keys, such as an alias and its name, set to different values."""
-    first: dict[str, Given] = {}
-    for one in reading.given:
-        other = first.setdefault(one.option.name, one)
-        if one.text != other.text:
-            reading.errors.append(f"{one.source}: {other.source} sets --{one.option.name} to a different value")
+    first: dict[str, RawValue] = {}
+    for raw in result.given:
+        other = first.setdefault(raw.option.name, raw)
+        if raw.text != other.text:
+            result.errors.append(f"{raw.source}: {other.source} sets --{raw.option.name} to a different value")
 
 
 def _cause(error: yaml.YAMLError, text: str) -> str:

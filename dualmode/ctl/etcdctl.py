@@ -14,21 +14,21 @@ from dualmode.runtime.garbage_collection import collector_paused
 class LazyCommands(Mapping[str, Command]):
     """Commands by name, each imported on first use so that a single command starts quickly."""
 
-    def __init__(self, places: dict[str, str]) -> None:
+    def __init__(self, locations: dict[str, str]) -> None:
         """Map each command name to its module in `ctl.commands` and its attribute there, such as `keys.PUT`."""
-        self._places = places
+        self._locations = locations
 
     def __getitem__(self, name: str) -> Command:
-        module, attribute = self._places[name].split(".")
+        module, attribute = self._locations[name].split(".")
         with collector_paused():
             found: Command = getattr(import_module(f"dualmode.ctl.commands.{module}"), attribute)
         return found
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._places)
+        return iter(self._locations)
 
     def __len__(self) -> int:
-        return len(self._places)
+        return len(self._locations)
 
 
 _COMMANDS: Final = {

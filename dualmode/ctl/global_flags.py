@@ -13,7 +13,7 @@ FORMS: Final = ("fields", "json", "protobuf", "simple", "table")
 #: The etcdctl releases whose output can be reproduced.
 RELEASES: Final = ("3.5", "3.7")
 #: Replaces a zero or negative timeout, so that the call misses its deadline as it does in etcdctl.
-LEAST_TIMEOUT_SECONDS: Final = 1e-6
+MIN_TIMEOUT_SECONDS: Final = 1e-6
 
 
 class GlobalOptions:
@@ -62,9 +62,9 @@ class GlobalOptions:
             raise CommandError(f"--print-as must be {' or '.join(RELEASES)}", Exit.BAD_FEATURE)
         return self.print_as != "3.5" if self.print_as else self.write_out != "simple"
 
-    def but(self, **others: Any) -> GlobalOptions:
+    def with_changes(self, **changes: Any) -> GlobalOptions:
         """Return a copy with the given options changed."""
-        return GlobalOptions(vars(self) | others)
+        return GlobalOptions(vars(self) | changes)
 
 
 _HELP: Final = {
@@ -91,7 +91,7 @@ _HELP: Final = {
     "discovery_srv": "DNS domain whose SRV records list the endpoints.",
     "discovery_srv_name": "Suffix of the SRV service name queried by --discovery-srv.",
 }
-_MORE: Final[dict[str, dict[str, Any]]] = {
+_FLAG_OPTIONS: Final[dict[str, dict[str, Any]]] = {
     "endpoints": {"is_list": True},
     "write_out": {"short": "w", "choices": FORMS},
     "print_as": {"choices": RELEASES},
@@ -104,14 +104,14 @@ def _flag(variable: str, help_text: str) -> Flag:
     if isinstance(default, bool):
         flag = boolean(name, help_text, default=default)
     elif isinstance(default, str):
-        flag = text(name, help_text, default, **_MORE.get(variable, {}))
+        flag = text(name, help_text, default, **_FLAG_OPTIONS.get(variable, {}))
     else:
         flag = (number if isinstance(default, int) else duration)(name, help_text, default)
     flag.is_hidden = help_text.startswith("Ignored:")
     return flag
 
 
-GLOBAL_FLAGS: Final = tuple(_flag(*each) for each in _HELP.items())
+GLOBAL_FLAGS: Final = tuple(_flag(*entry) for entry in _HELP.items())
 
 
 def options_of(given: Mapping[str, Any], environ: Mapping[str, str]) -> GlobalOptions:
@@ -122,15 +122,15 @@ def options_of(given: Mapping[str, Any], environ: Mapping[str, str]) -> GlobalOp
     for flag in GLOBAL_FLAGS:
         if flag.variable in given:
             value = given[flag.variable]
-            values[flag.variable] = _plain(flag, value) if isinstance(value, str) else value
+            values[flag.variable] = _unquoted(flag, value) if isinstance(value, str) else value
         elif variable_text := environ.get(f"ETCDCTL_{flag.variable.upper()}"):
-            values[flag.variable] = flag.value_of(_plain(flag, variable_text))
+            values[flag.variable] = flag.value_of(_unquoted(flag, variable_text))
     if "command_timeout" in values:
-        values["command_timeout"] = max(values["command_timeout"], LEAST_TIMEOUT_SECONDS)
+        values["command_timeout"] = max(values["command_timeout"], MIN_TIMEOUT_SECONDS)
     return GlobalOptions(values)
 
 
-def _plain(flag: Flag, value: str) -> str:
+def _unquoted(flag: Flag, value: str) -> str:
     """Remove the quotes that environment files leave around a value, except in credentials."""
     if flag.name in ("user", "password"):
         return value

@@ -30,7 +30,7 @@ def read() -> str:
     return line
 
 
-def ask_twice(name: str) -> str:
+def prompt_twice(name: str) -> str:
     """Prompt twice for the new password of user `name`. Raises CommandError if it is empty or the entries differ."""
     password = ask(f"Password of {name}: ")
     if not password:

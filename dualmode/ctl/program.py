@@ -74,10 +74,10 @@ def _print_error(text: str) -> None:
 
 def complete(program: str, instruction: str) -> int:
     """Print completion candidates for the shell, which requests them through an environment variable."""
-    from dualmode.ctl.command_line.completion import answer
+    from dualmode.ctl.command_line.completion import format_candidates
 
     root = commands_of(program)
     if program == "dualmode":
         root = Command(program, help="", commands={"ctl": root})
-    print(answer(root, instruction, os.environ), end="")
+    print(format_candidates(root, instruction, os.environ), end="")
     return Exit.OK

@@ -10,7 +10,7 @@ from typing import Final
 PROGRESS_SECONDS: Final = 2.0
 
 
-def tell(text: str) -> None:
+def print_status(text: str) -> None:
     """Print one line to standard error."""
     print(text, file=sys.stderr, flush=True)
 
@@ -20,14 +20,14 @@ class Progress:
 
     def __init__(self, interval_seconds: float = PROGRESS_SECONDS) -> None:
         self._interval_seconds = interval_seconds
-        self._told_at = time.monotonic()
+        self._printed_at = time.monotonic()
 
-    def __call__(self, doing: str, count: int | None, /) -> None:
-        """Report that the step `doing` has processed `count` items.
+    def __call__(self, stage: str, count: int | None, /) -> None:
+        """Report that the step `stage` has processed `count` items.
 
         A count of None marks its start and prints nothing.
         """
         now = time.monotonic()
-        if count is not None and now - self._told_at >= self._interval_seconds:
-            self._told_at = now
-            tell(f"{doing}: {count}")
+        if count is not None and now - self._printed_at >= self._interval_seconds:
+            self._printed_at = now
+            print_status(f"{stage}: {count}")

@@ -52,7 +52,7 @@ class Session:
 
     def show(self, reply: Reply) -> None:
         """Print `reply` in the selected output format."""
-        self.write(reply.written(self.options.form, self.options.hex and self.options.prints_as_3_7))
+        self.write(reply.render(self.options.form, self.options.hex and self.options.prints_as_3_7))
 
     def write(self, data: bytes) -> None:
         """Write raw bytes to standard output, since keys and values need not be text."""

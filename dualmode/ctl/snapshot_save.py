@@ -14,7 +14,7 @@ from dualmode.ctl.global_flags import GlobalOptions
 from dualmode.errors import StorageError
 
 #: Generous, because a large store delays the first chunk and a slow disk delays later ones.
-_LONGEST_SILENCE_SECONDS: Final = 120.0
+_IDLE_TIMEOUT_SECONDS: Final = 120.0
 
 
 def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
@@ -24,7 +24,7 @@ def save(options: GlobalOptions, file: Path, endpoint: str) -> int:
 
     async def receive() -> int:
         async with session.connected(endpoint) as cluster:
-            return await save_snapshot(cluster, file, _LONGEST_SILENCE_SECONDS)
+            return await save_snapshot(cluster, file, _IDLE_TIMEOUT_SECONDS)
 
     try:
         return trio.run(receive)

@@ -27,9 +27,9 @@ def unbuffered_lines() -> Iterator[str]:
     The interpreter cannot exit while a thread is blocked on the buffer. Nothing else may read standard input.
     """
     descriptor, rest = sys.stdin.fileno(), b""
-    while piece := os.read(descriptor, _READ_BYTES):
-        *whole, rest = (rest + piece).split(b"\n")
-        for line in whole:
+    while chunk := os.read(descriptor, _READ_BYTES):
+        *complete, rest = (rest + chunk).split(b"\n")
+        for line in complete:
             yield line.decode("utf-8", "surrogateescape") + "\n"
     if rest:
         yield rest.decode("utf-8", "surrogateescape")

@@ -17,7 +17,7 @@ class _Termination:
 
     number = 0
 
-    def come(self, number: int, frame: object) -> NoReturn:
+    def handle(self, number: int, frame: object) -> NoReturn:
         self.number = number
         raise SystemExit(128 + number)
 
@@ -29,17 +29,17 @@ def clean_up_on_signal() -> Iterator[None]:
     This lets a command remove decrypted files or a partial data directory. A signal that is ignored, as under `nohup`,
     stays ignored.
     """
-    taken = [number for number in _SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
-    if not taken or threading.current_thread() is not threading.main_thread():
+    handled = [number for number in _SIGNALS if signal.getsignal(number) is signal.SIG_DFL]
+    if not handled or threading.current_thread() is not threading.main_thread():
         yield
         return
     termination = _Termination()
-    for number in taken:
-        signal.signal(number, termination.come)
+    for number in handled:
+        signal.signal(number, termination.handle)
     try:
         yield
     finally:
-        for number in taken:
+        for number in handled:
             signal.signal(number, signal.SIG_DFL)
         if termination.number:  # even if the exception was caught on the way
             os.kill(os.getpid(), termination.number)

@@ -129,7 +129,7 @@ def features(settings: MemberSettings) -> dict[Labels, int]:
         "LeaseCheckpoint": core.lease_checkpoint,
         "LeaseCheckpointPersist": core.lease_checkpoint_persist,
         "PriorityRequest": False,
-        "SetMemberLocalAddr": settings.cluster.calls_from_advertised,
+        "SetMemberLocalAddr": settings.cluster.dials_from_advertised_address,
         "StopGRPCServiceOnDefrag": settings.stop_serving_on_defragmentation,
     }
     enabled: dict[Labels, int] = {(name, _ALPHA): int(is_on) for name, is_on in alpha.items()}

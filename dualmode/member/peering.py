@@ -139,7 +139,7 @@ class Peering:
         while own_id not in replica.conf_state.voters:
             if replica.is_learner:
                 try:
-                    await self._member.cluster.promote_anywhere(own_id)
+                    await self._member.cluster.promote_or_forward(own_id)
                 except RpcError as error:
                     _log.info("this learner has not been promoted yet", reason=error.message)
             await trio.sleep(limits.AUTOPILOT_SECONDS)

@@ -78,7 +78,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         bootstrap = await _bootstrap(settings, client)
         claim(settings.data_dir, Mode.MEMBER)
         tracker = DataDirTracker(settings.member_dir)
-        is_forced = tracker.is_to_force(cluster.force_new_cluster)
+        is_forced = tracker.should_force(cluster.force_new_cluster)
         urls_alone = tuple(map(str, cluster.advertise_peer_urls)) if is_forced else None
         wanted_bytes = settings.wal_segment_bytes
         size = max(wanted_bytes, limits.WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
@@ -117,7 +117,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
 
 def _calling_address(cluster: ClusterSettings) -> str | None:
     """Return the source address for connections to peers, if SetMemberLocalAddr is enabled and one is known."""
-    if not cluster.calls_from_advertised:
+    if not cluster.dials_from_advertised_address:
         return None
     address = local_address(cluster.advertise_peer_urls)
     if address is None:

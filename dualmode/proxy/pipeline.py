@@ -40,7 +40,7 @@ def client_stages(settings: ProxySettings, parts: Parts, txn: Route, limit_bytes
         stages.append(parts.client_limits)
     stages.append(LoopGuard(parts.mark))
     if parts.logins is not None:
-        stages.append(IdentityGuard(parts.logins, lets_unknown_pass=settings.lets_unknown_users_pass))
+        stages.append(IdentityGuard(parts.logins, lets_unknown_pass=settings.allows_unknown_users))
     if settings.is_readonly:
         stages.append(ReadOnlyGuard(txn, limit_bytes))
     if not settings.serving.has_json_gateway:

@@ -26,10 +26,10 @@ _SCRIPT: Final = re.compile(r'<script src="([\w/]+\.js)"></script>')
 @cache
 def browser_page(mode: str, may_write: bool) -> Answer:
     """Build the page for `mode` ("member" or "proxy"). `may_write` shows the controls that change keys."""
-    folder = Path(__file__).with_name("browser")
-    page = (folder / "page.html").read_text(encoding="utf-8")
-    style = (folder / "page.css").read_text(encoding="utf-8")
-    scripts = {name: (folder / name).read_text(encoding="utf-8") for name in _SCRIPT.findall(page)}
+    directory = Path(__file__).with_name("browser")
+    page = (directory / "page.html").read_text(encoding="utf-8")
+    style = (directory / "page.css").read_text(encoding="utf-8")
+    scripts = {name: (directory / name).read_text(encoding="utf-8") for name in _SCRIPT.findall(page)}
     page = page.replace(_STYLE, f"<style>{style}</style>")
     page = _SCRIPT.sub(lambda found: f"<script>{scripts[found[1]]}</script>", page)
     page = page.replace('data-mode=""', f'data-mode="{mode}"')
@@ -61,20 +61,20 @@ def wants_page(head: RequestHead) -> bool:
 
 
 class BrowserPageRoute:
-    """The route for `/`, which serves the status page to browsers and passes other requests to `otherwise`."""
+    """The route for `/`, which serves the status page to browsers and passes other requests to `fallback`."""
 
-    def __init__(self, mode: str, may_write: bool, otherwise: Route) -> None:
+    def __init__(self, mode: str, may_write: bool, fallback: Route) -> None:
         self._mode = mode
         self._may_write = may_write
-        self._otherwise = otherwise
-        self.body_limit = otherwise.body_limit
+        self._fallback = fallback
+        self.body_limit = fallback.body_limit
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
         if not wants_page(head):
-            return self._otherwise.serve(link, stream_id, head, body)
+            return self._fallback.serve(link, stream_id, head, body)
         page = browser_page(self._mode, self._may_write)
         link.respond(stream_id, page.head, page.body)
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self._otherwise.refuse_body(link, stream_id, head, start)
+        self._fallback.refuse_body(link, stream_id, head, start)

@@ -59,9 +59,9 @@ def render(family: Family, value: Value) -> str:
     lines = [f"# HELP {family.name} {family.help}", f"# TYPE {family.name} {family.kind}"]
     samples = value.items() if isinstance(value, Mapping) else [((), value)]
     order = family.order
-    names = tuple(family.labels[place] for place in order)
+    names = tuple(family.labels[index] for index in order)
     for unsorted, sample in samples:
-        labels = tuple(unsorted[place] for place in order)
+        labels = tuple(unsorted[index] for index in order)
         if isinstance(sample, Histogram):
             lines += _histogram(family.name, names, labels, sample)
         else:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode.config.durations import LONGEST, SECOND, format_duration, parse_duration
+from dualmode.config.durations import MAX_NANOSECONDS, SECOND, format_duration, parse_duration
 
 
 @pytest.mark.parametrize(
@@ -30,7 +30,7 @@ from dualmode.config.durations import LONGEST, SECOND, format_duration, parse_du
         ("-1m", -60 * SECOND),
         ("+1m", 60 * SECOND),
         ("1m1m", 120 * SECOND),
-        ("9223372036854775807ns", LONGEST),
+        ("9223372036854775807ns", MAX_NANOSECONDS),
     ],
 )
 def test_parses(text: str, nanoseconds: int) -> None:
@@ -76,7 +76,7 @@ def test_formats_as_go(nanoseconds: int, text: str) -> None:
     assert format_duration(nanoseconds) == text
 
 
-@given(st.integers(-LONGEST, LONGEST))
+@given(st.integers(-MAX_NANOSECONDS, MAX_NANOSECONDS))
 def test_round_trip(nanoseconds: int) -> None:
     assert parse_duration(format_duration(nanoseconds)) == nanoseconds
 
@@ -87,4 +87,4 @@ def test_any_text_is_a_duration_or_a_value_error(text: str) -> None:
         nanoseconds = parse_duration(text)
     except ValueError:
         return
-    assert abs(nanoseconds) <= LONGEST
+    assert abs(nanoseconds) <= MAX_NANOSECONDS

@@ -151,8 +151,8 @@ def test_the_value_of_an_ignored_option_must_be_one() -> None:
 
 
 def test_help_beside_a_fault() -> None:
-    assert load("", ["--nmae=a", "--help"], {}).asks_for("help")
-    assert not load("", [], {}).asks_for("help")
+    assert load("", ["--nmae=a", "--help"], {}).has_flag("help")
+    assert not load("", [], {}).has_flag("help")
 
 
 @pytest.mark.parametrize(

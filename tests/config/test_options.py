@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from dualmode.config.option import Mode, Option
-from dualmode.config.options import BY_NAME, BY_PLACE, GROUPS, OPTIONS, YAML_GROUPS
+from dualmode.config.options import BY_NAME, BY_YAML_PATH, GROUPS, OPTIONS, YAML_GROUPS
 from tests.interop.servers import DEBIAN_ETCD, ETCD
 
 #: What 3.6 has and 3.5.1 has not.
@@ -84,14 +84,14 @@ def test_groups_of_the_file() -> None:
         "socket-options",
         "discovery-config",
     }
-    assert BY_PLACE["peer-transport-security", "cert-file"].name == "peer-cert-file"
-    assert not YAML_GROUPS & BY_PLACE.keys()
+    assert BY_YAML_PATH["peer-transport-security", "cert-file"].name == "peer-cert-file"
+    assert not YAML_GROUPS & BY_YAML_PATH.keys()
 
 
 def test_no_two_options_share_a_place_in_the_file() -> None:
     for option in OPTIONS:
-        assert option.place is None or BY_PLACE[option.place] is option
-        assert all(BY_PLACE[(name,)] is option for name in option.names)
+        assert option.yaml_path is None or BY_YAML_PATH[option.yaml_path] is option
+        assert all(BY_YAML_PATH[(name,)] is option for name in option.names)
 
 
 def test_titles_are_unique() -> None:

@@ -18,7 +18,7 @@ from dualmode.storage.bbolt.summary import Summary
 def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
     lines = (
         format_summary(Summary(0x1F, 12_345_678_901, 1, 0), with_new_columns=False)
-        .written("table")
+        .render("table")
         .decode()
         .splitlines()
     )
@@ -72,16 +72,16 @@ STATUS = pb.StatusResponse(
 
 def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
     answers = [("http://a:1", STATUS)]
-    assert statuses(answers, with_new_columns=False).written("simple").decode() == (
+    assert statuses(answers, with_new_columns=False).render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 40 kB, true, false, 2, 7, 6, one, two\n"
     )
     later = statuses(answers, with_new_columns=True)
-    assert later.written("simple").decode() == (
+    assert later.render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 3.6.0, 40 kB, 10 kB, 75%, 2.0 GB, true, false, 2, 7, 6, one, two, 3.5.0, true\n"
     )
-    headings = [cell.strip() for cell in later.written("table").decode().splitlines()[1].strip("|").split("|")]
+    headings = [cell.strip() for cell in later.render("table").decode().splitlines()[1].strip("|").split("|")]
     assert headings[3:8] == ["STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA"]
-    names = [line.split(" : ")[0].strip('"') for line in later.written("fields").decode().splitlines()]
+    names = [line.split(" : ")[0].strip('"') for line in later.render("fields").decode().splitlines()]
     assert names == [
         *("ClusterID", "MemberID", "Revision", "RaftTerm", "Version", "StorageVersion", "DBSize", "DBSizeInUse"),
         *("DBSizeQuota", "Leader", "IsLearner", "RaftIndex", "RaftTerm", "RaftAppliedIndex", "Errors", "Endpoint"),
@@ -91,16 +91,16 @@ def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
 
 def test_a_hash_says_of_which_revision_it_is() -> None:
     answers = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
-    assert hashes(answers, with_new_columns=False).written("simple") == b"a:1, 5\n"
-    assert hashes(answers, with_new_columns=True).written("simple") == b"a:1, 5, 9\n"
+    assert hashes(answers, with_new_columns=False).render("simple") == b"a:1, 5\n"
+    assert hashes(answers, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"
 
 
 def test_ids_in_hexadecimal_digits() -> None:
     """A lease has sixteen of them; JSON has them where it is about members."""
-    grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).written("fields", in_hex=True)
+    grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).render("fields", in_hex=True)
     assert grant.startswith(b'"ClusterID" : 1f\n"MemberID" : ab\n"Revision" : 9\n')
     assert b'"ID" : 0000000000001234\n' in grant
     response = pb.MemberAddResponse(header=HEADER, member={"ID": 0xCD}, members=[{"ID": 0xCD}, {"ID": 0xAB}])
-    added = json.loads(members.format_added(response, "new").written("json", in_hex=True))
+    added = json.loads(members.format_added(response, "new").render("json", in_hex=True))
     assert (added["header"]["cluster_id"], added["member"]["ID"]) == ("1f", "cd")
     assert [member["ID"] for member in added["members"]] == ["cd", "ab"]

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.ctl.commands.top import Seen, rows
+from dualmode.ctl.commands.top import TopState, rows
 from dualmode.ctl.etcdctl import CTL
 from dualmode.ctl.etcdutl import UTL
 from dualmode.ctl.program import main
@@ -89,9 +89,9 @@ def test_top_tells_rates_and_who_is_behind():
         header = {"member_id": member, "revision": revision}
         return pb.StatusResponse(header=header, leader=1, version="3.6.0", raftIndex=index, raftAppliedIndex=index)
 
-    seen = Seen({1: "one", 2: "two"})
-    rows({"a": status(1, 10, 20), "b": status(2, 10, 20)}, seen, 0.0)
-    leader, follower, lost = rows({"a": status(1, 30, 45), "b": status(2, 10, 40), "c": "no answer"}, seen, 2.0)
+    state = TopState({1: "one", 2: "two"})
+    rows({"a": status(1, 10, 20), "b": status(2, 10, 20)}, state, 0.0)
+    leader, follower, lost = rows({"a": status(1, 30, 45), "b": status(2, 10, 40), "c": "no answer"}, state, 2.0)
     assert leader[1:3] == ("one", "leader")
     assert leader[6:9] == ("30", "10", "0")
     assert follower[2] == "follower"

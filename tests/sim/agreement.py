@@ -46,7 +46,7 @@ def _is_level(members: list[Life], leader: Life) -> bool:
         leader.member.store.applied_term == term
         and {life.member.replica.node.leader for life in members} == {leader.node.member_id}
         and {life.member.store.applied_index for life in members} == {committed}
-        and not any(life.member.compactor.is_at_work for life in members)
+        and not any(life.member.compactor.is_busy for life in members)
     )
 
 

@@ -33,17 +33,17 @@ class Backup(NamedTuple):
         return self.path.suffix == ".age"
 
 
-def name_of(taken_at: float, revision: int, is_encrypted: bool) -> str:
+def backup_name(taken_at: float, revision: int, is_encrypted: bool) -> str:
     """Return the file name of a backup. Names sort chronologically."""
-    moment = datetime.fromtimestamp(taken_at, UTC).strftime(_TIME)
-    return f"{moment}-r{revision}.db{'.age' if is_encrypted else ''}"
+    timestamp = datetime.fromtimestamp(taken_at, UTC).strftime(_TIME)
+    return f"{timestamp}-r{revision}.db{'.age' if is_encrypted else ''}"
 
 
-def listed(directory: Path) -> list[Backup]:
+def list_backups(directory: Path) -> list[Backup]:
     """Return the backups in `directory`, newest first. Other files are ignored."""
     return [
         Backup(path, taken_at, revision, path.stat().st_size)
-        for taken_at, revision, path, suffix in _named(directory)
+        for taken_at, revision, path, suffix in _named_files(directory)
         if not suffix
     ]
 
@@ -53,12 +53,12 @@ def newer_with_suffix(directory: Path) -> Path | None:
 
     Such a file has been compressed or is still being copied.
     """
-    found = _named(directory)
-    newest_listed = next((one[:2] for one in found if not one.suffix), None)
+    found = _named_files(directory)
+    newest_listed = next((file[:2] for file in found if not file.suffix), None)
     return found[0].path if found and found[0][:2] != newest_listed else None
 
 
-class _Named(NamedTuple):
+class _NamedFile(NamedTuple):
     """A file whose name is that of a backup, possibly followed by a suffix."""
 
     taken_at: float
@@ -67,16 +67,16 @@ class _Named(NamedTuple):
     suffix: str
 
 
-def _named(directory: Path) -> list[_Named]:
+def _named_files(directory: Path) -> list[_NamedFile]:
     """Return the files whose names start like a backup's, newest first."""
     found = []
     for path in directory.iterdir():
         match = _NAME.fullmatch(path.name)
         if match is not None:
             with suppress(ValueError):  # An invalid date, so this is not a backup.
-                moment = datetime.strptime(match[1], _TIME).replace(tzinfo=UTC).timestamp()
-                found.append(_Named(moment, int(match[2]), path, match[4]))
-    return sorted(found, key=lambda one: one[:2], reverse=True)
+                timestamp = datetime.strptime(match[1], _TIME).replace(tzinfo=UTC).timestamp()
+                found.append(_NamedFile(timestamp, int(match[2]), path, match[4]))
+    return sorted(found, key=lambda file: file[:2], reverse=True)
 
 
 def publish(directory: Path, part: Path, name: str) -> Path:
@@ -93,13 +93,13 @@ def next_timestamp(directory: Path, now: float) -> float:
 
     Otherwise an older backup would appear to be the newest and would be restored.
     """
-    backups = listed(directory)
+    backups = list_backups(directory)
     return max(now, backups[0].taken_at + 1) if backups else now
 
 
-def drop_old(directory: Path, rule: KeepRule) -> list[Path]:
+def prune(directory: Path, rule: KeepRule) -> list[Path]:
     """Delete the backups that `rule` does not keep, and return their paths. Raises `OSError`."""
-    backups = listed(directory)
+    backups = list_backups(directory)
     kept = rule.kept(backup.taken_at for backup in backups)
     dropped = [backup.path for backup in backups if backup.taken_at not in kept]
     for path in dropped:

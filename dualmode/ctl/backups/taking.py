@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from dualmode.ctl.backups.directory import drop_old, name_of, next_timestamp, publish
+from dualmode.ctl.backups.directory import backup_name, next_timestamp, prune, publish
 from dualmode.ctl.backups.encryption import encrypt
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.errors import StorageError
@@ -48,7 +48,7 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class BackupResult:
     """The result of a successful backup."""
 
     name: str
@@ -59,7 +59,7 @@ class Taken:
     pruning_error: str = ""
 
 
-def take(plan: Plan, save: Save) -> Taken:
+def take(plan: Plan, save: Save) -> BackupResult:
     """Take a backup according to `plan`.
 
     Raises StorageError or the errors of `save`; existing backups are then kept.
@@ -76,8 +76,8 @@ def take(plan: Plan, save: Save) -> Taken:
         # If backups are encrypted, plaintext must never be written to their directory, even temporarily.
         snapshot = scratch(None if plan.recipients else plan.directory) / "snapshot"
         save(snapshot)
-        revision = verified(snapshot)
-        name = name_of(taken_at, revision, bool(plan.recipients))
+        revision = verify_snapshot(snapshot)
+        name = backup_name(taken_at, revision, bool(plan.recipients))
         if plan.recipients:
             encrypted = scratch(plan.directory) / "encrypted"
             encrypt(snapshot, encrypted, plan.recipients)
@@ -88,15 +88,15 @@ def take(plan: Plan, save: Save) -> Taken:
             _pipe_to(snapshot, plan.command)
         if plan.directory is not None:
             publish(plan.directory, snapshot, name)
-    pruning_error = _drop_old(plan)
-    return Taken(name, revision, size_bytes, time.monotonic() - started, pruning_error)
+    pruning_error = _prune(plan)
+    return BackupResult(name, revision, size_bytes, time.monotonic() - started, pruning_error)
 
 
-def _drop_old(plan: Plan) -> str:
+def _prune(plan: Plan) -> str:
     """Prune older backups, and return an error message or "". A failure does not invalidate the new backup."""
     if plan.directory is not None:
         try:
-            drop_old(plan.directory, plan.keep)
+            prune(plan.directory, plan.keep)
         except OSError as error:
             return f"{error.filename}: {error.strerror}"
     return ""
@@ -110,7 +110,7 @@ def _remove_stale_scratch(directory: Path) -> None:
                 shutil.rmtree(path)
 
 
-def verified(snapshot: Path) -> int:
+def verify_snapshot(snapshot: Path) -> int:
     """Verify the hash and the structure of a snapshot, and return its latest revision. Raises StorageError."""
     with open_mapped(snapshot) as mapped:
         mapped.check_hash()
@@ -141,7 +141,7 @@ def _pipe_to(snapshot: Path, command: str) -> None:
         )
 
 
-def metrics_text(taken: Taken, at: float) -> str:
+def metrics_text(taken: BackupResult, at: float) -> str:
     """Return the metrics of a backup for the textfile collector of Prometheus' node exporter.
 
     Alert on `time() - dualmode_backup_last_success_timestamp_seconds`.

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from dualmode.ctl.backups.directory import Backup
 from dualmode.ctl.backups.encryption import decrypt, plaintext_size
-from dualmode.ctl.backups.taking import verified
+from dualmode.ctl.backups.taking import verify_snapshot
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.files import has_hash, open_mapped
 from dualmode.storage.bbolt.leaf_reader import read_leaf
@@ -34,12 +34,12 @@ def verification_error(backup: Backup, identity: Path | None) -> str:
     """Read a backup completely, and return the problem or "". An encrypted one is skipped without `identity`."""
     try:
         if not backup.is_encrypted:
-            return name_mismatch_error(backup, verified(backup.path))
+            return name_mismatch_error(backup, verify_snapshot(backup.path))
         if identity is not None:
             with tempfile.TemporaryDirectory(prefix="dualmode-") as scratch:
                 plaintext = Path(scratch) / backup.path.stem
                 decrypt(backup.path, plaintext, identity)
-                return name_mismatch_error(backup, verified(plaintext))
+                return name_mismatch_error(backup, verify_snapshot(plaintext))
     except StorageError as error:
         return str(error)
     return ""
@@ -61,4 +61,4 @@ def newest_revision_in(path: Path) -> int:
 
 def newest_intact(backups: Iterable[Backup], identity: Path | None) -> Backup | None:
     """Return the first of `backups` that passes verification, if any."""
-    return next((one for one in backups if not verification_error(one, identity)), None)
+    return next((backup for backup in backups if not verification_error(backup, identity)), None)

@@ -49,8 +49,8 @@ class Command:
         """Return the subcommand whose name is `word` or is the only one starting with it, or else None."""
         if word in self.commands:
             return self.commands[word]
-        begun = [name for name in self.commands if name.startswith(word)]
-        return self.commands[begun[0]] if len(begun) == 1 else None
+        matches = [name for name in self.commands if name.startswith(word)]
+        return self.commands[matches[0]] if len(matches) == 1 else None
 
 
 class Invocation:
@@ -72,17 +72,17 @@ class Invocation:
 
     def find(self) -> None:
         """Descend to the selected command. Raises UsageError if a command name is unknown."""
-        while self.command.commands and (at := self._next_word()) is not None:
-            word = self.rest[at]
+        while self.command.commands and (position := self._next_word()) is not None:
+            word = self.rest[position]
             if word == "help":
-                del self.rest[at]
+                del self.rest[position]
                 self.is_for_help = True
                 continue
             found = self.command.named(word)
             if found is None:
-                near = _near(word, self.command.commands)
-                raise UsageError(f'unknown command "{word}" for "{self.path}"{near}')
-            del self.rest[at]
+                suggestions = _suggestions(word, self.command.commands)
+                raise UsageError(f'unknown command "{word}" for "{self.path}"{suggestions}')
+            del self.rest[position]
             self.command = found
             self.path += f" {found.name}"
             self._shared += tuple(found.shared_flags)
@@ -92,7 +92,9 @@ class Invocation:
     def values(self, parsed: Parsed) -> dict[str, Any]:
         """Return the command's flag values, including defaults. Raises UsageError if a required flag is missing."""
         flags = {flag.variable: flag for flag in self.own_flags}
-        missing = sorted(f'"{it.name}"' for name, it in flags.items() if it.is_required and name not in parsed.given)
+        missing = sorted(
+            f'"{flag.name}"' for name, flag in flags.items() if flag.is_required and name not in parsed.given
+        )
         if missing:
             raise UsageError(f"required flag(s) {', '.join(missing)} not set")
         return {name: parsed.given.get(name, flag.default) for name, flag in flags.items()}
@@ -107,8 +109,8 @@ class Invocation:
         return None
 
 
-def _near(word: str, names: Iterable[str]) -> str:
+def _suggestions(word: str, names: Iterable[str]) -> str:
     from difflib import get_close_matches  # deferred: needed only for errors
 
-    near = "".join(f"\n\t{name}" for name in get_close_matches(word, list(names)))
-    return f"\n\nDid you mean this?{near}\n" if near else ""
+    suggestions = "".join(f"\n\t{name}" for name in get_close_matches(word, list(names)))
+    return f"\n\nDid you mean this?{suggestions}\n" if suggestions else ""

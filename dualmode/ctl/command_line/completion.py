@@ -11,7 +11,7 @@ from dualmode.ctl.command_line.flags import UsageError
 FILES = "file"
 
 
-def answer(root: Command, instruction: str, environ: Mapping[str, str]) -> str:
+def format_candidates(root: Command, instruction: str, environ: Mapping[str, str]) -> str:
     """Return the completion candidates in the format that the shell's completion function reads.
 
     `instruction` names the shell, as in "bash_complete". COMP_WORDS holds the words typed so far, starting with the
@@ -42,12 +42,12 @@ def _rejoined(words: Sequence[str]) -> list[str]:
     joined: list[str] = []
     is_open = False
     for word in words:
-        is_mark = bool(word) and not word.strip("=:")
-        if joined and (is_mark or is_open):
+        is_separator = bool(word) and not word.strip("=:")
+        if joined and (is_separator or is_open):
             joined[-1] += word
         else:
             joined.append(word)
-        is_open = is_mark
+        is_open = is_separator
     return joined
 
 
@@ -59,19 +59,21 @@ def candidates(root: Command, words: Sequence[str], under_cursor: str) -> Iterat
     except UsageError:
         return
     name, equals, value = under_cursor.partition("=")
-    before = words[-1] if words else ""
+    previous = words[-1] if words else ""
     if under_cursor.startswith("-") and equals:
         yield from _values(invocation, name, value, f"{name}=")
-    elif before.startswith("-") and before != "--" and invocation.flags.takes_next_word(before):
-        yield from _values(invocation, before, under_cursor)
+    elif previous.startswith("-") and previous != "--" and invocation.flags.takes_next_word(previous):
+        yield from _values(invocation, previous, under_cursor)
     elif under_cursor.startswith("-"):
         flags = ((f"--{flag.name}", flag.help) for flag in invocation.flags.all if not flag.is_hidden)
-        yield from _beginning(flags, under_cursor)
+        yield from _starting_with(flags, under_cursor)
     elif invocation.command.commands:
-        inner = (
-            (name, it.help.partition("\n")[0]) for name, it in invocation.command.commands.items() if not it.is_hidden
+        subcommands = (
+            (name, command.help.partition("\n")[0])
+            for name, command in invocation.command.commands.items()
+            if not command.is_hidden
         )
-        yield from _beginning(inner, under_cursor)
+        yield from _starting_with(subcommands, under_cursor)
     else:
         yield FILES, ""
 
@@ -81,8 +83,8 @@ def _values(invocation: Invocation, name: str, value: str, prefix: str = "") -> 
     if flag is None or not flag.choices:
         yield FILES, ""
     else:
-        yield from _beginning(((prefix + choice, "") for choice in flag.choices), prefix + value)
+        yield from _starting_with(((prefix + choice, "") for choice in flag.choices), prefix + value)
 
 
-def _beginning(found: Iterable[tuple[str, str]], text: str) -> Iterator[tuple[str, str]]:
-    return (each for each in found if each[0].startswith(text))
+def _starting_with(found: Iterable[tuple[str, str]], text: str) -> Iterator[tuple[str, str]]:
+    return (candidate for candidate in found if candidate[0].startswith(text))

@@ -22,9 +22,20 @@ class UsageError(Exception):
 
 
 class Flag:
-    """The definition of a flag. If `alone` is not None, it is the flag's value when no value is given."""
+    """The definition of a flag. `implicit_value`, unless None, is used when the flag is given without a value."""
 
-    __slots__ = ("alone", "choices", "default", "help", "is_hidden", "is_list", "is_required", "name", "read", "short")
+    __slots__ = (
+        "choices",
+        "default",
+        "help",
+        "implicit_value",
+        "is_hidden",
+        "is_list",
+        "is_required",
+        "name",
+        "read",
+        "short",
+    )
 
     def __init__(
         self,
@@ -34,7 +45,7 @@ class Flag:
         help: str,  # noqa: A002
         short: str = "",
         *,
-        alone: Any = None,
+        implicit_value: Any = None,
         choices: Sequence[str] = (),
         is_required: bool = False,
         is_hidden: bool = False,
@@ -45,7 +56,7 @@ class Flag:
         self.default = default
         self.help = help
         self.short = short
-        self.alone = alone
+        self.implicit_value = implicit_value
         #: Values offered in help and shell completion. The command itself validates the value.
         self.choices = choices
         self.is_required = is_required
@@ -65,8 +76,8 @@ class Flag:
 
     def hidden(self) -> Flag:
         """Return a copy of this flag that is omitted from help."""
-        more: dict[str, Any] = {"alone": self.alone, "is_hidden": True, "is_list": self.is_list}
-        return Flag(self.name, self.read, self.default, self.help, self.short, **more)
+        options: dict[str, Any] = {"implicit_value": self.implicit_value, "is_hidden": True, "is_list": self.is_list}
+        return Flag(self.name, self.read, self.default, self.help, self.short, **options)
 
     def value_of(self, text: str) -> Any:
         """Parse `text` as this flag's value. Raises UsageError with pflag's wording."""
@@ -79,12 +90,12 @@ class Flag:
 
 def boolean(name: str, help: str, short: str = "", *, default: bool = False) -> Flag:  # noqa: A002
     """Define a boolean flag, written `--prefix` or `--prefix=false`."""
-    return Flag(name, _truth, default, help, short, alone=True)
+    return Flag(name, _parse_bool, default, help, short, implicit_value=True)
 
 
-def text(name: str, help: str, default: str = "", **how: Any) -> Flag:  # noqa: A002
+def text(name: str, help: str, default: str = "", **options: Any) -> Flag:  # noqa: A002
     """Define a string flag."""
-    return Flag(name, str, default, help, **how)
+    return Flag(name, str, default, help, **options)
 
 
 def number(name: str, help: str, default: int = 0, lowest: int = LOWEST, highest: int = HIGHEST) -> Flag:  # noqa: A002
@@ -99,9 +110,9 @@ def number(name: str, help: str, default: int = 0, lowest: int = LOWEST, highest
     return Flag(name, read, default, help)
 
 
-def path(name: str, help: str, **how: Any) -> Flag:  # noqa: A002
+def path(name: str, help: str, **options: Any) -> Flag:  # noqa: A002
     """Define a flag whose value is a Path, or None if it is not given."""
-    return Flag(name, _path, None, help, **how)
+    return Flag(name, _parse_path, None, help, **options)
 
 
 def duration(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
@@ -109,13 +120,13 @@ def duration(name: str, help: str, default: float = 0.0) -> Flag:  # noqa: A002
     return Flag(name, lambda text: parse_duration(text) / SECOND, default, help)
 
 
-def _truth(text: str) -> bool:
+def _parse_bool(text: str) -> bool:
     if text not in _TRUE + _FALSE:
         raise ValueError(f"strconv.ParseBool: parsing {quoted(text.encode(errors='surrogateescape'))}: invalid syntax")
     return text in _TRUE
 
 
-def _path(text: str) -> Any:
+def _parse_path(text: str) -> Any:
     from pathlib import Path  # deferred: few commands have a path flag
 
     return Path(text)
@@ -133,7 +144,7 @@ class Parsed:
         #: The number of positional arguments before `--`, or None if there is no `--`.
         self.before_dash: int | None = None
 
-    def take(self, flag: Flag, value: Any) -> None:
+    def record(self, flag: Flag, value: Any) -> None:
         """Record a flag's value. A repeated flag replaces its value, or extends it if it is a list."""
         known = self.given.get(flag.variable)
         self.given[flag.variable] = value if known is None or not flag.is_list else f"{known},{value}"
@@ -156,7 +167,7 @@ class Flags:
         if "=" in word or not (word.startswith("--") or len(word) == 2):
             return False
         flag = self._known.get(word)
-        return flag is None or flag.alone is None
+        return flag is None or flag.implicit_value is None
 
     def find(self, word: str) -> Flag | None:
         """Return the flag named `--name` or `-n`, or None."""
@@ -171,14 +182,14 @@ class Flags:
                 parsed.before_dash = len(parsed.words)
                 parsed.words += rest
             elif word.startswith("--"):
-                self._take_long(word, rest, parsed)
+                self._parse_long(word, rest, parsed)
             elif word.startswith("-") and word != "-":
-                self._take_short(word, rest, parsed)
+                self._parse_short(word, rest, parsed)
             else:
                 parsed.words.append(word)
         return parsed
 
-    def _take_long(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
+    def _parse_long(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
         name, equals, value = word.partition("=")
         if name[2:3] in ("", "-"):
             raise UsageError(f"bad flag syntax: {word}")
@@ -186,28 +197,28 @@ class Flags:
         if flag is None:
             raise UsageError(f"unknown flag: {name}")
         if equals:
-            parsed.take(flag, flag.value_of(value))
-        elif flag.alone is not None:
-            parsed.take(flag, flag.alone)
+            parsed.record(flag, flag.value_of(value))
+        elif flag.implicit_value is not None:
+            parsed.record(flag, flag.implicit_value)
         else:
-            parsed.take(flag, flag.value_of(_next(rest, name)))
+            parsed.record(flag, flag.value_of(_next(rest, name)))
 
-    def _take_short(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
+    def _parse_short(self, word: str, rest: Iterator[str], parsed: Parsed) -> None:
         """Parse a word of short flags: any number of boolean flags, optionally followed by one with a value."""
         letters = word[1:]
         while letters:
             flag = self._known.get(f"-{letters[0]}")
             if flag is None:
                 raise UsageError(f"unknown shorthand flag: '{letters[0]}' in -{letters}")
-            behind = letters[1:]
-            if len(behind) > 1 and behind[0] == "=":
-                parsed.take(flag, flag.value_of(behind[1:]))
+            remainder = letters[1:]
+            if len(remainder) > 1 and remainder[0] == "=":
+                parsed.record(flag, flag.value_of(remainder[1:]))
                 return
-            if flag.alone is None:
-                parsed.take(flag, flag.value_of(behind or _next(rest, f"'{letters[0]}' in -{letters}")))
+            if flag.implicit_value is None:
+                parsed.record(flag, flag.value_of(remainder or _next(rest, f"'{letters[0]}' in -{letters}")))
                 return
-            parsed.take(flag, flag.alone)
-            letters = behind
+            parsed.record(flag, flag.implicit_value)
+            letters = remainder
 
 
 def _next(rest: Iterator[str], name: str) -> str:

@@ -20,15 +20,17 @@ def help_of(invocation: Invocation) -> str:
     command = invocation.command
     arguments = "COMMAND" if command.commands else command.usage
     lines = [f"Usage: {invocation.path} [FLAGS] {arguments}".rstrip(), "", *_paragraphs(command.help)]
-    within = [(name, inner.help) for name, inner in sorted(command.commands.items()) if not inner.is_hidden]
-    lines += _table("Commands", [(name, description.partition("\n")[0]) for name, description in within])
+    subcommands = [
+        (name, subcommand.help) for name, subcommand in sorted(command.commands.items()) if not subcommand.is_hidden
+    ]
+    lines += _table("Commands", [(name, description.partition("\n")[0]) for name, description in subcommands])
     lines += _table("Flags", _flag_rows((*invocation.own_flags, HELP)))
     lines += _table("Global flags", _flag_rows(invocation.global_flags))
     return "\n".join(lines)
 
 
 def _flag_rows(flags: Iterable[Flag]) -> list[tuple[str, str]]:
-    return [(_shown(flag), flag.help + _default_note(flag)) for flag in flags if not flag.is_hidden]
+    return [(_label_with_placeholder(flag), flag.help + _default_note(flag)) for flag in flags if not flag.is_hidden]
 
 
 def _default_note(flag: Flag) -> str:
@@ -52,19 +54,19 @@ def _table(title: str, rows: Sequence[tuple[str, str]]) -> Iterable[str]:
     width = min(max(len(name) for name, _ in rows), _NAME_COLUMNS)
     yield from ("", f"{title}:")
     for name, description in rows:
-        first, *more = textwrap.wrap(description, _COLUMNS - width - 4) or [""]
+        first, *rest = textwrap.wrap(description, _COLUMNS - width - 4) or [""]
         if len(name) > width:
             yield f"  {name}"
             yield f"  {'':{width}}  {first}"
         else:
             yield f"  {name:{width}}  {first}"
-        for line in more:
+        for line in rest:
             yield f"  {'':{width}}  {line}"
 
 
-def _shown(flag: Flag) -> str:
+def _label_with_placeholder(flag: Flag) -> str:
     """Return the flag's label with a placeholder for its value, such as `--order ASCEND|DESCEND`."""
-    if flag.alone is not None:
+    if flag.implicit_value is not None:
         return flag.label
     kind = "|".join(flag.choices) or {bool: "", int: "N", float: "DURATION"}.get(type(flag.default), "TEXT")
     return f"{flag.label} {kind}"

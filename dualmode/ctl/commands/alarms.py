@@ -24,13 +24,13 @@ def format_alarms(response: pb.AlarmResponse) -> Reply:
 
     def simple() -> bytes:
         return "".join(
-            f"memberID:{one.memberID} alarm:{ALARMS.get(one.alarm, one.alarm)} \n" for one in response.alarms
+            f"memberID:{alarm.memberID} alarm:{ALARMS.get(alarm.alarm, alarm.alarm)} \n" for alarm in response.alarms
         ).encode()
 
     def fields() -> Fields:
         lines = header_fields(response.header)
-        for one in response.alarms:
-            lines += [("MemberID", Id(one.memberID)), ("AlarmType", ALARMS.get(one.alarm, "")), ("", "")]
+        for alarm in response.alarms:
+            lines += [("MemberID", Id(alarm.memberID)), ("AlarmType", ALARMS.get(alarm.alarm, "")), ("", "")]
         return lines
 
     return Reply(simple, response, fields)
@@ -59,11 +59,11 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
 async def disarm(session: Session, words: tuple[str, ...]) -> None:
     """Disarm all alarms and print those that were active."""
     check_count(words, 0, "alarm disarm command accepts no arguments")
-    ended = pb.AlarmResponse()
+    disarmed = pb.AlarmResponse()
     async with session.client() as etcd:
-        for one in await raised_alarms(etcd):
-            ended.alarms.extend((await _call(etcd, _DISARM, one.memberID, one.alarm)).alarms)
-    session.show(format_alarms(ended))
+        for alarm in await raised_alarms(etcd):
+            disarmed.alarms.extend((await _call(etcd, _DISARM, alarm.memberID, alarm.alarm)).alarms)
+    session.show(format_alarms(disarmed))
 
 
 ALARM: Final = Command(

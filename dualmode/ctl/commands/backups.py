@@ -14,9 +14,9 @@ from dualmode.client.core.link import finish
 from dualmode.client.status import CallError
 from dualmode.config.durations import SECOND, format_duration
 from dualmode.ctl.backups import encryption
-from dualmode.ctl.backups.directory import Backup, listed, newer_with_suffix
+from dualmode.ctl.backups.directory import Backup, list_backups, newer_with_suffix
 from dualmode.ctl.backups.retention import KeepRule, parse_rule
-from dualmode.ctl.backups.taking import METRICS_FILE_NAME, Plan, Taken, command_line, metrics_text, take
+from dualmode.ctl.backups.taking import METRICS_FILE_NAME, BackupResult, Plan, command_line, metrics_text, take
 from dualmode.ctl.backups.verification import (
     name_mismatch_error,
     newest_intact,
@@ -32,7 +32,7 @@ from dualmode.ctl.commands.snapshots import restore_command, restore_snapshot
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.table import table
-from dualmode.ctl.progress import tell
+from dualmode.ctl.progress import print_status
 from dualmode.ctl.session import BLOCKING_LINK, Session
 from dualmode.ctl.snapshot_save import save
 from dualmode.ctl.termination import clean_up_on_signal
@@ -86,8 +86,8 @@ def _save(session: Session, path: Path) -> None:
     Endpoints without a leader are tried last, because they may have been partitioned for a long time.
     """
     with_leader = [endpoint for endpoint in session.endpoints if _has_leader(session, endpoint)]
-    without = [endpoint for endpoint in session.endpoints if endpoint not in with_leader]
-    endpoints = with_leader + without
+    without_leader = [endpoint for endpoint in session.endpoints if endpoint not in with_leader]
+    endpoints = with_leader + without_leader
     for endpoint in endpoints:
         try:
             save(session.options, path, endpoint)
@@ -95,7 +95,7 @@ def _save(session: Session, path: Path) -> None:
             if endpoint == endpoints[-1]:
                 raise
         else:
-            if endpoint in without:
+            if endpoint in without_leader:
                 session.warn(f"warning: {endpoint} has no leader, so the backup may lack recent writes")
             return
 
@@ -109,7 +109,7 @@ def _has_leader(session: Session, endpoint: str) -> bool:
         return False
 
 
-def _report(taken: Taken, directory: Path | None) -> CommandError | None:
+def _report(taken: BackupResult, directory: Path | None) -> CommandError | None:
     """Write the metrics file and print the result. Return any secondary error; the backup itself has succeeded."""
     problems, code = [], Exit.ERROR
     if taken.pruning_error:
@@ -123,12 +123,12 @@ def _report(taken: Taken, directory: Path | None) -> CommandError | None:
     return CommandError(f"the backup was taken, but {'; '.join(problems)}", code) if problems else None
 
 
-def _print_taken(taken: Taken, directory: Path | None) -> None:
+def _print_taken(taken: BackupResult, directory: Path | None) -> None:
     took = format_duration(round(taken.took_seconds * 100) * SECOND // 100)
     print(f"{taken.name}: revision {taken.revision}, {format_size(taken.size_bytes)}, verified, in {took}", flush=True)
 
 
-def _write_metrics(taken: Taken, directory: Path | None) -> None:
+def _write_metrics(taken: BackupResult, directory: Path | None) -> None:
     if directory is not None:
         part = directory / f".{METRICS_FILE_NAME}"
         part.write_text(metrics_text(taken, time.time()))
@@ -137,11 +137,13 @@ def _write_metrics(taken: Taken, directory: Path | None) -> None:
 
 def _list(call: Call, words: tuple[str, ...]) -> None:
     directory = _directory(words)
-    backups = listed(directory)
+    backups = list_backups(directory)
     if not backups:
         print(f"{directory} has no backups.")
         return
-    rows = [[it.path.name, str(it.revision), format_size(it.size_bytes), _age(it)] for it in backups]
+    rows = [
+        [backup.path.name, str(backup.revision), format_size(backup.size_bytes), _age(backup)] for backup in backups
+    ]
     print(table(("NAME", "REVISION", "SIZE", "AGE"), rows))
 
 
@@ -152,7 +154,7 @@ def _age(backup: Backup) -> str:
 @clean_up_on_signal()
 def _check(call: Call, words: tuple[str, ...], max_age: float, read_all: bool, identity: Path | None) -> None:
     directory = _directory(words)
-    backups = listed(directory) if directory.is_dir() else []
+    backups = list_backups(directory) if directory.is_dir() else []
     if not backups:
         raise CommandError(f"{directory} has no backups")
     if time.time() - backups[0].taken_at > max_age:
@@ -179,7 +181,7 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
     if not source.is_dir():
         _restore_file(call, source, identity, **flags)
         return
-    backups = listed(source)
+    backups = list_backups(source)
     if changed := newer_with_suffix(source):
         other = f", or restore {backups[0].path} by name" if backups else ""
         raise CommandError(
@@ -197,11 +199,11 @@ def _restore(call: Call, words: tuple[str, ...], identity: Path | None, **flags:
         problem = verification_error(newest, identity)
         if not problem:
             raise
-        good = newest_intact(backups[1:], identity)
-        if good is None:
+        intact = newest_intact(backups[1:], identity)
+        if intact is None:
             raise CommandError(f"{newest.path} is damaged ({problem}), and {source} has no intact backup") from None
         raise CommandError(
-            f"{newest.path} is damaged ({problem}). The newest intact backup is {good.path}, {_age(good)} old: "
+            f"{newest.path} is damaged ({problem}). The newest intact backup is {intact.path}, {_age(intact)} old: "
             "restore all members from that file"
         ) from None
 
@@ -210,7 +212,7 @@ def _restore_file(
     call: Call, source: Path, identity: Path | None, expected: Backup | None = None, **flags: Any
 ) -> None:
     """Restore `source`, decrypting it if necessary. If `expected` is given, the contents must match its revision."""
-    tell(f"restoring {source}")
+    print_status(f"restoring {source}")
     if source.suffix != ".age":
         _restore_plaintext(call, source, expected, **flags)
         return

@@ -21,7 +21,7 @@ from dualmode.ctl.commands.key_ranges import as_bytes
 from dualmode.ctl.commands.maintenance import defragment
 from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_command
 from dualmode.ctl.errors import CommandError, Exit
-from dualmode.ctl.progress import PROGRESS_SECONDS, tell
+from dualmode.ctl.progress import PROGRESS_SECONDS, print_status
 from dualmode.edge.tls import ClientTls
 
 _KEY_BYTES: Final = 256
@@ -52,53 +52,56 @@ _NAMES: Final = {"small": "s", "medium": "m", "large": "l", "xlarge": "xl"}
 
 def load_of(name: str, loads: dict[str, Load]) -> Load:
     """Return the workload with this letter or name, in any letter case. Raises CommandError if there is none."""
-    known = _NAMES.get(name.lower(), name.lower())
-    if known not in loads:
+    letter = _NAMES.get(name.lower(), name.lower())
+    if letter not in loads:
         raise CommandError(f"unknown load option {name}", Exit.BAD_FEATURE)
-    return loads[known]
+    return loads[letter]
 
 
-def evaluate(took_seconds: list[float], load: Load, run_seconds: float) -> Iterator[tuple[bool, str]]:
+def evaluate(latencies_seconds: list[float], load: Load, run_seconds: float) -> Iterator[tuple[bool, str]]:
     """Yield whether throughput, maximum latency and standard deviation pass, each with etcdctl's message."""
-    rate = len(took_seconds) / run_seconds
-    slowest, deviation = max(took_seconds), statistics.pstdev(took_seconds)
-    fits = rate / load.limit > _MIN_RATE_FRACTION
-    yield fits, f"Throughput is {int(rate) + 1} writes/s" if fits else f"Throughput too low: {int(rate) + 1} writes/s"
-    fits = slowest <= _SLOWEST_SECONDS
-    yield fits, f"Slowest request took {'' if fits else 'too long: '}{slowest:f}s"
-    fits = deviation <= _STDDEV_SECONDS
-    yield fits, f"Stddev {'is' if fits else 'too high:'} {deviation:f}s"
+    rate = len(latencies_seconds) / run_seconds
+    slowest, deviation = max(latencies_seconds), statistics.pstdev(latencies_seconds)
+    passes = rate / load.limit > _MIN_RATE_FRACTION
+    yield (
+        passes,
+        f"Throughput is {int(rate) + 1} writes/s" if passes else f"Throughput too low: {int(rate) + 1} writes/s",
+    )
+    passes = slowest <= _SLOWEST_SECONDS
+    yield passes, f"Slowest request took {'' if passes else 'too long: '}{slowest:f}s"
+    passes = deviation <= _STDDEV_SECONDS
+    yield passes, f"Stddev {'is' if passes else 'too high:'} {deviation:f}s"
 
 
 @concurrent_command
 async def perf(session: ConcurrentSession, words: tuple[str, ...], load: str, prefix: str, **flags: bool) -> int:
     """Write at a fixed rate for a minute and report whether the cluster kept up."""
-    wanted = load_of(load, PERF)
+    workload = load_of(load, PERF)
     async with session.client() as etcd:
         start = await _unused_prefix(etcd, prefix)
-        took = await _write(etcd, start, wanted.clients, wanted.limit * _PERF_SECONDS, wanted.limit)
+        latencies = await _write(etcd, start, workload.clients, workload.limit * _PERF_SECONDS, workload.limit)
         await _clean_up(session, etcd, start, **flags)
-    found = list(evaluate(took, wanted, _PERF_SECONDS))
-    is_good = all(fits for fits, _ in found)
-    for fits, message in found:
-        session.write(f"{'PASS' if fits else 'FAIL'}: {message}\n".encode())
-    session.write(b"PASS\n" if is_good else b"FAIL\n")
-    return Exit.OK if is_good else Exit.ERROR
+    results = list(evaluate(latencies, workload, _PERF_SECONDS))
+    all_pass = all(passes for passes, _ in results)
+    for passes, message in results:
+        session.write(f"{'PASS' if passes else 'FAIL'}: {message}\n".encode())
+    session.write(b"PASS\n" if all_pass else b"FAIL\n")
+    return Exit.OK if all_pass else Exit.ERROR
 
 
 @concurrent_command
 async def datascale(session: ConcurrentSession, words: tuple[str, ...], load: str, prefix: str, **flags: bool) -> None:
     """Write many keys and report how much the first endpoint's memory grew."""
-    wanted = load_of(load, DATASCALE)
+    workload = load_of(load, DATASCALE)
     async with session.client() as etcd:
         start = await _unused_prefix(etcd, prefix)
         before = await _resident_bytes(session)
         session.write(
-            f"Start data scale check for work load [{wanted.limit} key-value pairs, "
+            f"Start data scale check for work load [{workload.limit} key-value pairs, "
             f"{_VALUE_BYTES} bytes per key-value, "
-            f"{wanted.clients} concurrent clients].\n".encode()
+            f"{workload.clients} concurrent clients].\n".encode()
         )
-        await _write(etcd, start, wanted.clients, wanted.limit)
+        await _write(etcd, start, workload.clients, workload.limit)
         used = await _resident_bytes(session) - before
         await _clean_up(session, etcd, start, **flags)
     session.write(f"PASS: Approximate system memory used : {used / (1 << 20):.2f} MB.\n".encode())
@@ -116,35 +119,35 @@ async def _unused_prefix(etcd: EtcdClient, prefix: str) -> bytes:
 
 async def _write(etcd: EtcdClient, start: bytes, clients: int, count: int, rate: int = 0) -> list[float]:
     """Put `count` keys and return the latency of each. With a `rate`, pace them and stop after `count / rate` s."""
-    took: list[float] = []
+    latencies: list[float] = []
     value = secrets.token_bytes(_VALUE_BYTES)
-    turns = iter(range(count))
-    begun = trio.current_time()
+    indexes = iter(range(count))
+    started = trio.current_time()
 
     async def write() -> None:
-        for turn in turns:
+        for index in indexes:
             if rate:
-                await trio.sleep_until(begun + turn / rate)
-                if trio.current_time() > begun + count / rate:
+                await trio.sleep_until(started + index / rate)
+                if trio.current_time() > started + count / rate:
                     return
             sent = trio.current_time()
             await etcd.put(start + secrets.token_bytes(_KEY_BYTES), value)
-            took.append(trio.current_time() - sent)
+            latencies.append(trio.current_time() - sent)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(_report_progress, took, count)
+        nursery.start_soon(_report_progress, latencies, count)
         async with trio.open_nursery() as writing:
             for _ in range(clients):
                 writing.start_soon(write)
         nursery.cancel_scope.cancel()
-    return took
+    return latencies
 
 
-async def _report_progress(took: list[float], count: int) -> None:
+async def _report_progress(latencies: list[float], count: int) -> None:
     """Print progress periodically if standard error is a terminal."""
     while sys.stderr.isatty():
         await trio.sleep(PROGRESS_SECONDS)
-        tell(f"written: {len(took)} of {count}")
+        print_status(f"written: {len(latencies)} of {count}")
 
 
 async def _clean_up(

@@ -22,11 +22,11 @@ complete -F _NAME_complete NAME"""
 _ZSH: Final = """\
 #compdef NAME
 _NAME_complete() {
-  local kind word said
+  local kind word description
   local -a found
-  while read -r kind && read -r word && read -r said; do
+  while read -r kind && read -r word && read -r description; do
     if [[ $kind == file ]]; then compset -P '*='; _files; return; fi
-    found+=("${word//:/\\\\:}:${said#_}")
+    found+=("${word//:/\\\\:}:${description#_}")
   done < <(COMP_WORDS="${words[*]}" COMP_CWORD=$((CURRENT - 1)) VARIABLE=zsh_complete "$words[1]")
   _describe NAME found
 }
@@ -65,9 +65,9 @@ COMPLETION: Final = Command(
         Command(
             shell,
             partial(_print, script),
-            help=f"Print the completion script for {shell}. Load it with: {how.format('dualmode ctl')}",
+            help=f"Print the completion script for {shell}. Load it with: {load_command.format('dualmode ctl')}",
             flags=[boolean("no-descriptions", "Ignored; accepted for compatibility with etcdctl.")],
         )
-        for shell, (script, how) in _SHELLS.items()
+        for shell, (script, load_command) in _SHELLS.items()
     ],
 )

@@ -12,7 +12,7 @@ from dualmode.ctl.command_line.flags import boolean, path, text
 from dualmode.ctl.data_dirs import DataDirs, offline
 from dualmode.ctl.errors import CommandError, bad_arguments
 from dualmode.ctl.output.go_strings import format_size, quoted
-from dualmode.ctl.progress import Progress, tell
+from dualmode.ctl.progress import Progress, print_status
 
 _OLDEST_TARGET: Final = (3, 5)
 
@@ -21,7 +21,7 @@ _OLDEST_TARGET: Final = (3, 5)
 def defragment_data_dir(data_dirs: DataDirs, data_dir: Path) -> None:
     """Defragment a data directory. The result goes to standard error, because etcdutl prints nothing."""
     before_bytes, after_bytes = data_dirs.defragment(data_dir)
-    tell(f"defragmented {data_dir}: {format_size(before_bytes)} before, {format_size(after_bytes)} now")
+    print_status(f"defragmented {data_dir}: {format_size(before_bytes)} before, {format_size(after_bytes)} now")
 
 
 @offline
@@ -37,7 +37,7 @@ def _copy(
     if not with_v3:
         raise CommandError("--with-v3=false leaves nothing to copy: dualmode stores only v3 data")
     copied = data_dirs.copy_data_dir(data_dir, backup_dir, wal_dir, backup_wal_dir, Progress())
-    tell(
+    print_status(
         f"copied {data_dir} to {backup_dir} at revision {copied.revision}; {copied.waiting_entries} log entries "
         "will be applied at the first start. The copy is a new single-member cluster"
     )
@@ -75,7 +75,7 @@ def _migrate(data_dirs: DataDirs, words: tuple[str, ...], data_dir: Path, target
     if (int(found[1]), int(found[2])) < _OLDEST_TARGET:
         raise bad_arguments(f'target version "{target_version}" not supported. Minimal "3.5"')
     datadir.check_is_member(datadir.read_listing(data_dir, None))
-    tell(f"{data_dir} needs no migration: it is compatible with etcd {target_version} clients and members")
+    print_status(f"{data_dir} needs no migration: it is compatible with etcd {target_version} clients and members")
 
 
 DEFRAG_DATA_DIR: Final = Command(

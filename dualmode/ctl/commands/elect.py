@@ -33,10 +33,10 @@ async def elect(session: ConcurrentSession, words: tuple[str, ...], listen: bool
         async with session.connected() as cluster:
             cluster.timeout = UNLIMITED_TIMEOUT_SECONDS
             async for leader in _leaders(cluster, as_bytes(words[0])):
-                session.show(output.found(leader, session.options.hex))
+                session.show(output.format_range(leader, session.options.hex))
         return
     async with held(session, as_bytes(words[0]), as_bytes(words[1]), _TTL_SECONDS) as (cluster, claim, signals):
-        session.show(output.found(await range_of(cluster, claim.key), session.options.hex))
+        session.show(output.format_range(await range_of(cluster, claim.key), session.options.hex))
         await until_signal(claim, signals)
 
 

@@ -22,7 +22,7 @@ from dualmode.errors import Code
 T = TypeVar("T")
 
 
-def whole_cluster() -> Flag:
+def cluster_flag() -> Flag:
     """Define the `--cluster` flag of commands that address each member."""
     return boolean("cluster", "Use the endpoints of all cluster members instead of --endpoints.")
 
@@ -36,17 +36,17 @@ async def endpoints_of(session: Session, cluster: bool) -> list[str]:
 
 
 async def _query_each(
-    session: Session, cluster: bool, ask: Callable[[EtcdClient], Awaitable[T]], what: str
+    session: Session, cluster: bool, query: Callable[[EtcdClient], Awaitable[T]], subject: str
 ) -> tuple[list[tuple[str, T]], int]:
-    """Call `ask` on each endpoint. Return the responses, and an exit code that is nonzero if any call failed."""
+    """Call `query` on each endpoint. Return the responses, and an exit code that is nonzero if any call failed."""
     responses, code = [], int(Exit.OK)
     for endpoint in await endpoints_of(session, cluster):
         try:
             async with session.client(endpoint) as etcd:
-                responses.append((endpoint, await ask(etcd)))
+                responses.append((endpoint, await query(etcd)))
         except CallError as error:
             code = as_command_error(error).code
-            session.warn(f"Failed to get the {what} of endpoint {endpoint} ({error.message})")
+            session.warn(f"Failed to get the {subject} of endpoint {endpoint} ({error.message})")
     return responses, code
 
 
@@ -111,7 +111,7 @@ async def _health(session: Session, endpoint: str) -> Health:
                 if failure.code != Code.PERMISSION_DENIED:
                     raise
             if alarms := await raised_alarms(etcd):
-                error = "Active Alarm(s): " + "".join(f"{ALARMS.get(one.alarm, 'UNKNOWN')} " for one in alarms)
+                error = "Active Alarm(s): " + "".join(f"{ALARMS.get(alarm.alarm, 'UNKNOWN')} " for alarm in alarms)
     except CallError as failure:
         error = failure.message
     return Health(endpoint, not error, time.monotonic() - started, error)
@@ -120,7 +120,7 @@ async def _health(session: Session, endpoint: str) -> Health:
 ENDPOINT: Final = Command(
     "endpoint",
     help="Query the health, status, hash or usage of each endpoint.",
-    shared_flags=[whole_cluster()],
+    shared_flags=[cluster_flag()],
     commands=[
         Command("health", health, help="Check each endpoint's health. Failures are printed to standard error."),
         Command("status", status, help="Print each endpoint's version, size, leadership, Raft term and index."),

@@ -124,7 +124,7 @@ async def get(session: Session, words: tuple[str, ...], print_value_only: bool, 
     from dualmode.ctl.output import keys as output
 
     response = await cluster.call(_RANGE, pb.RangeRequest(**fields), pb.RangeResponse, repeatable=True)
-    session.show(output.found(response, in_hex, print_value_only))
+    session.show(output.format_range(response, in_hex, print_value_only))
 
 
 GET: Final = Command(

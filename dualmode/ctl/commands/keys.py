@@ -61,7 +61,7 @@ async def put(session: Session, words: tuple[str, ...], **flags: Any) -> None:
     request = put_request(words, read_value=standard_input.read_all, **flags)
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.KV/Put", request, pb.PutResponse)
-    session.show(output.was_put(response, session.options.hex))
+    session.show(output.format_put(response, session.options.hex))
 
 
 PUT: Final = Command(
@@ -95,7 +95,7 @@ async def delete(session: Session, words: tuple[str, ...], **flags: Any) -> None
     request = delete_request(words, **flags)
     async with session.client() as etcd:
         response = await etcd.call("/etcdserverpb.KV/DeleteRange", request, pb.DeleteRangeResponse)
-    session.show(output.deleted(response, session.options.hex))
+    session.show(output.format_delete(response, session.options.hex))
 
 
 DELETE: Final = Command(

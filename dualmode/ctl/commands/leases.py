@@ -84,10 +84,10 @@ def format_leases(response: pb.LeaseLeasesResponse) -> Reply:
     """Format the response to `lease list`."""
     ids = [lease.ID for lease in response.leases]
     return Reply(
-        lambda: "".join([f"found {len(ids)} leases\n", *(f"{one:016x}\n" for one in ids)]).encode(),
+        lambda: "".join([f"found {len(ids)} leases\n", *(f"{lease:016x}\n" for lease in ids)]).encode(),
         response.header,
-        lambda: [*header_fields(response.header), *(("ID", LeaseId(one)) for one in ids)],
-        struct=lambda: as_struct(response.header) | {"leases": [{"id": one} for one in ids]},
+        lambda: [*header_fields(response.header), *(("ID", LeaseId(lease)) for lease in ids)],
+        struct=lambda: as_struct(response.header) | {"leases": [{"id": lease} for lease in ids]},
     )
 
 
@@ -111,13 +111,13 @@ async def grant(session: Session, words: tuple[str, ...]) -> None:
 async def revoke(session: Session, words: tuple[str, ...]) -> None:
     """Revoke a lease."""
     check_count(words, 1, "lease revoke command needs 1 argument")
-    wanted = lease_id(words[0], "lease ID arg")
+    lease = lease_id(words[0], "lease ID arg")
     async with session.client() as etcd:
         try:
-            response = await etcd.revoke(wanted)
+            response = await etcd.revoke(lease)
         except CallError as error:
             raise CommandError(f"failed to revoke lease ({error.message})") from None
-    session.show(format_revoked(response, wanted))
+    session.show(format_revoked(response, lease))
 
 
 @command
@@ -140,10 +140,10 @@ async def list_all(session: Session, words: tuple[str, ...]) -> None:
 async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> None:
     """Renew a lease, once or until it no longer exists."""
     check_count(words, 1, "lease keep-alive command needs lease ID as argument")
-    wanted = lease_id(words[0], "lease ID arg")
+    lease = lease_id(words[0], "lease ID arg")
     cluster = session.cluster(BLOCKING_LINK)
     expires_at = time.monotonic() + session.options.command_timeout
-    while (response := await _renewal(cluster, wanted, expires_at)) is not None:
+    while (response := await _renew(cluster, lease, expires_at)) is not None:
         session.show(format_kept_alive(response))
         if once:
             return
@@ -152,17 +152,17 @@ async def keep_alive(session: Session, words: tuple[str, ...], once: bool) -> No
     if once:
         raise CommandError(errors.LEASE_NOT_FOUND.message, Exit.BAD_CONNECTION)
     if session.options.form == "simple":  # the other formats must stay machine-readable
-        session.write(line(f"lease {wanted:016x} expired or revoked.")())
+        session.write(line(f"lease {lease:016x} expired or revoked.")())
 
 
-async def _renewal(cluster: Cluster, wanted: int, deadline: float) -> pb.LeaseKeepAliveResponse | None:
+async def _renew(cluster: Cluster, lease: int, deadline: float) -> pb.LeaseKeepAliveResponse | None:
     """Renew a lease, retrying until `deadline`. Return None if it does not exist or no member responded in time.
 
     Raises CallError if the server refuses the renewal.
     """
     while time.monotonic() < deadline:
         try:
-            response: pb.LeaseKeepAliveResponse = await renewal(cluster, wanted)
+            response: pb.LeaseKeepAliveResponse = await renewal(cluster, lease)
             return response
         except CallError as error:
             if error.code == Code.NOT_FOUND:

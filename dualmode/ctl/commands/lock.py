@@ -23,7 +23,7 @@ from dualmode.runtime import platform
 
 _DEFAULT_TTL_SECONDS: Final = 10
 #: etcdctl's exit code if the command was killed by a signal.
-_ENDED_BY_SIGNAL: Final = 255
+_KILLED_BY_SIGNAL: Final = 255
 
 
 @concurrent_command
@@ -32,18 +32,18 @@ async def lock(session: ConcurrentSession, words: tuple[str, ...], ttl: int) -> 
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
     code = 0
     async with held(session, as_bytes(words[0]), b"", ttl) as (cluster, claim, signals):
-        found = await range_of(cluster, claim.key)
+        response = await range_of(cluster, claim.key)
         if words[1:]:
             environment = {
                 "ETCD_LOCK_KEY": claim.key.decode("utf-8", "surrogateescape"),
-                "ETCD_LOCK_REV": str(found.header.revision),
+                "ETCD_LOCK_REV": str(response.header.revision),
             }
             code = await _run(session, words[1:], environment, claim, signals)
         else:
-            session.show(output.found(found, session.options.hex))
+            session.show(output.format_range(response, session.options.hex))
             await until_signal(claim, signals)
     if code < 0:
-        raise CommandError(f"signal: {(signal.strsignal(-code) or '').lower()}", _ENDED_BY_SIGNAL)
+        raise CommandError(f"signal: {(signal.strsignal(-code) or '').lower()}", _KILLED_BY_SIGNAL)
     if code:
         raise CommandError(f"exit status {code}", code)
 

@@ -11,7 +11,7 @@ from dualmode.ctl.call import Call
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import boolean, path
 from dualmode.ctl.command_line.numbers import parse_int
-from dualmode.ctl.commands.endpoints import endpoints_of, whole_cluster
+from dualmode.ctl.commands.endpoints import cluster_flag, endpoints_of
 from dualmode.ctl.errors import CommandError, Exit, as_command_error, bad_arguments, check_count
 from dualmode.ctl.output.reply import Reply, line
 from dualmode.ctl.session import Session, command
@@ -70,7 +70,7 @@ DEFRAG: Final = Command(
     "defrag",
     _defrag,
     help="Reclaim unused disk space on the endpoints.",
-    flags=[whole_cluster(), path("data-dir", "Defragment this stopped member's data directory instead.")],
+    flags=[cluster_flag(), path("data-dir", "Defragment this stopped member's data directory instead.")],
 )
 
 

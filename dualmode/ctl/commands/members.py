@@ -70,12 +70,12 @@ def format_added(response: pb.MemberAddResponse, name: str) -> Reply:
 
 
 def format_changed(
-    response: pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse, member_id: int, what: str
+    response: pb.MemberRemoveResponse | pb.MemberUpdateResponse | pb.MemberPromoteResponse, member_id: int, outcome: str
 ) -> Reply:
     """Format the response to a member's removal, update or promotion."""
-    preposition = "from" if what == "removed" else "in"
+    preposition = "from" if outcome == "removed" else "in"
     return Reply(
-        line(f"Member {member_id:16x} {what} {preposition} cluster {response.header.cluster_id:16x}"),
+        line(f"Member {member_id:16x} {outcome} {preposition} cluster {response.header.cluster_id:16x}"),
         response,
         hex_struct=lambda: _in_hex(response),
     )
@@ -103,7 +103,7 @@ def _member_id(words: tuple[str, ...]) -> int:
         raise bad_arguments(f"bad member ID arg ({error}), expecting ID in Hex") from None
 
 
-def _checked(peer_urls: str) -> list[str]:
+def _parse_peer_urls(peer_urls: str) -> list[str]:
     """Split and validate peer URLs here, because the server's error would not say what is wrong with them."""
     if not peer_urls:
         raise bad_arguments("member peer urls not provided")
@@ -124,7 +124,7 @@ async def add(session: Session, words: tuple[str, ...], peer_urls: str, learner:
     if len(words) > 1:
         hints = [f", did you mean --peer-urls={word}" for word in words if word.startswith("http")]
         raise bad_arguments("too many arguments" + "".join(hints))
-    request = pb.MemberAddRequest(peerURLs=_checked(peer_urls), isLearner=learner)
+    request = pb.MemberAddRequest(peerURLs=_parse_peer_urls(peer_urls), isLearner=learner)
     async with session.client() as etcd:
         response = await etcd.call(f"{_CLUSTER}MemberAdd", request, pb.MemberAddResponse)
     session.show(format_added(response, words[0]))
@@ -139,7 +139,7 @@ async def remove(session: Session, words: tuple[str, ...]) -> None:
 @command
 async def update(session: Session, words: tuple[str, ...], peer_urls: str) -> None:
     """Change a member's peer URLs."""
-    request = pb.MemberUpdateRequest(ID=_member_id(words), peerURLs=_checked(peer_urls))
+    request = pb.MemberUpdateRequest(ID=_member_id(words), peerURLs=_parse_peer_urls(peer_urls))
     await _change(session, "Update", request, "updated")
 
 
@@ -151,13 +151,13 @@ async def promote(session: Session, words: tuple[str, ...]) -> None:
 
 async def _change(
     session: Session,
-    what: str,
+    operation: str,
     request: pb.MemberRemoveRequest | pb.MemberUpdateRequest | pb.MemberPromoteRequest,
-    done: str,
+    outcome: str,
 ) -> None:
     async with session.client() as etcd:
-        response = await etcd.call(f"{_CLUSTER}Member{what}", request, getattr(pb, f"Member{what}Response"))
-    session.show(format_changed(response, request.ID, done))
+        response = await etcd.call(f"{_CLUSTER}Member{operation}", request, getattr(pb, f"Member{operation}Response"))
+    session.show(format_changed(response, request.ID, outcome))
 
 
 @command

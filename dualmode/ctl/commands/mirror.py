@@ -42,7 +42,7 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
     destination_options = {
         name.removeprefix("dest_"): value for name, value in flags.items() if name in _DESTINATION_FLAGS
     }
-    target_session = ConcurrentSession(session.options.but(endpoints=words[0], **destination_options))
+    target_session = ConcurrentSession(session.options.with_changes(endpoints=words[0], **destination_options))
     async with (
         session.connected() as source,
         target_session.connected() as target,
@@ -52,29 +52,29 @@ async def mirror(session: ConcurrentSession, words: tuple[str, ...], **flags: An
         copied = Copied()
         nursery.start_soon(_report_count, session, copied)
         async for operations in _changes(source, source_prefix, target_prefix, flags["rev"]):
-            for part in batches(operations, flags["max_txn_ops"], _MAX_BYTES):
+            for batch in batches(operations, flags["max_txn_ops"], _MAX_BYTES):
                 # Only the mirror writes to these keys, so repeating the transaction is safe.
-                request = pb.TxnRequest(success=part)
+                request = pb.TxnRequest(success=batch)
                 await target.call("/etcdserverpb.KV/Txn", request, pb.TxnResponse, repeatable=True)
-                copied.keys += len(part)
+                copied.keys += len(batch)
 
 
-def batches(operations: list[pb.RequestOp], most: int, most_bytes: int) -> Iterator[list[pb.RequestOp]]:
-    """Split `operations`, in order, into batches of at most `most` operations and `most_bytes` bytes.
+def batches(operations: list[pb.RequestOp], max_count: int, max_bytes: int) -> Iterator[list[pb.RequestOp]]:
+    """Split `operations`, in order, into batches of at most `max_count` operations and `max_bytes` bytes.
 
     An oversized operation gets a batch of its own, since the destination may have a higher limit.
     """
-    part: list[pb.RequestOp] = []
-    part_bytes = 0
+    batch: list[pb.RequestOp] = []
+    batch_bytes = 0
     for operation in operations:
         size_bytes = operation.ByteSize() + _FRAME_BYTES
-        if part and (len(part) == most or part_bytes + size_bytes > most_bytes):
-            yield part
-            part, part_bytes = [], 0
-        part.append(operation)
-        part_bytes += size_bytes
-    if part:
-        yield part
+        if batch and (len(batch) == max_count or batch_bytes + size_bytes > max_bytes):
+            yield batch
+            batch, batch_bytes = [], 0
+        batch.append(operation)
+        batch_bytes += size_bytes
+    if batch:
+        yield batch
 
 
 class Copied:

@@ -77,7 +77,7 @@ async def revoke_permission(session: Session, words: tuple[str, ...], prefix: bo
 
 
 def _revoked(role: str, key: bytes, range_end: bytes) -> str:
-    begin, end = (one.decode("utf-8", "surrogateescape") for one in (key, range_end))
+    begin, end = (bound.decode("utf-8", "surrogateescape") for bound in (key, range_end))
     if not range_end:
         return f"Permission of key {begin} is revoked from role {role}"
     if range_end == b"\0":

@@ -18,7 +18,7 @@ from dualmode.ctl.data_dirs import DataDirs, offline
 from dualmode.ctl.errors import CommandError, Exit, bad_arguments, check_count
 from dualmode.ctl.output.go_strings import format_size
 from dualmode.ctl.output.reply import Reply, line
-from dualmode.ctl.progress import Progress, tell
+from dualmode.ctl.progress import Progress, print_status
 from dualmode.errors import StorageError
 from dualmode.storage.bbolt.check import check
 from dualmode.storage.bbolt.files import open_mapped
@@ -30,7 +30,7 @@ _FIELDS: Final = ("Hash", "Revision", "Keys", "Size", "Version")
 _JSON: Final = ("hash", "revision", "totalKey", "totalSize", "version")
 
 #: A larger bump would leave too few 64-bit revisions for later writes.
-_HIGHEST_BUMP: Final = 1 << 62
+_MAX_BUMP: Final = 1 << 62
 
 
 def format_summary(found: Summary, with_new_columns: bool) -> Reply:
@@ -70,13 +70,13 @@ def _save(call: Call, words: tuple[str, ...]) -> None:
 
     endpoints = Session(call.options).endpoints
     if len(endpoints) != 1:
-        told = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
-        raise CommandError(told, Exit.INTERRUPTED, is_usage_error=True)
+        message = f"snapshot must be requested to one selected node, not multiple [{' '.join(endpoints)}]"
+        raise CommandError(message, Exit.INTERRUPTED, is_usage_error=True)
     try:
         size = save(call.options, Path(words[0]), endpoints[0])
     except StorageError as error:
         raise CommandError(str(error), Exit.INTERRUPTED) from None
-    tell(f"{size} bytes")
+    print_status(f"{size} bytes")
     print(f"Snapshot saved at {words[0]}")
 
 
@@ -94,7 +94,7 @@ def _status(call: Call, words: tuple[str, ...]) -> None:
         found = summarise(mapped.bbolt, lambda count: progress("hashing", count), counts_live_keys)
     if counts_live_keys:
         found = found._replace(total_keys=found.live_keys)
-    sys.stdout.buffer.write(format_summary(found, options.prints_as_3_7).written(form))
+    sys.stdout.buffer.write(format_summary(found, options.prints_as_3_7).render(form))
 
 
 def _hash_kv(call: Call, words: tuple[str, ...], rev: int) -> None:
@@ -103,7 +103,7 @@ def _hash_kv(call: Call, words: tuple[str, ...], rev: int) -> None:
     form, progress = call.options.form, Progress()
     with open_mapped(Path(words[0])) as mapped:
         found = hash_history(mapped.bbolt, rev, lambda count: progress("hashing", count))
-    sys.stdout.buffer.write(format_history_hash(found).written(form))
+    sys.stdout.buffer.write(format_history_hash(found).render(form))
 
 
 @offline
@@ -133,13 +133,13 @@ def restore_snapshot(
         Progress(),
         data_dir=directory,
         name=name,
-        initial_cluster={member: [str(url) for url in its_urls] for member, its_urls in cluster.items()},
+        initial_cluster={member: [str(url) for url in member_urls] for member, member_urls in cluster.items()},
         cluster_token=initial_cluster_token,
         advertise_peer_urls=[str(url) for url in urls],
         **plan,
     )
     _warn_of_lost_leases(loaded)
-    tell(f"restored {loaded.records} records up to revision {loaded.state.revision} into {directory}")
+    print_status(f"restored {loaded.records} records up to revision {loaded.state.revision} into {directory}")
 
 
 @offline
@@ -150,13 +150,13 @@ def _import(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None, n
     imported = data_dirs.import_data_dir(etcd_data_dir, data_dir, wal_dir, new_wal_dir, Progress())
     _warn_of_lost_leases(imported.loaded)
     state = imported.loaded.state
-    tell(
+    print_status(
         f"imported member {imported.member_id:x} of cluster {imported.cluster_id:x} into {data_dir}: "
         f"{imported.loaded.records} records up to revision {state.revision}; {imported.waiting_entries} more log "
         "entries will be applied at the first start"
     )
     if imported.members > 1:
-        tell(f"it is one of {imported.members} members, and needs a quorum of them to serve requests")
+        print_status(f"it is one of {imported.members} members, and needs a quorum of them to serve requests")
 
 
 @offline
@@ -165,12 +165,12 @@ def _export(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None) -
         raise UsageError("snapshot export takes two arguments: a stopped member's data dir and the file to write")
     data_dir, file = map(Path, words)
     exported = data_dirs.export(data_dir, file, wal_dir, Progress())
-    tell(
+    print_status(
         f"exported {exported.records} records up to revision {exported.revision}, after applying "
         f"{exported.replayed_entries} entries from the write-ahead log"
     )
     if exported.unconfirmed_entries:
-        tell(
+        print_status(
             f"warning: the member had not recorded the last {exported.unconfirmed_entries} entries as committed; they "
             "are included because they may have been acknowledged"
         )
@@ -179,7 +179,7 @@ def _export(data_dirs: DataDirs, words: tuple[str, ...], wal_dir: Path | None) -
 
 def _warn_of_lost_leases(loaded: Any) -> None:
     for lease in sorted(loaded.lost_leases):
-        tell(f"warning: some keys are attached to lease {lease:x}, which does not exist; they will not expire")
+        print_status(f"warning: some keys are attached to lease {lease:x}, which does not exist; they will not expire")
 
 
 def restore_command(needs_data_dir: bool = False) -> Command:
@@ -210,7 +210,7 @@ def restore_command(needs_data_dir: bool = False) -> Command:
                 "Increase the latest revision by this amount. Requires --mark-compacted.",
                 0,
                 0,
-                _HIGHEST_BUMP,
+                _MAX_BUMP,
             ),
             boolean("mark-compacted", "Mark the bumped revision as compacted, so that watchers resynchronize."),
             number("initial-memory-map-size", "Accepted for compatibility with etcdutl; has no effect."),

@@ -33,9 +33,9 @@ _NUMBERS: Final = _COLUMNS[4:]
 #: Columns to drop on a narrow terminal, in this order.
 _DROP_ORDER: Final = ("IN USE", "VERSION", "DB SIZE", "NAME", "CHANGES/S", "REVISION")
 #: The width used if the output is not a terminal.
-_WIDEST: Final = 1000
+_UNLIMITED_WIDTH: Final = 1000
 #: A lower limit, because each refresh queries every member.
-_SHORTEST_INTERVAL_SECONDS: Final = 0.1
+_MIN_INTERVAL_SECONDS: Final = 0.1
 #: A member that takes longer to report its status is shown as failed.
 _STATUS_TIMEOUT_SECONDS: Final = 1.0
 
@@ -45,11 +45,11 @@ class Screen:
 
     def __init__(self) -> None:
         self._keys = sys.stdin.fileno() if sys.stdin is not None and sys.stdin.isatty() else None
-        self._mode_before: list[Any] = []
+        self._saved_mode: list[Any] = []
 
     def __enter__(self) -> Screen:
         if self._keys is not None:
-            self._mode_before = termios.tcgetattr(self._keys)
+            self._saved_mode = termios.tcgetattr(self._keys)
             tty.setcbreak(self._keys)
         self._write(_ENTER_SCREEN)
         return self
@@ -59,7 +59,7 @@ class Screen:
     ) -> None:
         self._write(_LEAVE_SCREEN)
         if self._keys is not None:
-            termios.tcsetattr(self._keys, termios.TCSADRAIN, self._mode_before)
+            termios.tcsetattr(self._keys, termios.TCSADRAIN, self._saved_mode)
 
     @property
     def columns(self) -> int:
@@ -70,7 +70,7 @@ class Screen:
         """Replace the screen's contents with `lines`."""
         self._write(_CURSOR_HOME + "\n".join(line + _CLEAR_LINE for line in lines) + _CLEAR_BELOW)
 
-    async def is_left(self, seconds: float) -> bool:
+    async def wait_for_quit(self, seconds: float) -> bool:
         """Wait up to `seconds` and return whether the user pressed q or input was closed."""
         with trio.move_on_after(seconds):
             while self._keys is not None:
@@ -86,67 +86,69 @@ class Screen:
 
 
 @dataclass(slots=True)
-class Seen:
+class TopState:
     """The members' names, and each endpoint's last revision with its time, from which the write rate is computed."""
 
     names: dict[int, str] = field(default_factory=dict)
     revisions: dict[str, tuple[float, int]] = field(default_factory=dict)
 
 
-def rows(responses: dict[str, pb.StatusResponse | str], seen: Seen, now: float) -> list[tuple[str, ...]]:
+def rows(responses: dict[str, pb.StatusResponse | str], state: TopState, now: float) -> list[tuple[str, ...]]:
     """Return a table row for each endpoint's status or error message. The last cell holds any errors."""
-    newest = max((it.raftIndex for it in responses.values() if not isinstance(it, str)), default=0)
-    made = []
+    newest = max((status.raftIndex for status in responses.values() if not isinstance(status, str)), default=0)
+    table_rows = []
     for endpoint, status in responses.items():
         if isinstance(status, str):
-            made.append((endpoint, *[""] * (len(_COLUMNS) - 1), status))
+            table_rows.append((endpoint, *[""] * (len(_COLUMNS) - 1), status))
             continue
         member = status.header.member_id
         role = "leader" if status.leader == member else "learner" if status.isLearner else "follower"
-        before, revision = seen.revisions.get(endpoint, (now, status.header.revision))
+        before, revision = state.revisions.get(endpoint, (now, status.header.revision))
         rate = (status.header.revision - revision) / (now - before) if now > before else 0.0
-        seen.revisions[endpoint] = (now, status.header.revision)
+        state.revisions[endpoint] = (now, status.header.revision)
         sizes = (format_size(status.dbSize), format_size(status.dbSizeInUse))
         counts = (str(status.header.revision), f"{rate:.0f}", str(newest - status.raftAppliedIndex))
-        name = seen.names.get(member, f"{member:x}")
-        made.append((endpoint, name, role, status.version, *sizes, *counts, ", ".join(status.errors)))
-    return made
+        name = state.names.get(member, f"{member:x}")
+        table_rows.append((endpoint, name, role, status.version, *sizes, *counts, ", ".join(status.errors)))
+    return table_rows
 
 
-def drawn(found: Sequence[tuple[str, ...]], width: int) -> list[str]:
+def format_table(table_rows: Sequence[tuple[str, ...]], width: int) -> list[str]:
     """Format the rows as a table, dropping columns to fit `width`, followed by a line for each endpoint's errors."""
-    widths = {name: max(map(len, cells)) for name, *cells in zip(_COLUMNS, _COLUMNS, *found, strict=False)}
+    widths = {name: max(map(len, cells)) for name, *cells in zip(_COLUMNS, _COLUMNS, *table_rows, strict=False)}
     for name in _DROP_ORDER:
         if sum(widths.values()) + 2 * len(widths) - 2 > width:
             del widths[name]
     lines = []
-    for row in (_COLUMNS, *found):
+    for row in (_COLUMNS, *table_rows):
         cells = zip(_COLUMNS, row, strict=False)
         adjusted = {name: f"{cell:{'>' if name in _NUMBERS else '<'}{widths.get(name, 0)}}" for name, cell in cells}
         lines.append("  ".join(adjusted[name] for name in widths).rstrip())
-    return lines + [f"{row[0]}: {row[-1]}" for row in found if row[-1]]
+    return lines + [f"{row[0]}: {row[-1]}" for row in table_rows if row[-1]]
 
 
 @concurrent_command
 async def top(session: ConcurrentSession, words: tuple[str, ...], interval: float) -> int:
     """Refresh the table until the user presses q, or print it once if the output is not a terminal."""
-    status_session = ConcurrentSession(session.options.but(command_timeout=_STATUS_TIMEOUT_SECONDS))
+    status_session = ConcurrentSession(session.options.with_changes(command_timeout=_STATUS_TIMEOUT_SECONDS))
     members = await _members(status_session)
-    seen = Seen({member.ID: member.name for member in members})
-    of_members = [url for member in members for url in member.clientURLs[:1]]
+    state = TopState({member.ID: member.name for member in members})
+    member_urls = [url for member in members for url in member.clientURLs[:1]]
     known = {url for member in members for url in member.clientURLs}
-    endpoints = of_members + [url for url in map(session.url_of, session.endpoints) if url not in known]
+    endpoints = member_urls + [url for url in map(session.url_of, session.endpoints) if url not in known]
 
-    async def look(width: int) -> list[str]:
-        return drawn(rows(each_member_once(await _ask(status_session, endpoints)), seen, trio.current_time()), width)
+    async def refresh(width: int) -> list[str]:
+        return format_table(
+            rows(each_member_once(await _query_statuses(status_session, endpoints)), state, trio.current_time()), width
+        )
 
     if not sys.stdout.isatty():
-        session.write("".join(f"{line}\n" for line in await look(_WIDEST)).encode())
-        return Exit.OK if seen.revisions else Exit.ERROR
+        session.write("".join(f"{line}\n" for line in await refresh(_UNLIMITED_WIDTH)).encode())
+        return Exit.OK if state.revisions else Exit.ERROR
     with Screen() as screen:
-        screen.show(await look(screen.columns))
-        while not await screen.is_left(interval):
-            screen.show(await look(screen.columns))
+        screen.show(await refresh(screen.columns))
+        while not await screen.wait_for_quit(interval):
+            screen.show(await refresh(screen.columns))
     return Exit.OK
 
 
@@ -161,11 +163,11 @@ async def _members(session: ConcurrentSession) -> Sequence[pb.Member]:
     return members
 
 
-async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, pb.StatusResponse | str]:
+async def _query_statuses(session: ConcurrentSession, endpoints: list[str]) -> dict[str, pb.StatusResponse | str]:
     """Return the status or the error message of each endpoint, queried concurrently."""
     responses: dict[str, pb.StatusResponse | str] = dict.fromkeys(endpoints, "")
 
-    async def ask(endpoint: str) -> None:
+    async def query(endpoint: str) -> None:
         try:
             async with session.client(endpoint) as etcd:
                 responses[endpoint] = await etcd.status()
@@ -174,7 +176,7 @@ async def _ask(session: ConcurrentSession, endpoints: list[str]) -> dict[str, pb
 
     async with trio.open_nursery() as nursery:
         for endpoint in endpoints:
-            nursery.start_soon(ask, endpoint)
+            nursery.start_soon(query, endpoint)
     return responses
 
 
@@ -193,8 +195,8 @@ def each_member_once(responses: dict[str, pb.StatusResponse | str]) -> dict[str,
 
 def _interval(text: str) -> float:
     seconds = float(text)
-    if not seconds >= _SHORTEST_INTERVAL_SECONDS:
-        raise ValueError(f"must be at least {_SHORTEST_INTERVAL_SECONDS}")
+    if not seconds >= _MIN_INTERVAL_SECONDS:
+        raise ValueError(f"must be at least {_MIN_INTERVAL_SECONDS}")
     return seconds
 
 

@@ -46,19 +46,19 @@ def comparison(text: str) -> pb.Compare:
     """Parse one comparison line. Raises CommandError if it is malformed."""
     match = _COMPARISON.match(text)
     if match is None:
-        raise _refused("malformed comparison", text)
+        raise _invalid_input("malformed comparison", text)
     target, quoted_key, bare_key, sign, quoted_operand, bare_operand = match.groups()
     if target not in _TARGETS:
-        raise _refused("malformed comparison", text, f"unknown target {target}")
+        raise _invalid_input("malformed comparison", text, f"unknown target {target}")
     if sign not in _RESULTS:
-        raise _refused("malformed comparison", text, f"unknown operator {sign}")
+        raise _invalid_input("malformed comparison", text, f"unknown operator {sign}")
     field, number = _TARGETS[target]
     try:
         key = bare_key if quoted_key is None else go_string(quoted_key)
         operand: Any = bare_operand if quoted_operand is None else go_string(quoted_operand)
         operand = as_bytes(operand) if field == "value" else parse_int(operand, 16 if field == "lease" else 10)
     except ValueError as error:
-        raise _refused("malformed comparison", text, error) from None
+        raise _invalid_input("malformed comparison", text, error) from None
     return pb.Compare(key=as_bytes(key), target=number, result=_RESULTS[sign], **{field: operand})
 
 
@@ -69,24 +69,24 @@ def operation(text: str) -> pb.RequestOp:
         try:
             invocation.find()
         except UsageError:
-            raise _refused("invalid txn request", text) from None
+            raise _invalid_input("invalid txn request", text) from None
         parsed = invocation.flags.parse(invocation.rest)
         flags = invocation.values(parsed)
     except (ValueError, UsageError) as error:
-        raise _refused("invalid txn request", text, error) from None
+        raise _invalid_input("invalid txn request", text, error) from None
     if parsed.given.get("help"):
-        raise _refused("invalid txn request", text, "see `txn --help`")
+        raise _invalid_input("invalid txn request", text, "see `txn --help`")
     if invocation.command is get.GET:
         return pb.RequestOp(request_range=pb.RangeRequest(**get.range_fields(parsed.words, **flags)))
     if invocation.command is keys.PUT:
         return pb.RequestOp(request_put=keys.put_request(parsed.words, **flags))
     if invocation.command is keys.DELETE:
         return pb.RequestOp(request_delete_range=keys.delete_request(parsed.words, **flags))
-    raise _refused("invalid txn request", text)
+    raise _invalid_input("invalid txn request", text)
 
 
-def _refused(what: str, text: str, reason: object = "") -> CommandError:
-    return CommandError(f"{what}: {text} ({reason})" if reason else f"{what}: {text}", Exit.INVALID_INPUT)
+def _invalid_input(problem: str, text: str, reason: object = "") -> CommandError:
+    return CommandError(f"{problem}: {text} ({reason})" if reason else f"{problem}: {text}", Exit.INVALID_INPUT)
 
 
 def read_section(lines: Iterator[str]) -> Iterator[str]:
@@ -114,7 +114,7 @@ async def transact(session: Session, words: tuple[str, ...], interactive: bool) 
         sections.append([read(text) for text in read_section(lines)])
     async with session.client() as etcd:
         response = await etcd.txn(*sections)
-    session.show(output.transacted(response, session.options.hex))
+    session.show(output.format_txn(response, session.options.hex))
 
 
 TXN: Final = Command(

@@ -25,7 +25,7 @@ async def add_user(
     if no_password or new_user_password:
         name, password = words[0], "" if no_password else new_user_password
     elif not colon:
-        password = passwords.ask_twice(name) if interactive else passwords.read()
+        password = passwords.prompt_twice(name) if interactive else passwords.read()
     elif not name:
         raise bad_arguments("empty user name is not allowed")
     options = authpb.UserAddOptions(no_password=no_password)
@@ -70,7 +70,7 @@ async def delete_user(session: Session, words: tuple[str, ...]) -> None:
 async def change_password(session: Session, words: tuple[str, ...], interactive: bool) -> None:
     """Change a user's password."""
     check_count(words, 1, "user passwd command requires user name as its argument")
-    password = passwords.ask_twice(words[0]) if interactive else passwords.read()
+    password = passwords.prompt_twice(words[0]) if interactive else passwords.read()
     async with session.client() as etcd:
         response = await call(etcd, "UserChangePassword", name=words[0], password=password)
     session.show(header_only(response, "Password updated"))

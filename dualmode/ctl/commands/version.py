@@ -10,11 +10,11 @@ from dualmode.version import ETCD_VERSION
 
 
 def _version_command(program: str) -> Command:
-    def tell(call: Call, words: tuple[str, ...]) -> None:
+    def print_version(call: Call, words: tuple[str, ...]) -> None:
         print(f"{program} version: {ETCD_VERSION}")
         print(f"API version: {ETCD_VERSION.rpartition('.')[0]}")
 
-    return Command("version", tell, help="Print the etcd version that this program emulates.")
+    return Command("version", print_version, help="Print the etcd version that this program emulates.")
 
 
 ETCDCTL_VERSION: Final = _version_command("etcdctl")

@@ -47,67 +47,67 @@ class Watch:
             raise bad_arguments("`range_end` and `--prefix` are mutually exclusive")
         self.interval = interval(found, flags["prefix"], False)
         self.from_revision: int = flags["rev"]
-        self.wants_previous: bool = flags["prev_kv"]
-        self._wants_reports: bool = flags["progress_notify"]
+        self.prev_kv: bool = flags["prev_kv"]
+        self._progress_notify: bool = flags["progress_notify"]
         #: The number of progress notifications requested but not yet received.
-        self.awaited_reports = 0
+        self.pending_progress = 0
         #: Set once the watch has started.
         self.responses: Responses | None = None
 
-    async def ask_report(self) -> None:
+    async def request_progress(self) -> None:
         """Request a progress notification, if the watch has started."""
         if self.responses is not None:
-            self.awaited_reports += 1
+            self.pending_progress += 1
             await self.responses.ask_progress()
 
-    def wants_report(self) -> bool:
+    def should_print_progress(self) -> bool:
         """Account for a progress notification and return whether to print it. The client also requests some itself."""
-        is_awaited = self.awaited_reports > 0
-        self.awaited_reports -= is_awaited
-        return is_awaited or self._wants_reports
+        is_awaited = self.pending_progress > 0
+        self.pending_progress -= is_awaited
+        return is_awaited or self._progress_notify
 
 
 @concurrent_command
 async def watch(session: ConcurrentSession, words: tuple[str, ...], interactive: bool, **flags: Any) -> None:
     """Print events until interrupted."""
-    wanted = None if interactive else Watch(words, session.before_dash, **flags)
+    request = None if interactive else Watch(words, session.before_dash, **flags)
     async with session.connected() as cluster:
         # As in etcdctl, --command-timeout does not apply to a watch, which waits for a member.
         cluster.timeout = max(cluster.timeout, limits.CONNECT_TIMEOUT_SECONDS)
-        if wanted is None:
+        if request is None:
             await _run_interactive(session, cluster)
         else:
-            await _follow(session, wanted, cluster)
+            await _follow(session, request, cluster)
             raise CommandError("watch is canceled by the server", Exit.INTERRUPTED)
 
 
-async def _follow(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> None:
+async def _follow(session: ConcurrentSession, request: Watch, cluster: Cluster) -> None:
     """Print the watch's events until the server cancels it, then report why."""
     try:
-        responses = await _start(session, wanted, cluster)
+        responses = await _start(session, request, cluster)
         while (response := await responses.next()) is not None:
             if response.events:
-                session.show(output.watched(response, session.options.hex))
-                for event in response.events if wanted.run else ():
-                    await trio.to_thread.run_sync(_run, wanted.run, response, event, abandon_on_cancel=True)
-            elif wanted.wants_report():
+                session.show(output.format_watch(response, session.options.hex))
+                for event in response.events if request.run else ():
+                    await trio.to_thread.run_sync(_run, request.run, response, event, abandon_on_cancel=True)
+            elif request.should_print_progress():
                 session.write(f"progress notify: {response.header.revision}\n".encode())
     except CallError as error:
         if is_login_failure(error):
             raise
         session.warn(f"watch was canceled ({error.message if isinstance(error, CompactedError) else error})")
         if error.response is not None:
-            session.show(output.watched(error.response, session.options.hex))
+            session.show(output.format_watch(error.response, session.options.hex))
 
 
-async def _start(session: ConcurrentSession, wanted: Watch, cluster: Cluster) -> Responses:
+async def _start(session: ConcurrentSession, request: Watch, cluster: Cluster) -> Responses:
     """Start the watch, retrying until a member is available."""
     has_warned = False
     while True:
-        wanted.responses = Responses(cluster, *wanted.interval, wanted.from_revision, prev_kv=wanted.wants_previous)
+        request.responses = Responses(cluster, *request.interval, request.from_revision, prev_kv=request.prev_kv)
         try:
-            await wanted.responses.begin()
-            return wanted.responses
+            await request.responses.begin()
+            return request.responses
         except CallError as error:
             if error.code != Code.UNAVAILABLE:
                 raise
@@ -135,17 +135,17 @@ def _run(words: Sequence[str], response: pb.WatchResponse, event: mvccpb.Event) 
 async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None:
     """Run `watch ...` and `progress` lines from standard input. Raises CommandError at the end of the input."""
     lines = standard_input.unbuffered_lines()
-    begun: list[Watch] = []
+    watches: list[Watch] = []
     async with trio.open_nursery() as nursery:
         while text := await trio.to_thread.run_sync(next, lines, "", abandon_on_cancel=True):
             try:
                 name, *words = split(text) or [""]
                 if name == "watch":
-                    begun.append(_asked(words))
-                    nursery.start_soon(_follow, session, begun[-1], cluster)
+                    watches.append(_parse_watch(words))
+                    nursery.start_soon(_follow, session, watches[-1], cluster)
                 elif name == "progress":
-                    for one in begun:
-                        await one.ask_report()
+                    for request in watches:
+                        await request.request_progress()
                 else:
                     session.warn(f"Invalid command {text.rstrip()} (only watch and progress are supported)")
             except (ValueError, UsageError, CommandError) as error:
@@ -153,7 +153,7 @@ async def _run_interactive(session: ConcurrentSession, cluster: Cluster) -> None
         raise CommandError("`watch -i` reached the end of its input", Exit.INVALID_INPUT)
 
 
-def _asked(words: Sequence[str]) -> Watch:
+def _parse_watch(words: Sequence[str]) -> Watch:
     invocation = Invocation("watch", WATCH, words)
     parsed = invocation.flags.parse(words)
     flags = invocation.values(parsed)

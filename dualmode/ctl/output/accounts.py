@@ -44,15 +44,17 @@ def role(response: pb.AuthRoleGetResponse, name: str) -> Reply:
         for title, kinds in ((b"KV Read:\n", (0, 2)), (b"KV Write:\n", (1, 2))):
             parts.append(title)
             parts += [
-                b"\t" + interval(one.key, one.range_end) + b"\n" for one in response.perm if one.permType in kinds
+                b"\t" + interval(permission.key, permission.range_end) + b"\n"
+                for permission in response.perm
+                if permission.permType in kinds
             ]
         return b"".join(parts)
 
     def fields() -> Fields:
         lines = header_fields(response.header)
-        for one in response.perm:
-            lines += [("PermType", f" {PERMISSIONS[one.permType]}"), ("Key", quoted(one.key))]
-            lines.append(("RangeEnd", quoted(one.range_end)))
+        for permission in response.perm:
+            lines += [("PermType", f" {PERMISSIONS[permission.permType]}"), ("Key", quoted(permission.key))]
+            lines.append(("RangeEnd", quoted(permission.range_end)))
         return lines
 
     return Reply(simple, response, fields)

@@ -53,12 +53,12 @@ class Health(NamedTuple):
 
 def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_columns: bool) -> Reply:
     """Format each endpoint's status. `with_new_columns` includes the columns added after etcdctl 3.5."""
-    wanted = [with_new_columns or is_early for is_early in _STATUS_COLUMNS.values()]
+    selected = [with_new_columns or is_in_3_5 for is_in_3_5 in _STATUS_COLUMNS.values()]
 
-    def chosen(row: Sequence[str]) -> list[str]:
-        return [cell for cell, is_wanted in zip(row, wanted, strict=True) if is_wanted]
+    def select(row: Sequence[str]) -> list[str]:
+        return [cell for cell, is_selected in zip(row, selected, strict=True) if is_selected]
 
-    rows = [chosen(_status_row(endpoint, status)) for endpoint, status in responses]
+    rows = [select(_status_row(endpoint, status)) for endpoint, status in responses]
 
     def fields() -> Fields:
         return [field for entry in responses for field in _status_fields(*entry, with_new_columns)]
@@ -67,7 +67,7 @@ def statuses(responses: Sequence[tuple[str, pb.StatusResponse]], with_new_column
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
         None,
         fields,
-        lambda: (chosen(list(_STATUS_COLUMNS)), rows),
+        lambda: (select(list(_STATUS_COLUMNS)), rows),
         lambda: [{"Endpoint": endpoint, "Status": as_struct(status)} for endpoint, status in responses],
     )
 
@@ -95,7 +95,7 @@ def _status_row(endpoint: str, status: pb.StatusResponse) -> list[str]:
 
 
 def _status_fields(endpoint: str, status: pb.StatusResponse, with_new_columns: bool) -> Fields:
-    later: dict[str, Fields] = {
+    added: dict[str, Fields] = {
         "Version": [("StorageVersion", quoted(status.storageVersion.encode()))],
         "DBSize": [("DBSizeInUse", status.dbSizeInUse), ("DBSizeQuota", status.dbSizeQuota)],
         "Endpoint": [
@@ -103,7 +103,7 @@ def _status_fields(endpoint: str, status: pb.StatusResponse, with_new_columns: b
             ("DowngradeEnabled", format_bool(status.downgradeInfo.enabled)),
         ],
     }
-    early = [
+    original = [
         ("Version", quoted(status.version.encode())),
         ("DBSize", status.dbSize),
         ("Leader", status.leader),
@@ -115,15 +115,18 @@ def _status_fields(endpoint: str, status: pb.StatusResponse, with_new_columns: b
         ("Endpoint", quoted(endpoint.encode())),
     ]
     lines = header_fields(status.header)
-    for field in early:
-        lines += [field, *(later.get(field[0], ()) if with_new_columns else ())]
+    for field in original:
+        lines += [field, *(added.get(field[0], ()) if with_new_columns else ())]
     return [*lines, ("", "")]
 
 
 def hashes(responses: Sequence[tuple[str, pb.HashKVResponse]], with_new_columns: bool) -> Reply:
     """Format each endpoint's hash. `with_new_columns` includes the revision, which etcdctl 3.5 omits."""
     headings = ("ENDPOINT", "HASH", "HASH REVISION")[: 2 + with_new_columns]
-    rows = [[endpoint, str(it.hash), str(it.hash_revision)][: 2 + with_new_columns] for endpoint, it in responses]
+    rows = [
+        [endpoint, str(response.hash), str(response.hash_revision)][: 2 + with_new_columns]
+        for endpoint, response in responses
+    ]
 
     def fields() -> Fields:
         lines: list[tuple[str, object]] = []
@@ -149,15 +152,15 @@ def usage(responses: Sequence[tuple[str, dualmodepb.PrefixUsageResponse]]) -> Re
     rows = [
         [
             endpoint,
-            one.prefix.decode("utf-8", "backslashreplace"),
-            str(one.keys),
-            str(one.max_keys or ""),
-            str(one.bytes),
-            str(one.max_bytes or ""),
-            format_bool(not one.is_being_counted),
+            entry.prefix.decode("utf-8", "backslashreplace"),
+            str(entry.keys),
+            str(entry.max_keys or ""),
+            str(entry.bytes),
+            str(entry.max_bytes or ""),
+            format_bool(not entry.is_being_counted),
         ]
         for endpoint, response in responses
-        for one in response.prefixes
+        for entry in response.prefixes
     ]
     return Reply(
         lambda: "".join(", ".join(row) + "\n" for row in rows).encode(),
@@ -172,22 +175,23 @@ def health(responses: Sequence[Health]) -> Reply:
     """Format health check results. The simple format lists only healthy endpoints, because scripts count its lines."""
 
     def simple() -> bytes:
-        healthy = [it for it in responses if it.is_healthy]
+        healthy = [result for result in responses if result.is_healthy]
         message = "is healthy: successfully committed proposal: took"
-        return "".join(f"{it.endpoint} {message} = {it.took}\n" for it in healthy).encode()
+        return "".join(f"{result.endpoint} {message} = {result.took}\n" for result in healthy).encode()
 
     def fields() -> Fields:
         lines: list[tuple[str, object]] = []
-        for it in responses:
-            lines += [("Endpoint", quoted(it.endpoint.encode())), ("Health", format_bool(it.is_healthy))]
-            lines += [("Took", it.took), ("Error", it.error), ("", "")]
+        for result in responses:
+            lines += [("Endpoint", quoted(result.endpoint.encode())), ("Health", format_bool(result.is_healthy))]
+            lines += [("Took", result.took), ("Error", result.error), ("", "")]
         return lines
 
     def struct() -> Any:
         rows = [
-            {"endpoint": it.endpoint, "health": it.is_healthy, "took": it.took, "error": it.error} for it in responses
+            {"endpoint": result.endpoint, "health": result.is_healthy, "took": result.took, "error": result.error}
+            for result in responses
         ]
         return [{name: value for name, value in row.items() if name != "error" or value} for row in rows]
 
-    rows = [[it.endpoint, format_bool(it.is_healthy), it.took, it.error] for it in responses]
+    rows = [[result.endpoint, format_bool(result.is_healthy), result.took, result.error] for result in responses]
     return Reply(simple, None, fields, lambda: (("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows), struct)

@@ -31,7 +31,7 @@ def pair_fields(kv: mvccpb.KeyValue, prefix: str = "") -> list[tuple[str, object
     ]
 
 
-def found(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) -> Reply:
+def format_range(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) -> Reply:
     """Format the response to `get`."""
 
     def fields() -> Fields:
@@ -43,7 +43,7 @@ def found(response: pb.RangeResponse, in_hex: bool, value_only: bool = False) ->
     return Reply(lambda: b"".join(pair(kv, in_hex, value_only) for kv in response.kvs), response, fields)
 
 
-def was_put(response: pb.PutResponse, in_hex: bool) -> Reply:
+def format_put(response: pb.PutResponse, in_hex: bool) -> Reply:
     """Format the response to `put`."""
 
     def simple() -> bytes:
@@ -56,7 +56,7 @@ def was_put(response: pb.PutResponse, in_hex: bool) -> Reply:
     return Reply(simple, response, fields)
 
 
-def deleted(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
+def format_delete(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
     """Format the response to `del`."""
 
     def fields() -> Fields:
@@ -70,7 +70,7 @@ def deleted(response: pb.DeleteRangeResponse, in_hex: bool) -> Reply:
     )
 
 
-def transacted(response: pb.TxnResponse, in_hex: bool) -> Reply:
+def format_txn(response: pb.TxnResponse, in_hex: bool) -> Reply:
     """Format a transaction's outcome and the responses of its operations."""
 
     def inner() -> list[Reply]:
@@ -78,7 +78,7 @@ def transacted(response: pb.TxnResponse, in_hex: bool) -> Reply:
 
     def simple() -> bytes:
         return b"".join(
-            [b"SUCCESS\n" if response.succeeded else b"FAILURE\n", *(b"\n" + it.simple() for it in inner())]
+            [b"SUCCESS\n" if response.succeeded else b"FAILURE\n", *(b"\n" + reply.simple() for reply in inner())]
         )
 
     def fields() -> Fields:
@@ -94,15 +94,15 @@ def transacted(response: pb.TxnResponse, in_hex: bool) -> Reply:
 def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> Reply:
     kind = item.WhichOneof("response")
     forms: dict[str | None, Callable[[Any, bool], Reply]] = {
-        "response_range": found,
-        "response_put": was_put,
-        "response_delete_range": deleted,
-        "response_txn": transacted,
+        "response_range": format_range,
+        "response_put": format_put,
+        "response_delete_range": format_delete,
+        "response_txn": format_txn,
     }
     return forms[kind](getattr(item, kind or ""), in_hex)
 
 
-def watched(response: pb.WatchResponse, in_hex: bool) -> Reply:
+def format_watch(response: pb.WatchResponse, in_hex: bool) -> Reply:
     """Format the events of a watch response."""
 
     def simple() -> bytes:

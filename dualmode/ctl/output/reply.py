@@ -45,7 +45,7 @@ class Reply(NamedTuple):
     #: The JSON structure with hexadecimal IDs, if `--hex` changes it.
     hex_struct: Callable[[], Any] | None = None
 
-    def written(self, form: str, in_hex: bool = False) -> bytes:
+    def render(self, form: str, in_hex: bool = False) -> bytes:
         """Render the result in the format `form`, with hexadecimal IDs if `in_hex`.
 
         Raises CommandError if unsupported.

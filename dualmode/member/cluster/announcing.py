@@ -140,7 +140,7 @@ async def is_any_before_3_5(membership: Membership, own_id: int, server_version:
     versions: list[str | None] = [None]
     with trio.move_on_after(PEER_VERSIONS_TIMEOUT_SECONDS):
         while True:
-            versions = [server_version(one.id) for one in membership.members() if one.id != own_id]
+            versions = [server_version(member.id) for member in membership.members() if member.id != own_id]
             if None not in versions:
                 break
             await trio.sleep(_RETRY_SECONDS)

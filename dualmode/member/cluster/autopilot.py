@@ -58,21 +58,26 @@ class Autopilot:
         now: float,
     ) -> Promotion | Removal | None:
         """Return the change to propose now, if any. `connected` and `caught_up` are indexed by member ID."""
-        others = [one for one in members if one.id != own_id]
-        for one in others:
-            is_connected = connected.get(one.id, False)
-            _note(self._dead_since, one.id, not is_connected, now)
-            _note(self._ready_since, one.id, is_connected and one.is_learner and caught_up.get(one.id, False), now)
-        for gone in {*self._dead_since, *self._ready_since} - {one.id for one in others}:
-            self._dead_since.pop(gone, None)
-            self._ready_since.pop(gone, None)
+        others = [member for member in members if member.id != own_id]
+        for member in others:
+            is_connected = connected.get(member.id, False)
+            _track(self._dead_since, member.id, not is_connected, now)
+            _track(
+                self._ready_since,
+                member.id,
+                is_connected and member.is_learner and caught_up.get(member.id, False),
+                now,
+            )
+        for removed_id in {*self._dead_since, *self._ready_since} - {member.id for member in others}:
+            self._dead_since.pop(removed_id, None)
+            self._ready_since.pop(removed_id, None)
         return self._promotion(others, now) or self._removal(others, now)
 
     def _promotion(self, others: Sequence[Member], now: float) -> Promotion | None:
         wait = self._settings.promote_after_seconds
-        for one in others:
-            if wait and one.is_learner and one.name and now - self._ready_since.get(one.id, now) >= wait:
-                return Promotion(one.id)
+        for member in others:
+            if wait and member.is_learner and member.name and now - self._ready_since.get(member.id, now) >= wait:
+                return Promotion(member.id)
         return None
 
     def _removal(self, others: Sequence[Member], now: float) -> Removal | None:
@@ -80,20 +85,24 @@ class Autopilot:
         if not wait:
             return None
         # A learner without a name was added but has not started yet. It does not affect the quorum, so it stays.
-        awaited = [one.id for one in others if one.is_learner and not one.name]
-        dead = [one for one in others if now - self._dead_since.get(one.id, now) >= wait and one.id not in awaited]
-        for one in dead:
-            if one.is_learner or self._is_safe_without(one, others):
-                return Removal(one.id)
+        unstarted = [member.id for member in others if member.is_learner and not member.name]
+        dead = [
+            member
+            for member in others
+            if now - self._dead_since.get(member.id, now) >= wait and member.id not in unstarted
+        ]
+        for member in dead:
+            if member.is_learner or self._is_safe_without(member, others):
+                return Removal(member.id)
         return None
 
     def _is_safe_without(self, dead: Member, others: Sequence[Member]) -> bool:
-        voters = [one for one in others if not one.is_learner and one.id != dead.id]
-        are_all_connected = all(one.id not in self._dead_since for one in voters)
+        voters = [member for member in others if not member.is_learner and member.id != dead.id]
+        are_all_connected = all(member.id not in self._dead_since for member in voters)
         return are_all_connected and len(voters) + 1 >= _MIN_VOTERS
 
 
-def _note(since: dict[int, float], member_id: int, holds: bool, now: float) -> None:
+def _track(since: dict[int, float], member_id: int, holds: bool, now: float) -> None:
     """Track in `since` the time from which a condition has held continuously for a member."""
     if holds:
         since.setdefault(member_id, now)

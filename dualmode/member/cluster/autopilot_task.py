@@ -44,31 +44,34 @@ class AutopilotTask:
         own = progress.get(node.id)
         if own is None:
             return
-        decided = self._pilot.decide(
+        decision = self._pilot.decide(
             node.id,
             members,
-            {one.id: self._connected_since(one.id) is not None for one in members},
-            {one.id: one.id in progress and is_caught_up(progress[one.id].match, own.match) for one in members},
+            {member.id: self._connected_since(member.id) is not None for member in members},
+            {
+                member.id: member.id in progress and is_caught_up(progress[member.id].match, own.match)
+                for member in members
+            },
             trio.current_time(),
         )
-        if decided is None:
+        if decision is None:
             return
-        outcome, kind = "refused", "promotion" if isinstance(decided, Promotion) else "removal"
+        outcome, kind = "refused", "promotion" if isinstance(decision, Promotion) else "removal"
         try:
-            if isinstance(decided, Promotion):
-                _log.info("promoting a learner that has caught up", member_id=f"{decided.member_id:x}")
-                await self._cluster.promote_here(decided.member_id)
+            if isinstance(decision, Promotion):
+                _log.info("promoting a learner that has caught up", member_id=f"{decision.member_id:x}")
+                await self._cluster.promote_as_leader(decision.member_id)
             else:
                 _log.warning(
                     "removing a member that has been unreachable for longer than --autopilot-remove-after",
-                    member_id=f"{decided.member_id:x}",
+                    member_id=f"{decision.member_id:x}",
                 )
-                await self._cluster.remove_here(decided.member_id)
+                await self._cluster.remove_member(decision.member_id)
             outcome = "done"
         except RpcError as error:
             _log.warning(
                 "failed to promote or remove a member; retrying",
-                member_id=f"{decided.member_id:x}",
+                member_id=f"{decision.member_id:x}",
                 error=error.message,
             )
         self.decisions[kind, outcome] = self.decisions.get((kind, outcome), 0) + 1

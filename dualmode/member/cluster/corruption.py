@@ -46,33 +46,35 @@ _ACTIVATE: Final = 1
 Result = TypeVar("Result")
 
 
-def differing(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
+def differing_members(own_id: int, own: KvHash, others: Mapping[int, KvHash], members: int) -> list[int]:
     """Return the IDs of the outvoted members, among those that have the same compacted revision as this one."""
     hashes = {own_id: own.hash} | {
-        one: response.hash for one, response in others.items() if response.compact_revision == own.compact_revision
+        member_id: response.hash
+        for member_id, response in others.items()
+        if response.compact_revision == own.compact_revision
     }
-    return outvoted(hashes, members)
+    return outvoted_members(hashes, members)
 
 
-def outvoted(values: Mapping[int, int], members: int) -> list[int]:
+def outvoted_members(values: Mapping[int, int], members: int) -> list[int]:
     """Return the IDs whose value differs from the majority's; `[UNKNOWN_MEMBER]` if no value has a majority."""
     counts = Counter(values.values())
     if len(counts) < 2:
         return []
-    (most, count), *_ = counts.most_common(1)
+    (majority, count), *_ = counts.most_common(1)
     if count < members // 2 + 1:
         return [UNKNOWN_MEMBER]
-    return sorted(one for one, found in values.items() if found != most)
+    return sorted(member_id for member_id, found in values.items() if found != majority)
 
 
-def ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) -> list[int]:
+def members_ahead(others: Mapping[int, KvHash], revision: int, compact_revision: int) -> list[int]:
     """Return the IDs of the members whose revision or compacted revision is ahead of the leader's.
 
     The leader confirmed its leadership after they responded, so they cannot have reached that state through the log.
     """
     return sorted(
-        one
-        for one, response in others.items()
+        member_id
+        for member_id, response in others.items()
         if response.revision > revision or response.compact_revision > compact_revision
     )
 
@@ -133,11 +135,11 @@ class CorruptionChecks:
         own = await self._own_hash(0)
         hashes, _ = await self._peer_hashes(own.revision, own.compact_revision)
         own_id = self._replica.node.id
-        wrong = differing(own_id, own, hashes, len(hashes) + 1)
-        if own_id in wrong or UNKNOWN_MEMBER in wrong:
+        corrupt = differing_members(own_id, own, hashes, len(hashes) + 1)
+        if own_id in corrupt or UNKNOWN_MEMBER in corrupt:
             raise StartError(
                 f"{own_id:x} found data inconsistency with peers: at revision {own.revision} the local hash is "
-                f"{own.hash} and the peers have {[f'{one:x}: {found.hash}' for one, found in hashes.items()]}; remove "
+                f"{own.hash} and the peers have {[f'{peer:x}: {kv.hash}' for peer, kv in hashes.items()]}; remove "
                 "this member, add it again, and start it with an empty data dir"
             )
         _log.info("compared data with peers", revision=own.revision, peers=len(hashes))
@@ -156,10 +158,10 @@ class CorruptionChecks:
         if again.compact_revision == own.compact_revision and again.hash != own.hash:
             await self._raise_alarm(own_id, "two hashes of the same revision differ")
             return True
-        wrong = ahead(hashes, store.revision, store.compacted)
-        for member_id in wrong or differing(own_id, own, hashes, self._member_count):
+        corrupt = members_ahead(hashes, store.revision, store.compacted)
+        for member_id in corrupt or differing_members(own_id, own, hashes, self._member_count):
             await self._raise_alarm(
-                member_id, "its revision is ahead of the leader's" if wrong else "the hashes differ"
+                member_id, "its revision is ahead of the leader's" if corrupt else "the hashes differ"
             )
         for member_id, found in hashes.items():
             if found.compact_revision != own.compact_revision:
@@ -184,9 +186,9 @@ class CorruptionChecks:
             return True
         own = await self._own_hash(compacted + 1)
         hashes, failures = await self._peer_hashes(compacted + 1, compacted)
-        for member_id in differing(self._replica.node.id, own, hashes, self._member_count):
+        for member_id in differing_members(self._replica.node.id, own, hashes, self._member_count):
             await self._raise_alarm(member_id, "the hashes differ after a compaction")
-        if not failures and all(one.compact_revision == compacted for one in hashes.values()):
+        if not failures and all(response.compact_revision == compacted for response in hashes.values()):
             self._checked_compaction = compacted
         return self._checked_compaction == compacted
 
@@ -198,15 +200,17 @@ class CorruptionChecks:
         """
         accounts = self._replica.applier.accounts
         own, index = accounts.revision, self._replica.store.applied_index
-        revisions, failures = await self._ask_others(lambda member: self._auth_revision_of(member, index))
+        revisions, failures = await self._query_peers(lambda member: self._auth_revision_of(member, index))
         await self._replica.pending.wait_until_readable()
         if accounts.revision != own:
             return  # The peers may have responded before or after the change.
         for member_id, error in failures.items():
             _log.warning("cannot read a member's auth revision to compare it", member_id=f"{member_id:x}", error=error)
         revisions[self._replica.node.id] = own
-        reason = "the auth revisions differ: " + ", ".join(f"{one:x} has {revisions[one]}" for one in sorted(revisions))
-        for member_id in outvoted(revisions, self._member_count):
+        reason = "the auth revisions differ: " + ", ".join(
+            f"{member_id:x} has {revisions[member_id]}" for member_id in sorted(revisions)
+        )
+        for member_id in outvoted_members(revisions, self._member_count):
             if accounts.is_enabled:
                 await self._raise_alarm(member_id, reason)
             else:
@@ -248,12 +252,12 @@ class CorruptionChecks:
 
     def _others(self) -> list[Member]:
         own_id = self._replica.node.id
-        return [one for one in self._replica.applier.membership.members() if one.id != own_id]
+        return [member for member in self._replica.applier.membership.members() if member.id != own_id]
 
     async def _own_hash(self, revision: int) -> KvHash:
-        began = trio.current_time()
+        started = trio.current_time()
         checksum, compact_revision, current = await self._hash_by_revision(revision)
-        self._hash_seconds = trio.current_time() - began
+        self._hash_seconds = trio.current_time() - started
         return KvHash(current, checksum, compact_revision)
 
     async def _peer_hashes(self, revision: int, compacted: int) -> tuple[dict[int, KvHash], dict[int, str]]:
@@ -272,16 +276,16 @@ class CorruptionChecks:
                 raise PeerError(f"it is at revision {found.revision}, not {revision}")
             return found
 
-        return await self._ask_others(hash_of)
+        return await self._query_peers(hash_of)
 
-    async def _ask_others(
+    async def _query_peers(
         self, request: Callable[[Member], Awaitable[Result]]
     ) -> tuple[dict[int, Result], dict[int, str]]:
         """Run `request` for all peers concurrently. Return the results and the errors, by member ID."""
         results: dict[int, Result] = {}
         failures: dict[int, str] = {}
 
-        async def ask(member: Member) -> None:
+        async def query(member: Member) -> None:
             try:
                 results[member.id] = await request(member)
             except PeerError as error:
@@ -289,7 +293,7 @@ class CorruptionChecks:
 
         async with trio.open_nursery() as nursery:
             for member in self._others():
-                nursery.start_soon(ask, member)
+                nursery.start_soon(query, member)
         return results, failures
 
     async def _raise_alarm(self, member_id: int, reason: str) -> None:

@@ -29,7 +29,7 @@ class DataDirTracker:
         self._record = self._written or new_record(None)
         self._wake = WakeUp()
 
-    def is_to_force(self, has_flag: bool) -> bool:
+    def should_force(self, has_flag: bool) -> bool:
         """Return whether this start should force a new single-member cluster.
 
         The flag takes effect only once. If it stayed in a unit file, every restart would remove the members added

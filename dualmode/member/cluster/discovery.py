@@ -66,8 +66,8 @@ async def members_by_srv(
             continue
         for host, port in records:
             is_own = not own_addresses.isdisjoint(await resolve(host, port))
-            one = name if is_own else _free_number(found)
-            found[one] = (*found.get(one, ()), f"{scheme}://{host}:{port}")
+            member_name = name if is_own else _free_number(found)
+            found[member_name] = (*found.get(member_name, ()), f"{scheme}://{host}:{port}")
             if is_own and scheme not in {url.scheme for url in advertised}:
                 raise StartError(
                     f"the SRV record for this member ({host}:{port}) uses {scheme}, but "
@@ -109,7 +109,7 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
     make_http = partial(ClientConnection, keepalive)
     backoff, endpoints = Backoff(1.0, DISCOVERY_PAUSE_SECONDS), list(settings.endpoints)
     while True:
-        began = trio.current_time()
+        started = trio.current_time()
         endpoint = endpoints[0]
         endpoints.append(endpoints.pop(0))
         async with open_channel(
@@ -122,7 +122,7 @@ async def members_by_service(name: str, member_id: int, urls: Sequence[str], set
         if isinstance(outcome, StartError):
             raise outcome
         _log.warning("the discovery service request failed; retrying", error=str(outcome), url=str(endpoint))
-        if trio.current_time() - began > DISCOVERY_PING_SECONDS:
+        if trio.current_time() - started > DISCOVERY_PING_SECONDS:
             backoff.reset()  # The service was reachable for a while.
         await trio.sleep(backoff.next_delay_seconds())
 
@@ -159,7 +159,7 @@ class _Registry:
         key = self._members_low + f"{member_id:x}".encode()
         size = await self._size()
         found, _ = await self._registered(size)
-        if key not in {one.key for one in found}:
+        if key not in {kv.key for kv in found}:
             if len(found) >= size:
                 raise StartError("discovery: cluster is full")
             await self._client.put(key, ",".join(f"{name}={url}" for url in urls).encode())
@@ -177,29 +177,29 @@ class _Registry:
     async def _registered(self, size: int) -> tuple[list[mvccpb.KeyValue], int]:
         """Return the first `size` registrations, oldest first, and the revision at which they were read."""
         response = await self._client.range(self._members_low, self._members_high)
-        return sorted(response.kvs, key=lambda one: one.create_revision)[:size], response.header.revision
+        return sorted(response.kvs, key=lambda kv: kv.create_revision)[:size], response.header.revision
 
     async def _wait(self, key: bytes, size: int) -> Members:
         while True:
             found, revision = await self._registered(size)
-            if key not in {one.key for one in found} and len(found) == size:
+            if key not in {kv.key for kv in found} and len(found) == size:
                 raise StartError("discovery: cluster is full")
             if len(found) == size:
-                return _decoded(found)
+                return _decode_members(found)
             _log.info("waiting for the other members", found=len(found), size=size)
             with await self._client.watch(self._members_low, self._members_high, start_revision=revision + 1) as watch:
                 await anext(watch)
 
 
-def _decoded(found: list[mvccpb.KeyValue]) -> Members:
+def _decode_members(found: list[mvccpb.KeyValue]) -> Members:
     members: Members = {}
-    for one in found:
-        for part in one.value.decode("utf-8", "replace").split(","):
+    for kv in found:
+        for part in kv.value.decode("utf-8", "replace").split(","):
             name, _, url = part.partition("=")
             try:
                 members[name] = (*members.get(name, ()), str(parse_url(url)))
             except ValueError as error:
-                raise StartError(f"discovery: {one.key!r} is not a valid member entry: {error}") from None
+                raise StartError(f"discovery: {kv.key!r} is not a valid member entry: {error}") from None
     if len(members) != len(found):
         raise StartError("discovery: found duplicate name: every member needs a --name of its own")
     return members

@@ -42,7 +42,7 @@ _SINCE: Final[dict[int, tuple[tuple[int, int, int], ...]]] = {
 }
 
 #: For each minor version, the first patch release that has all of that version's fixes.
-LEAST: Final = ((3, 5, 33), (3, 6, 14), (3, 7, 1))
+MINIMUM_RELEASES: Final = ((3, 5, 33), (3, 6, 14), (3, 7, 1))
 
 _log = log.get("member")
 
@@ -74,9 +74,9 @@ def missing_in_any(releases: Iterable[str]) -> int:
     return missing
 
 
-def least_of(release: str) -> str | None:
+def minimum_release(release: str) -> str | None:
     """Return the release to which an etcd of `release` should be upgraded, or None if it is recent enough."""
-    for major, minor, patch in LEAST:
+    for major, minor, patch in MINIMUM_RELEASES:
         if is_before(release, major, minor + 1, 0):
             return f"{major}.{minor}.{patch}" if is_before(release, major, minor, patch) else None
     return None
@@ -121,24 +121,24 @@ class EtcdMembers:
     async def check(self) -> bool:
         """Identify the peers, propose any change to the omitted checks, and return whether the log is up to date."""
         own_id = self._replica.node.id
-        others = [one for one in self._replica.applier.membership.members() if one.id != own_id]
+        others = [peer for peer in self._replica.applier.membership.members() if peer.id != own_id]
         is_complete = True
         for member in others:
             is_complete &= await self._is_known(member)
-        self._known = {one.id: self._known[one.id] for one in others if one.id in self._known}
+        self._known = {peer.id: self._known[peer.id] for peer in others if peer.id in self._known}
         missing = missing_in_any(release for _, release in self._known.values() if release is not None)
-        counted = self._replica.applier.missing_checks
+        recorded = self._replica.applier.missing_checks
         if not is_complete:
-            missing |= counted.checks  # An unreachable peer may be the reason for the recorded omissions.
-        if missing == counted.checks and (counted.is_kept or not missing):
+            missing |= recorded.checks  # An unreachable peer may be the reason for the recorded omissions.
+        if missing == recorded.checks and (recorded.is_kept or not missing):
             self._had_fewer = False
             return True
         # Checks are re-enabled only on the second observation, so that other members have time to see the upgrade too.
-        has_fewer = not missing & ~counted.checks and counted.is_kept
+        has_fewer = not missing & ~recorded.checks and recorded.is_kept
         if not has_fewer or self._had_fewer:
             await self._propose(missing)
         self._had_fewer = has_fewer
-        return missing == counted.checks
+        return missing == recorded.checks
 
     async def _is_known(self, member: Member) -> bool:
         reported = self._server_version(member.id)
@@ -170,12 +170,12 @@ class EtcdMembers:
 
 
 def _warn_if_outdated(member: Member, release: str) -> None:
-    least = least_of(release)
-    if least is not None:
+    minimum = minimum_release(release)
+    if minimum is not None:
         _log.warning(
             "an etcd member lacks checks that later patch releases make, so its clients can bypass permissions "
             "or quotas: upgrade it",
             member_id=f"{member.id:x}",
             release=release,
-            least_release=least,
+            least_release=minimum,
         )

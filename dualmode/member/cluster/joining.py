@@ -49,31 +49,31 @@ def match_members(
     initial_urls_of(name, initial_cluster)
     if len(initial_cluster) != len(members):
         raise StartError(
-            f"error validating peerURLs {_described(members)}: member count is unequal: --initial-cluster names "
+            f"error validating peerURLs {_format_members(members)}: member count is unequal: --initial-cluster names "
             f"{len(initial_cluster)} members, the cluster has {len(members)}; add this member to the cluster first"
         )
     found: dict[str, Member] = {}
-    for one, urls in initial_cluster.items():
+    for member_name, urls in initial_cluster.items():
         member = next((known for known in members if _are_same_urls(known.peer_urls, urls, addresses_of_url)), None)
         if member is None:
             raise StartError(
-                f"error validating peerURLs {_described(members)}: unmatched member while checking PeerURLs "
-                f"({one}={','.join(urls)})"
+                f"error validating peerURLs {_format_members(members)}: unmatched member while checking PeerURLs "
+                f"({member_name}={','.join(urls)})"
             )
-        found[one] = member
+        found[member_name] = member
     return JoinedCluster(found[name].id, cluster_id, tuple(members))
 
 
-def _are_same_urls(some: Sequence[str], others: Sequence[str], addresses_of_url: Addresses) -> bool:
+def _are_same_urls(urls: Sequence[str], others: Sequence[str], addresses_of_url: Addresses) -> bool:
     """Return whether two lists of URLs can be paired so that each pair shares an address."""
-    left = [addresses_of_url.get(url, frozenset((url,))) for url in others]
-    for url in some:
+    unmatched = [addresses_of_url.get(url, frozenset((url,))) for url in others]
+    for url in urls:
         addresses = addresses_of_url.get(url, frozenset((url,)))
-        same = next((one for one in left if not one.isdisjoint(addresses)), None)
+        same = next((candidate for candidate in unmatched if not candidate.isdisjoint(addresses)), None)
         if same is None:
             return False
-        left.remove(same)
-    return not left
+        unmatched.remove(same)
+    return not unmatched
 
 
 async def check_own_urls(
@@ -96,8 +96,8 @@ async def resolve_urls(urls: Sequence[str], resolve: Resolve) -> dict[str, froze
     return found
 
 
-def _described(members: Sequence[Member]) -> str:
-    return "[" + " ".join(f"{one.id:x}={','.join(one.peer_urls)}" for one in members) + "]"
+def _format_members(members: Sequence[Member]) -> str:
+    return "[" + " ".join(f"{member.id:x}={','.join(member.peer_urls)}" for member in members) + "]"
 
 
 async def join(
@@ -112,25 +112,27 @@ async def join(
     Raises StartError if no member responds, if this member has not been added, or if it has run before and
     `replace_lost` is None.
     """
-    others = [url for one, urls in initial_cluster.items() if one != name for url in urls]
-    cluster_id, members = await _ask_for_members(others, client)
+    others = [url for member_name, urls in initial_cluster.items() if member_name != name for url in urls]
+    cluster_id, members = await _fetch_members(others, client)
     try:
         joined = match_members(name, initial_cluster, members, cluster_id)
     except StartError:
-        urls = {url for one in (*initial_cluster.values(), *(one.peer_urls for one in members)) for url in one}
+        urls = {
+            url for group in (*initial_cluster.values(), *(member.peer_urls for member in members)) for url in group
+        }
         addresses_of_url = await resolve_urls(sorted(urls), resolve)
         joined = match_members(name, initial_cluster, members, cluster_id, addresses_of_url)
     await _check_versions(others, client)
-    own = next(one for one in joined.members if one.id == joined.member_id)
+    own = next(member for member in joined.members if member.id == joined.member_id)
     if not own.name and not own.client_urls:
         return joined
     # A member publishes its name at its first start, so this one has run before.
     if replace_lost is None:
-        raise StartError(_how_to_replace(name, own))
+        raise StartError(_lost_data_message(name, own))
     return await replace_lost(own, joined.members)
 
 
-async def _ask_for_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:
+async def _fetch_members(urls: Sequence[str], client: PeerClient) -> tuple[int, list[Member]]:
     """Return the cluster ID and the members from the first peer that responds.
 
     Each peer is tried twice, because the only one may be stalled by its disk for longer than the request timeout.
@@ -147,7 +149,7 @@ async def _ask_for_members(urls: Sequence[str], client: PeerClient) -> tuple[int
     )
 
 
-def _how_to_replace(name: str, own: Member) -> str:
+def _lost_data_message(name: str, own: Member) -> str:
     return (
         f"member {own.id:x} of this cluster has run before, but its data is not in this data dir. If the data is "
         "lost, the member must be replaced, because it has forgotten its votes and acknowledged writes. Start it "
@@ -182,14 +184,14 @@ async def _check_versions(urls: Sequence[str], client: PeerClient) -> None:
     if known and max(map(release_of, known)) == (major, minor + 1) and await _is_downgrading(urls, client):
         minor += 1
     if not known or any(not (3, 0) <= release_of(version) <= (major, minor) for version in known):
-        raise StartError(_why_incompatible(known))
+        raise StartError(_incompatible_message(known))
 
 
-def _why_incompatible(known: Sequence[str]) -> str:
+def _incompatible_message(known: Sequence[str]) -> str:
     """Return the error message for a cluster whose members report the cluster versions `known`."""
-    begin = "incompatible with current running cluster: "
+    prefix = "incompatible with current running cluster: "
     if not known:
-        return begin + "no member reports the cluster version. Start this member again when the cluster has a leader"
+        return prefix + "no member reports the cluster version. Start this member again when the cluster has a leader"
     major, minor = release_of(ETCD_VERSION)
     hint = f"this release can join clusters of version 3.0 to {major}.{minor}"
     if max(map(release_of, known)) > (major, minor):
@@ -197,7 +199,7 @@ def _why_incompatible(known: Sequence[str]) -> str:
             f". Upgrade dualmode, or run `etcdctl downgrade enable {major}.{minor}` with the --endpoints of the "
             "other members (one minor version at a time) and start this member again"
         )
-    return f"{begin}the cluster version is {', '.join(sorted(set(known)))}, and {hint}"
+    return f"{prefix}the cluster version is {', '.join(sorted(set(known)))}, and {hint}"
 
 
 async def _is_downgrading(urls: Sequence[str], client: PeerClient) -> bool:
@@ -216,7 +218,7 @@ async def check_is_new(name: str, initial_cluster: InitialCluster, token: str, c
     Peers that do not respond are ignored, since they are probably starting too.
     """
     own_id = identity.member_id(initial_cluster.get(name, ()), token)
-    others = [url for one, urls in initial_cluster.items() if one != name for url in urls]
+    others = [url for member_name, urls in initial_cluster.items() if member_name != name for url in urls]
     if await _urls_that_know(own_id, others, client):
         raise StartError(
             f"member {own_id:x} has already been bootstrapped: its data is lost; remove it from the cluster, add it "
@@ -230,9 +232,9 @@ async def check_is_restored_with_others(own_id: int, members: Sequence[Member], 
     Those members know this one from an earlier run and still form the old cluster. A minority is rejected later, by the
     transport.
     """
-    others = [one for one in members if one.id != own_id]
-    known_at = await _urls_that_know(own_id, [url for one in others for url in one.peer_urls], client)
-    if sum(not known_at.isdisjoint(one.peer_urls) for one in others) > len(members) // 2:
+    others = [member for member in members if member.id != own_id]
+    known_at = await _urls_that_know(own_id, [url for member in others for url in member.peer_urls], client)
+    if sum(not known_at.isdisjoint(member.peer_urls) for member in others) > len(members) // 2:
         raise StartError(
             "this data dir was restored from a backup, but other members are still running the cluster from "
             f"before the restore. To rejoin them, {REPLACE}. To restore the whole cluster, stop them first"
@@ -243,16 +245,16 @@ async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) 
     """Return the `urls` whose member knows that `own_id` has run, which shows in its published client URLs."""
     known_at = set[str]()
 
-    async def ask(url: str) -> None:
+    async def query(url: str) -> None:
         try:
             with trio.fail_after(limits.PEER_DIAL_SECONDS):
                 _, members = await client.members(url)
         except (PeerError, trio.TooSlowError):
             return
-        if any(one.id == own_id and one.client_urls for one in members):
+        if any(member.id == own_id and member.client_urls for member in members):
             known_at.add(url)
 
     async with trio.open_nursery() as nursery:
         for url in urls:
-            nursery.start_soon(ask, url)
+            nursery.start_soon(query, url)
     return known_at

@@ -22,7 +22,7 @@ from dualmode.runtime import log
 
 _log = log.get("member")
 _CHECK_INTERVAL_SECONDS: Final = 1.0
-_LAST_TO_WRITE_THEM: Final = (3, 5)
+_LAST_V2_RELEASE: Final = (3, 5)
 #: The tag of `InternalRaftRequest.cluster_version_set`, and an upper bound on the size of such an entry.
 _VERSION_TAG: Final = b"\xa2\x51"
 _VERSION_BYTES: Final = 256
@@ -41,7 +41,7 @@ def last_unreadable(entries: Sequence[Entry], version: str) -> int:
     """Return the index up to which the log must be compacted for a cluster of `version`, or 0 if it need not be."""
     release = release_of(version)
     last = 0
-    if release > _LAST_TO_WRITE_THEM:
+    if release > _LAST_V2_RELEASE:
         last = max((entry.index for entry in entries if is_legacy(entry.data)), default=0)
     versions = [(entry.index, release_of(reported)) for entry in entries if (reported := set_version(entry))]
     if any(reported > release for _, reported in versions):
@@ -57,7 +57,7 @@ class LegacyEntryCompactor:
         self._storage = storage
         self._compactor = compactor
         #: The cluster version for which the log was last checked.
-        self._done_for: str | None = None
+        self._checked_version: str | None = None
 
     async def run(self) -> None:
         """Check the log whenever the cluster version changes, until cancelled."""
@@ -68,7 +68,7 @@ class LegacyEntryCompactor:
     async def check(self) -> None:
         """Compact the log past the entries that are unreadable at the current cluster version, if there are any."""
         version = self._membership.cluster_version
-        if version is None or version == self._done_for:
+        if version is None or version == self._checked_version:
             return
         storage = self._storage
         first = storage.first_index()
@@ -82,4 +82,4 @@ class LegacyEntryCompactor:
             if storage.first_index() <= last:
                 storage.compact(last)
             _log.info("compacted the Raft log past entries that would crash joining etcd members", index=last)
-        self._done_for = version
+        self._checked_version = version

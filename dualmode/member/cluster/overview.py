@@ -36,16 +36,16 @@ class Overview:
         self._client = client
         self._own = own
         self._lock = trio.Lock()
-        self._found: dict[str, Any] = {}
-        self._found_at = -_CACHE_SECONDS
+        self._cached: dict[str, Any] = {}
+        self._cached_at = -_CACHE_SECONDS
 
     async def members(self) -> dict[str, Any]:
         """Return the leader, any quorum error, the alarms, and a row for each member."""
         async with self._lock:
-            if trio.current_time() - self._found_at >= _CACHE_SECONDS:
-                self._found = await self._check()
-                self._found_at = trio.current_time()
-            return self._found
+            if trio.current_time() - self._cached_at >= _CACHE_SECONDS:
+                self._cached = await self._check()
+                self._cached_at = trio.current_time()
+            return self._cached
 
     async def _check(self) -> dict[str, Any]:
         problems: list[str] = []
@@ -53,16 +53,18 @@ class Overview:
         committed = self._replica.node.committed
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._try_to_read, problems)
-            responses = await self._ask_others(self._client.state)
+            responses = await self._query_peers(self._client.state)
         node, applier = self._replica.node, self._replica.applier
         responses[node.id] = self._own.state()
-        alarms = [{"id": f"{one.memberID:x}", "alarm": alarm_name(one.alarm)} for one in applier.alarms.raised()]
+        alarms = [{"id": f"{alarm.memberID:x}", "alarm": alarm_name(alarm.alarm)} for alarm in applier.alarms.raised()]
         return {
             "member_id": f"{node.id:x}",
             "leader": f"{node.leader:x}" if node.leader else "",
             "fault": "".join(problems),
             "alarms": alarms,
-            "members": rows(applier.membership.members(), responses, node.id, node.leader, self._logged(), committed),
+            "members": rows(
+                applier.membership.members(), responses, node.id, node.leader, self._match_indexes(), committed
+            ),
         }
 
     async def _try_to_read(self, problems: list[str]) -> None:
@@ -75,34 +77,34 @@ class Overview:
         if timeout.cancelled_caught:
             problems.append("a linearizable read was not confirmed by a quorum")
 
-    def _logged(self) -> dict[int, int]:
+    def _match_indexes(self) -> dict[int, int]:
         """Return each member's match index if this member is the leader, and an empty dict otherwise."""
-        return {member_id: one.match for member_id, one in self._replica.node.status().progress.items()}
+        return {member_id: progress.match for member_id, progress in self._replica.node.status().progress.items()}
 
     async def watches(self) -> dict[str, Any]:
         """Return each member's client watches; None for a member that does not report them."""
-        responses: dict[int, list[ClientWatches] | str | None] = await self._ask_others(self._client.watches)
+        responses: dict[int, list[ClientWatches] | str | None] = await self._query_peers(self._client.watches)
         responses[self._replica.node.id] = self._own.watches()
         listed = []
         for member in self._replica.applier.membership.members():
             response = responses.get(member.id)
-            text = [one.to_json() for one in response] if isinstance(response, list) else None
+            text = [client.to_json() for client in response] if isinstance(response, list) else None
             listed.append({"id": f"{member.id:x}", "name": member.name, "watches": text})
         return {"members": listed}
 
-    async def _ask_others(self, request: Request) -> dict[int, Any]:
+    async def _query_peers(self, request: Request) -> dict[int, Any]:
         """Send `request` to all peers, and return each one's response or error message by member ID."""
         responses: dict[int, Any] = {}
-        others = [one for one in self._replica.applier.membership.members() if one.id != self._replica.node.id]
-        responses.update((one.id, f"no response within {_TIMEOUT_SECONDS:g} s") for one in others)
+        others = [member for member in self._replica.applier.membership.members() if member.id != self._replica.node.id]
+        responses.update((member.id, f"no response within {_TIMEOUT_SECONDS:g} s") for member in others)
         with trio.move_on_after(_TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:
-                for one in others:
-                    nursery.start_soon(_ask, one, request, responses)
+                for member in others:
+                    nursery.start_soon(_query, member, request, responses)
         return responses
 
 
-async def _ask(member: Member, request: Request, responses: dict[int, Any]) -> None:
+async def _query(member: Member, request: Request, responses: dict[int, Any]) -> None:
     problem = "it has no peer URL"
     for url in member.peer_urls:
         try:
@@ -118,7 +120,7 @@ def rows(
     responses: dict[int, MemberState | str | None],
     own_id: int,
     leader: int,
-    logged: dict[int, int],
+    match_indexes: dict[int, int],
     committed: int,
 ) -> list[dict[str, Any]]:
     """Return a status row for each member.
@@ -126,8 +128,8 @@ def rows(
     A response of None comes from an etcd member, whose lag only the leader knows. `committed` is this member's commit
     index from before the requests. If a peer has applied more, this member is the one that lags.
     """
-    newest = max(committed, *(one.applied_index for one in responses.values() if isinstance(one, MemberState)))
-    made = []
+    newest = max(committed, *(state.applied_index for state in responses.values() if isinstance(state, MemberState)))
+    result = []
     for member in members:
         response = responses.get(member.id, "")
         row: dict[str, Any] = {
@@ -138,9 +140,9 @@ def rows(
             "fault": response if isinstance(response, str) else "",
         }
         if isinstance(response, MemberState):
-            wanted = newest if member.id == own_id else committed
-            row |= response.to_json() | {"behind": max(0, wanted - response.applied_index)}
-        elif response is None and member.id in logged:
-            row["behind"] = max(0, committed - logged[member.id])
-        made.append(row)
-    return made
+            expected = newest if member.id == own_id else committed
+            row |= response.to_json() | {"behind": max(0, expected - response.applied_index)}
+        elif response is None and member.id in match_indexes:
+            row["behind"] = max(0, committed - match_indexes[member.id])
+        result.append(row)
+    return result

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 from dualmode.member.cluster.etcd_members import DUALMODE_FIELD
 from dualmode.member.cluster.service import ClusterService
-from dualmode.member.cluster.version_monitor import counts_as
+from dualmode.member.cluster.version_monitor import reported_release
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.interface import KvHash
@@ -48,7 +48,7 @@ class MemberPeerService:
         """Return the /version response for peers, whose release determines the cluster version (`version_monitor`)."""
         membership = self._replica.applier.membership
         return {
-            "etcdserver": counts_as(self._highest_cluster_version, membership.cluster_version),
+            "etcdserver": reported_release(self._highest_cluster_version, membership.cluster_version),
             "etcdcluster": membership.cluster_version or "not_decided",
             "storage": membership.storage_version or "unknown",
             DUALMODE_FIELD: __version__,
@@ -63,7 +63,7 @@ class MemberPeerService:
         return self._replica.applier.downgrade.is_enabled
 
     async def promote(self, member_id: int) -> list[Member]:
-        return await self._cluster.promote_here(member_id)
+        return await self._cluster.promote_as_leader(member_id)
 
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         return await self._lease.renew_as_leader(lease_ids)

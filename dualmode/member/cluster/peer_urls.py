@@ -34,23 +34,23 @@ _OLD_SOCKET: Final = re.compile(rf"{_NAME}*:[0-9]*")
 Resolve = Callable[[str, int], Awaitable[set[tuple[str, int]]]]
 
 
-def checked(urls: Sequence[str], has_old_members: bool) -> list[str]:
+def normalize(urls: Sequence[str], has_old_members: bool) -> list[str]:
     """Return `urls` in normalized form, or raise BAD_MEMBER_URLS. `has_old_members` applies etcd 3.4's rules."""
     try:
         parsed = [parse_url(url) for url in urls]
     except ValueError:
         raise errors.BAD_MEMBER_URLS from None
-    if not parsed or not all(_is_readable(url, has_old_members) for url in parsed):
+    if not parsed or not all(_is_parsable_by_go(url, has_old_members) for url in parsed):
         raise errors.BAD_MEMBER_URLS
     return [str(url) for url in parsed]
 
 
-def _is_readable(url: Url, has_old_members: bool) -> bool:
+def _is_parsable_by_go(url: Url, has_old_members: bool) -> bool:
     if url.is_unix:
-        form, text = _OLD_SOCKET if has_old_members else _SOCKET, url.path
+        pattern, text = _OLD_SOCKET if has_old_members else _SOCKET, url.path
     else:
-        form, text = _IPV6 if ":" in url.host else _HOST, url.host
-    return form.fullmatch(text) is not None
+        pattern, text = _IPV6 if ":" in url.host else _HOST, url.host
+    return pattern.fullmatch(text) is not None
 
 
 def initial_urls_of(name: str, initial_cluster: Mapping[str, Sequence[str]]) -> Sequence[str]:

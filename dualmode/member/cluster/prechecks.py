@@ -72,9 +72,9 @@ class PrecheckingProposer:
         is_txn = kind == requests.TXN and applier.missing_checks.checks & RANGES
         if is_txn and nested_ranges.may_fail(request, applier.accounts.is_enabled):
             original = etcdserverpb.TxnRequest.FromString(message)
-            made = nested_ranges.nested(original)
+            nested = nested_ranges.nested(original)
             reader = request.range_reader
-            message, request = made.SerializeToString(), parse_transaction(made)
+            message, request = nested.SerializeToString(), parse_transaction(nested)
             request.range_reader = reader
             reply = _Unnested(reply, original)
         self._pending.propose(kind, message, request, reply, caller)

@@ -21,7 +21,7 @@ REPEAT_SECONDS: Final = 60.0
 _log = log.get("member")
 
 
-def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
+def describe_no_leader(voters: Sequence[Member], missing: Sequence[Member]) -> str:
     """Describe why `voters` elect no leader while `missing` are not connected, and the remedy."""
     needed = len(voters) // 2 + 1
     if len(voters) - len(missing) >= needed:
@@ -30,7 +30,7 @@ def described(voters: Sequence[Member], missing: Sequence[Member]) -> str:
             "elect no leader: check their logs. The usual cause is a disk or network that is too slow for "
             "--election-timeout"
         )
-    names = ", ".join(f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})" for one in missing)
+    names = ", ".join(f"{member.name or f'{member.id:x}'} ({', '.join(member.peer_urls)})" for member in missing)
     return (
         f"{needed} of {len(voters)} voters are needed, and these are not connected: {names}. Start them, and "
         "check this log for peer connection errors. If the quorum is permanently lost, start one member once "
@@ -48,21 +48,25 @@ class QuorumMonitor:
 
     async def run(self) -> None:
         """Check for a leader once per election timeout, until cancelled."""
-        led_at, logged_at = trio.current_time(), -math.inf
+        leader_seen_at, logged_at = trio.current_time(), -math.inf
         while True:
             await trio.sleep(self._election_seconds)
             now = trio.current_time()
             if self._replica.has_leader:
-                if logged_at > led_at:
-                    _log.info("there is a leader again", without_seconds=round(now - led_at))
-                led_at = now
-            elif now - led_at >= ELECTION_TIMEOUTS * self._election_seconds and now - logged_at >= REPEAT_SECONDS:
+                if logged_at > leader_seen_at:
+                    _log.info("there is a leader again", without_seconds=round(now - leader_seen_at))
+                leader_seen_at = now
+            elif (
+                now - leader_seen_at >= ELECTION_TIMEOUTS * self._election_seconds and now - logged_at >= REPEAT_SECONDS
+            ):
                 logged_at = now
                 self._log_no_leader()
 
     def _log_no_leader(self) -> None:
         members, own_id = self._replica.applier.membership.members(), self._replica.node.id
-        voters = [one for one in members if not one.is_learner]
-        missing = [one for one in voters if one.id != own_id and self._connected_since(one.id) is None]
+        voters = [member for member in members if not member.is_learner]
+        missing = [member for member in voters if member.id != own_id and self._connected_since(member.id) is None]
         if voters:
-            _log.error("no leader: writes and linearizable reads are blocked", error=described(voters, missing))
+            _log.error(
+                "no leader: writes and linearizable reads are blocked", error=describe_no_leader(voters, missing)
+            )

@@ -24,8 +24,8 @@ ConnectedSince = Callable[[int], float | None]
 
 def check_addition(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> None:
     """Raise NOT_ENOUGH_STARTED or UNHEALTHY if adding a voter could cost the quorum."""
-    voters = [one for one in members if not one.is_learner]
-    started = sum(bool(one.name) for one in voters)
+    voters = [member for member in members if not member.is_learner]
+    started = sum(bool(member.name) for member in voters)
     # A single-member cluster could never grow otherwise, because its second member cannot have started yet.
     if len(voters) == started == 1:
         return
@@ -39,11 +39,11 @@ def check_removal(
     members: Sequence[Member], member_id: int, own_id: int, connected_since: ConnectedSince, now: float
 ) -> None:
     """Raise NOT_ENOUGH_STARTED or UNHEALTHY if removing the member could cost the quorum."""
-    voters = [one for one in members if not one.is_learner]
-    if all(one.id != member_id for one in voters):
+    voters = [member for member in members if not member.is_learner]
+    if all(member.id != member_id for member in voters):
         return
-    others = [one for one in voters if one.id != member_id]
-    if not others or sum(bool(one.name) for one in others) < _majority(len(others)):
+    others = [member for member in voters if member.id != member_id]
+    if not others or sum(bool(member.name) for member in others) < _majority(len(others)):
         raise errors.NOT_ENOUGH_STARTED
     if member_id != own_id and connected_since(member_id) is None:
         return  # A member that is down does not contribute to the quorum.
@@ -53,8 +53,8 @@ def check_removal(
 
 def check_promotion(members: Sequence[Member], member_id: int) -> None:
     """Raise NOT_ENOUGH_STARTED if promoting the learner, which counts as started, could cost the quorum."""
-    voters = [one for one in members if not one.is_learner and one.id != member_id]
-    if sum(bool(one.name) for one in voters) + 1 < _majority(len(voters) + 1):
+    voters = [member for member in members if not member.is_learner and member.id != member_id]
+    if sum(bool(member.name) for member in voters) + 1 < _majority(len(voters) + 1):
         raise errors.NOT_ENOUGH_STARTED
 
 
@@ -74,8 +74,12 @@ def _majority(count: int) -> int:
 
 def not_connected(members: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> list[Member]:
     """Return the other voters that are disconnected, or have not been connected long enough to count as healthy."""
-    voters = [one for one in members if not one.is_learner and one.id != own_id]
-    return [one for one in voters if (since := connected_since(one.id)) is None or now - since < HEALTHY_AFTER_SECONDS]
+    voters = [member for member in members if not member.is_learner and member.id != own_id]
+    return [
+        member
+        for member in voters
+        if (since := connected_since(member.id)) is None or now - since < HEALTHY_AFTER_SECONDS
+    ]
 
 
 def _connected(voters: Sequence[Member], own_id: int, connected_since: ConnectedSince, now: float) -> int:

@@ -33,7 +33,7 @@ from dualmode.runtime import log
 _log = log.get("member")
 _RETRY_SECONDS: Final = 0.5
 _AUTH_ERRORS: Final = frozenset(
-    one.message for one in (errors.USER_EMPTY, errors.PERMISSION_DENIED, errors.INVALID_AUTH_TOKEN)
+    error.message for error in (errors.USER_EMPTY, errors.PERMISSION_DENIED, errors.INVALID_AUTH_TOKEN)
 )
 _HEALTHY_WITHIN_SECONDS: Final = 3 * HEALTHY_AFTER_SECONDS
 
@@ -53,12 +53,12 @@ def check_is_safe(lost: Member, members: Sequence[Member], responding: set[int])
             f"member {lost.id:x} was a learner, and learners are not replaced automatically. Run "
             f"{manual_replacement(lost.name, lost, is_learner=True)}, without --replace-lost-member"
         )
-    if other := next((one for one in members if one.is_learner), None):
+    if other := next((member for member in members if member.is_learner), None):
         raise StartError(
             f"member {lost.id:x} cannot be replaced while there is a learner, {other.id:x}, because clusters "
             "allow one learner by default: promote or remove it first. Nothing was changed"
         )
-    voters = [one.id for one in members if not one.is_learner]
+    voters = [member.id for member in members if not member.is_learner]
     reachable, needed = len(responding.intersection(voters)), len(voters) // 2 + 1
     if reachable < needed:
         raise StartError(
@@ -73,12 +73,12 @@ async def when_healthy(change: Callable[[], Awaitable[Response]]) -> Response:
     Members count as healthy only some seconds after they connect, and after a power failure they all start together.
     Raises CallError.
     """
-    until = trio.current_time() + _HEALTHY_WITHIN_SECONDS
+    deadline = trio.current_time() + _HEALTHY_WITHIN_SECONDS
     while True:
         try:
             return await change()
         except CallError as error:
-            if error.message != errors.UNHEALTHY.message or trio.current_time() >= until:
+            if error.message != errors.UNHEALTHY.message or trio.current_time() >= deadline:
                 raise
         await trio.sleep(_RETRY_SECONDS)
 
@@ -94,11 +94,11 @@ class LostMemberReplacer:
         """Replace `lost`, and return the cluster with the new member that this process becomes. Raises StartError."""
         check_is_safe(lost, members, await self._responding(members))
         problems: list[str] = []
-        for one in members:
-            if one.id == lost.id or not one.client_urls:
+        for member in members:
+            if member.id == lost.id or not member.client_urls:
                 continue
             try:
-                new_id = await self._remove_and_add(lost, one.client_urls[0])
+                new_id = await self._remove_and_add(lost, member.client_urls[0])
             except (CallError, PeerError, OSError) as error:
                 if isinstance(error, CallError) and error.message in _AUTH_ERRORS:
                     raise StartError(
@@ -106,10 +106,10 @@ class LostMemberReplacer:
                         f"member has no root credentials ({error.message}). As root (--user), run "
                         f"{manual_replacement(lost.name, lost)}"
                     ) from None
-                problems.append(f"{one.client_urls[0]}: {error}")
+                problems.append(f"{member.client_urls[0]}: {error}")
                 continue
             _log.warning("replaced a lost member with a new one", lost=f"{lost.id:x}", member_id=f"{new_id:x}")
-            return await self._joined(one, new_id)
+            return await self._joined(member, new_id)
         raise StartError(
             f"member {lost.id:x} cannot be replaced: " + "; ".join(problems or ["no other member has client URLs"])
         )
@@ -117,7 +117,7 @@ class LostMemberReplacer:
     async def _responding(self, members: Sequence[Member]) -> set[int]:
         found: set[int] = set()
 
-        async def ask(member: Member) -> None:
+        async def probe(member: Member) -> None:
             for url in member.peer_urls:
                 # This process already listens on the lost member's port but does not respond yet, hence the timeout.
                 with trio.move_on_after(limits.PEER_DIAL_SECONDS):
@@ -130,7 +130,7 @@ class LostMemberReplacer:
 
         async with trio.open_nursery() as nursery:
             for member in members:
-                nursery.start_soon(ask, member)
+                nursery.start_soon(probe, member)
         return found
 
     async def _remove_and_add(self, lost: Member, url: str) -> int:
@@ -160,6 +160,6 @@ class LostMemberReplacer:
             except PeerError as error:
                 _log.warning("cannot get the member list; trying the next URL", url=url, error=str(error))
                 continue
-            if any(one.id == new_id for one in members):
+            if any(member.id == new_id for member in members):
                 return JoinedCluster(new_id, cluster_id, tuple(members))
         raise StartError(f"member {new_id:x} was added, but is not in the member list yet: start this member again")

@@ -90,8 +90,8 @@ class ClusterService:
     @property
     def spare_voters(self) -> int:
         """How many of the voters connected to this member can fail before the quorum is lost."""
-        voters = [one.id for one in self.members if not one.is_learner]
-        connected = sum(one == self._own_id or self.connected_since(one) is not None for one in voters)
+        voters = [member.id for member in self.members if not member.is_learner]
+        connected = sum(voter == self._own_id or self.connected_since(voter) is not None for voter in voters)
         return reconfiguration.spare_voters(len(voters), connected)
 
     # --- Queries ---------------------------------------------------------------------------------------------
@@ -121,15 +121,15 @@ class ClusterService:
         Errors found when the change is applied are sent as the response.
         """
         request = decode(etcdserverpb.MemberAddRequest, message)
-        urls = self._checked(request.peerURLs)
+        urls = self._normalize_urls(request.peerURLs)
         if self._is_strict and not request.isLearner:
             self._check(reconfiguration.check_addition)
         member_id = identity.member_id(urls, "", int(self._unix_seconds()))
         member = Member(member_id, tuple(sorted(urls)), is_learner=request.isLearner)
         call.spawn(self._add, call, member)
 
-    def _checked(self, urls: Sequence[str]) -> list[str]:
-        return peer_urls.checked(urls, self._replica.applier.membership.has_old_members)
+    def _normalize_urls(self, urls: Sequence[str]) -> list[str]:
+        return peer_urls.normalize(urls, self._replica.applier.membership.has_old_members)
 
     def _check(self, check: Callable[..., None], *member_ids: int) -> None:
         """Run a reconfiguration check. Clients get only etcd's terse error, so log the details and the remedy."""
@@ -138,18 +138,18 @@ class ClusterService:
             check(members, *member_ids, self._own_id, self.connected_since, now)
         except RpcError as error:
             missing = reconfiguration.not_connected(members, self._own_id, self.connected_since, now)
-            away: list[str] = []
-            new: list[str] = []
-            for one in missing:
-                text = f"{one.name or f'{one.id:x}'} ({', '.join(one.peer_urls)})"
-                (away if self.connected_since(one.id) is None else new).append(text)
+            disconnected: list[str] = []
+            just_connected: list[str] = []
+            for member in missing:
+                text = f"{member.name or f'{member.id:x}'} ({', '.join(member.peer_urls)})"
+                (disconnected if self.connected_since(member.id) is None else just_connected).append(text)
             _log.warning(
                 "refused to add or remove a member because the cluster could lose its quorum: start the members "
                 "that are not connected, and retry once all have been connected for "
                 f"{HEALTHY_AFTER_SECONDS:g} s",
                 error=error.message,
-                not_connected=away,
-                just_connected=new,
+                not_connected=disconnected,
+                just_connected=just_connected,
             )
             raise
 
@@ -166,13 +166,13 @@ class ClusterService:
             self._check(reconfiguration.check_removal, member_id)
         call.spawn(self._remove, call, member_id)
 
-    async def remove_here(self, member_id: int) -> None:
+    async def remove_member(self, member_id: int) -> None:
         """Propose a member's removal and wait until it is applied. Raises `RpcError` if the change is refused."""
         await self._change(conf_changes.remove_change(self._next_change_id(), member_id))
         _log.info("removed member", member_id=f"{member_id:x}")
 
     async def _remove(self, call: UnaryCall, member_id: int) -> None:
-        await self.remove_here(member_id)
+        await self.remove_member(member_id)
         self._respond(call, etcdserverpb.MemberRemoveResponse(members=self._messages()))
 
     def member_update(self, call: UnaryCall, message: bytes) -> None:
@@ -184,7 +184,7 @@ class ClusterService:
         known = self._replica.applier.membership.get(request.ID)
         if known is None:
             raise errors.MEMBER_NOT_FOUND
-        urls = self._checked(request.peerURLs)
+        urls = self._normalize_urls(request.peerURLs)
         member = replace(Member(known.id, tuple(sorted(urls))), is_learner=known.is_learner)
         call.spawn(self._update, call, member)
 
@@ -201,17 +201,17 @@ class ClusterService:
         call.spawn(self._promote, call, member_id)
 
     async def _promote(self, call: UnaryCall, member_id: int) -> None:
-        members = await self.promote_anywhere(member_id, call.metadata.token)
+        members = await self.promote_or_forward(member_id, call.metadata.token)
         messages = [member.to_message() for member in members]
         self._respond(call, etcdserverpb.MemberPromoteResponse(members=messages))
 
-    async def promote_anywhere(self, member_id: int, token: str | None = None) -> list[Member]:
+    async def promote_or_forward(self, member_id: int, token: str | None = None) -> list[Member]:
         """Promote a learner here or through the leader, on behalf of `token`. Raises the errors of `member_promote`."""
         try:
             with trio.fail_after(self._request_timeout_seconds):
                 while True:
                     if self._replica.is_leader:
-                        return await self.promote_here(member_id)
+                        return await self.promote_as_leader(member_id)
                     members = await self._promote_at_leader(member_id, token)
                     if members is not None:
                         return members
@@ -223,17 +223,17 @@ class ClusterService:
         leader, client = self._replica.applier.membership.get(self._replica.node.leader), self._leader_client
         if leader is None:
             return None
-        ways = [(url, client.promote) for url in leader.peer_urls]
+        routes = [(url, client.promote) for url in leader.peer_urls]
         if token is not None:
-            ways += [(url, client.promote_as_client) for url in leader.client_urls]
-        for url, promote in ways:
+            routes += [(url, client.promote_as_client) for url in leader.client_urls]
+        for url, promote in routes:
             try:
                 return await promote(url, member_id, token)
             except PeerError as error:
                 _log.warning("cannot forward a promotion to the leader; retrying", url=url, error=str(error))
         return None
 
-    async def promote_here(self, member_id: int) -> list[Member]:
+    async def promote_as_leader(self, member_id: int) -> list[Member]:
         """Promote a learner on the leader. Raises NOT_LEADER or the errors of `member_promote`."""
         try:
             self._check_is_ready(member_id)

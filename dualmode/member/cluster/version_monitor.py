@@ -32,7 +32,7 @@ _LOWEST: Final = "3.0.0"
 _log = log.get("member")
 
 
-def counts_as(highest: str, cluster_version: str | None) -> str:
+def reported_release(highest: str, cluster_version: str | None) -> str:
     """Return the release that a member reports to its peers, such as "3.6.0"."""
     release = max(release_of(highest), release_of(cluster_version))
     if release == release_of(ETCD_VERSION):
@@ -64,7 +64,7 @@ def next_version(current: str | None, decided: str | None, downgrade_target: str
     return decided if release_of(decided) > release_of(current) else None
 
 
-def has_arrived(versions: Mapping[int, str | None], downgrade_target: str) -> bool:
+def is_downgrade_complete(versions: Mapping[int, str | None], downgrade_target: str) -> bool:
     """Return whether every member reports the target version, which completes a downgrade."""
     return all(
         version is not None and release_of(version) == release_of(downgrade_target) for version in versions.values()
@@ -108,31 +108,33 @@ class VersionMonitor:
                 await self._check()
 
     async def _check(self) -> None:
-        await self._ask_all()
+        await self._query_all()
         applier = self._replica.applier
         decided, target = cluster_version_of(self.versions), applier.downgrade.target_version
-        wanted = next_version(applier.membership.cluster_version, decided, target)
+        proposed = next_version(applier.membership.cluster_version, decided, target)
         if not self._replica.is_leader:
             return
         try:
-            if wanted is not None:
-                await self._announcer.announce_version(wanted)
-            elif target and has_arrived(self.versions, target):
+            if proposed is not None:
+                await self._announcer.announce_version(proposed)
+            elif target and is_downgrade_complete(self.versions, target):
                 await self._announcer.end_downgrade()
         except RpcError as error:
-            _log.warning("failed to update the cluster version; retrying", cluster_version=wanted, error=error.message)
+            _log.warning(
+                "failed to update the cluster version; retrying", cluster_version=proposed, error=error.message
+            )
 
-    async def _ask_all(self) -> None:
-        own = counts_as(self._highest, self._replica.applier.membership.cluster_version)
+    async def _query_all(self) -> None:
+        own = reported_release(self._highest, self._replica.applier.membership.cluster_version)
         versions: dict[int, str | None] = {self._replica.node.id: own}
         async with trio.open_nursery() as nursery:
             for member in self._replica.applier.membership.members():
                 if member.id not in versions:
                     versions[member.id] = None
-                    nursery.start_soon(self._ask, member, versions)
+                    nursery.start_soon(self._query, member, versions)
         self.versions = versions
 
-    async def _ask(self, member: Member, versions: dict[int, str | None]) -> None:
+    async def _query(self, member: Member, versions: dict[int, str | None]) -> None:
         for url in member.peer_urls:
             try:
                 versions[member.id] = (await self._client.version(url)).get("etcdserver")

@@ -22,13 +22,13 @@ _log = log.get("member")
 def log_alarms(alarms: Alarms) -> None:
     """Log the active alarms, and every later change."""
     alarms.on_change = _log_alarm
-    for one in alarms.raised():
-        _log_alarm(one, True)
+    for alarm in alarms.raised():
+        _log_alarm(alarm, True)
 
 
 def _log_alarm(alarm: etcdserverpb.AlarmMember, is_raised: bool) -> None:
-    facts = {"alarm": _NAMES.get(alarm.alarm, str(alarm.alarm)), "member_id": f"{alarm.memberID:x}"}
+    fields = {"alarm": _NAMES.get(alarm.alarm, str(alarm.alarm)), "member_id": f"{alarm.memberID:x}"}
     if is_raised:
-        _log.warning(_MESSAGES.get(alarm.alarm, "alarm raised"), **facts)
+        _log.warning(_MESSAGES.get(alarm.alarm, "alarm raised"), **fields)
     else:
-        _log.info("alarm disarmed", **facts)
+        _log.info("alarm disarmed", **fields)

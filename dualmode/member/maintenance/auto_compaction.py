@@ -147,7 +147,7 @@ class AutoCompactor:
                     await self._compact(target)
 
     async def _compact(self, revision: int) -> None:
-        plan, began = self._plan, time.monotonic_ns()
+        plan, started = self._plan, time.monotonic_ns()
         fields = {"revision": revision} | plan.log_fields()
         _log.info(f"starting auto {plan.name} compaction", **fields)
         request = etcdserverpb.CompactionRequest(revision=revision)
@@ -166,4 +166,6 @@ class AutoCompactor:
                 )
                 return
         plan.done(self._now(), revision)
-        _log.info(f"completed auto {plan.name} compaction", **fields, took=format_duration(time.monotonic_ns() - began))
+        _log.info(
+            f"completed auto {plan.name} compaction", **fields, took=format_duration(time.monotonic_ns() - started)
+        )

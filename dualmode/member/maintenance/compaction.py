@@ -22,7 +22,7 @@ _log = log.get("maintenance")
 #: The target duration of a step, which blocks the event loop.
 COMPACTION_STEP_SECONDS: Final = 0.002
 #: The longest pause, as in etcd. A step may have been slow only because the process was descheduled.
-COMPACTION_LONGEST_PAUSE_SECONDS: Final = 0.01
+COMPACTION_MAX_PAUSE_SECONDS: Final = 0.01
 #: The pause after a step, as a multiple of the step's duration.
 COMPACTION_PAUSE_FACTOR: Final = 3
 
@@ -40,7 +40,7 @@ class CompactionPace:
     def __init__(self, max_rows: int, pause_seconds: float) -> None:
         """Limit steps to `max_rows` rows, and pause for at least `pause_seconds`."""
         self._max_rows = max_rows
-        self._shortest_seconds = pause_seconds
+        self._min_pause_seconds = pause_seconds
         self.rows = min(_FIRST_ROWS, max_rows)
 
     def pause_seconds(self, step_seconds: float) -> float:
@@ -49,8 +49,8 @@ class CompactionPace:
             self.rows = max(self.rows // 2, min(_MIN_ROWS, self._max_rows))
         elif step_seconds < COMPACTION_STEP_SECONDS:
             self.rows = min(self.rows + self.rows // 8, self._max_rows)
-        pause = min(step_seconds * COMPACTION_PAUSE_FACTOR, COMPACTION_LONGEST_PAUSE_SECONDS)
-        return max(pause, self._shortest_seconds)
+        pause = min(step_seconds * COMPACTION_PAUSE_FACTOR, COMPACTION_MAX_PAUSE_SECONDS)
+        return max(pause, self._min_pause_seconds)
 
 
 class Compactor:
@@ -84,7 +84,7 @@ class Compactor:
         self.milliseconds = Histogram(exponential_buckets(100, 2, 14))
 
     @property
-    def is_at_work(self) -> bool:
+    def is_busy(self) -> bool:
         """Whether a deletion is running or scheduled."""
         return self._is_deleting or self._wake.is_set
 
@@ -109,14 +109,14 @@ class Compactor:
         while True:
             waiting, self._waiting = self._waiting, []
             self._is_deleting = True
-            removed, began = self.removed, trio.current_time()
+            removed, started = self.removed, trio.current_time()
             await self._delete()
             self._is_deleting = False
             if self.removed > removed:
-                self.milliseconds.observe((trio.current_time() - began) * 1000)
+                self.milliseconds.observe((trio.current_time() - started) * 1000)
                 self.ended_at = time.time()
-            for one in waiting:
-                one.done()
+            for reply in waiting:
+                reply.done()
             await self._wake.wait()
 
     async def _delete(self) -> None:
@@ -127,10 +127,10 @@ class Compactor:
                 await self.before_deletion(self._target, self._store.compacted)
                 await self._until_writable()
             self._backend, self._target = self._store.backend, self._store.compacted
-            began, records = trio.current_time(), self._store.state.record_count
+            started, records = trio.current_time(), self._store.state.record_count
             with suppress(NoSpaceError):  # Retried once the store is writable again.
                 is_done = self._store.compaction_step(self._pace.rows)
-            step_seconds = trio.current_time() - began
+            step_seconds = trio.current_time() - started
             self.removed += records - self._store.state.record_count
             self.step_milliseconds.observe(step_seconds * 1000)
             await trio.sleep(self._pace.pause_seconds(step_seconds))

@@ -18,10 +18,10 @@ def alarm_name(alarm: int) -> str:
     return _ALARM_NAMES.get(alarm, str(alarm))
 
 
-def alarm_text(one: etcdserverpb.AlarmMember) -> str:
+def alarm_text(alarm: etcdserverpb.AlarmMember) -> str:
     """Format an alarm as etcd's Status does: in protobuf text format, without a zero member ID."""
-    member = f"memberID:{one.memberID} " if one.memberID else ""
-    return f"{member}alarm:{alarm_name(one.alarm)} "
+    member = f"memberID:{alarm.memberID} " if alarm.memberID else ""
+    return f"{member}alarm:{alarm_name(alarm.alarm)} "
 
 
 class MemberFacts:
@@ -40,7 +40,7 @@ class MemberFacts:
 
     @property
     def alarms(self) -> Sequence[str]:
-        return [_ALARM_NAMES.get(one.alarm, "UNKNOWN") for one in self._replica.applier.alarms.raised()]
+        return [_ALARM_NAMES.get(alarm.alarm, "UNKNOWN") for alarm in self._replica.applier.alarms.raised()]
 
     @property
     def versions(self) -> Versions:

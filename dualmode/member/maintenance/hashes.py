@@ -55,16 +55,16 @@ class BucketsRun:
         if not self._next_row:
             self._next_row = start
             self.crc = extend_crc(self.crc, bucket)
-        taken = self._view.rows(self._next_row, end, budget_rows, HASH_STEP_BYTES)
+        chunk = self._view.rows(self._next_row, end, budget_rows, HASH_STEP_BYTES)
         crc = self.crc
         prefix_bytes = len(start)
-        for row, value in taken:
+        for row, value in chunk:
             key = row[prefix_bytes:]
             if bucket != _META or key not in _NOT_HASHED:
                 crc = extend_crc(crc, key + value)
         self.crc = crc
-        if taken:
-            self._next_row = taken[-1][0] + b"\x00"
+        if chunk:
+            self._next_row = chunk[-1][0] + b"\x00"
             return False
         self._next_row = b""
         del self._buckets[0]
@@ -145,8 +145,8 @@ class Hasher:
     async def _complete(self, run: Run) -> None:
         size = StepSize(self._max_rows)
         while True:
-            began = time.perf_counter()
+            started = time.perf_counter()
             if run.step(size.rows):
                 return
-            size.note(time.perf_counter() - began)
+            size.note(time.perf_counter() - started)
             await self._turn()

@@ -88,7 +88,7 @@ class MaintenanceService:
         replica = self._replica
         store, node, applier = replica.store, replica.node, replica.applier
         problems = [] if replica.has_leader else [errors.NO_LEADER.message]
-        problems += [alarm_text(one) for one in applier.alarms.raised()]
+        problems += [alarm_text(alarm) for alarm in applier.alarms.raised()]
         member = applier.membership.get(applier.headers.member_id)
         response = etcdserverpb.StatusResponse(
             version=ETCD_VERSION,
@@ -158,7 +158,7 @@ class MaintenanceService:
     async def _defragment(self, call: UnaryCall) -> None:
         async with self._store_guard:
             backend = self._replica.store.backend
-            began, size_before = time.monotonic_ns(), backend.size_bytes()
+            started, size_before = time.monotonic_ns(), backend.size_bytes()
             _log.info("defragmenting", path=str(backend.directory), current_db_size_bytes=size_before)
             self.is_defragmenting = True
             self.on_defragmentation(True)
@@ -171,12 +171,12 @@ class MaintenanceService:
             finally:
                 self.is_defragmenting = False
                 self.on_defragmentation(False)
-                self.defragmentation_seconds.observe((time.monotonic_ns() - began) / 1e9)
+                self.defragmentation_seconds.observe((time.monotonic_ns() - started) / 1e9)
             _log.info(
                 "finished defragmenting directory",
                 path=str(backend.directory),
                 current_db_size_bytes=backend.size_bytes(),
-                took=format_duration(time.monotonic_ns() - began),
+                took=format_duration(time.monotonic_ns() - started),
             )
         call.reply(b"")
 

@@ -21,7 +21,7 @@ def decode_conf_state(text: bytes) -> ConfState:
     """Decode etcd's JSON form of a Raft configuration. Raises `StorageError` if it is invalid."""
     try:
         fields = json.loads(text)
-        lists = {name: tuple(int(one) for one in fields.get(name) or ()) for name in _LISTS}
+        lists = {name: tuple(int(member_id) for member_id in fields.get(name) or ()) for name in _LISTS}
         return ConfState(**lists, auto_leave=bool(fields.get("auto_leave", False)))
     except (ValueError, TypeError, AttributeError, RecursionError):
         raise StorageError(f"bucket meta: invalid confState: {text[:100]!r}") from None

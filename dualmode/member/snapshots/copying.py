@@ -106,8 +106,8 @@ def _begin_log(wal_dir: Path, opened: OpenMember) -> None:
     metadata = etcdserverpb.Metadata(NodeID=opened.member_id, ClusterID=secrets.randbits(63) | 1)
     base, storage = opened.log_snapshot, opened.raft_storage
     end = storage.last_index() + 1
-    with made_aside(wal_dir, ".new") as making:
-        wal = WriteAheadLog.create(making, bytes(metadata.SerializeToString()))
+    with made_aside(wal_dir, ".new") as temporary_dir:
+        wal = WriteAheadLog.create(temporary_dir, bytes(metadata.SerializeToString()))
         try:
             if base.index:
                 wal.save_snapshot(base.index, base.term, encode_conf_state(base.conf_state))

@@ -61,7 +61,9 @@ def export_member(member_dir: Path, wal_dir: Path, target: Path, progress: Progr
     The caller must hold the lock of `member_dir`. Raises StartError for an unusable `target`, and StorageError if the
     data is damaged or the disk is full.
     """
-    if target.is_dir() or any(target.resolve().is_relative_to(one.resolve()) for one in (member_dir, wal_dir)):
+    if target.is_dir() or any(
+        target.resolve().is_relative_to(directory.resolve()) for directory in (member_dir, wal_dir)
+    ):
         raise StartError(f"cannot export to {target}: specify a file outside of {member_dir} and {wal_dir}")
     try:
         with tempfile.TemporaryDirectory(prefix=".export-", dir=target.parent) as scratch:

@@ -82,10 +82,10 @@ class SnapshotFiles:
         """
         async with self._lock:
             self._check_free_space()
-            began = time.monotonic()
-            made = await self._make(stack, conf_state(), readable_by)
-            self.seconds.observe(time.monotonic() - began)
-            return made
+            started = time.monotonic()
+            result = await self._make(stack, conf_state(), readable_by)
+            self.seconds.observe(time.monotonic() - started)
+            return result
 
     async def _make(
         self, stack: ExitStack, conf_state: ConfState, readable_by: tuple[int, int] | None

@@ -96,7 +96,7 @@ def find_base(snap_dir: Path, wal_dir: Path, consistent_index: int) -> LogSnapsh
 
     Its index is 0 if the log is complete from the first entry. Raises StorageError if there is none.
     """
-    recorded = [one for one in read_snapshots(wal_dir) if one[0] <= consistent_index]
+    recorded = [record for record in read_snapshots(wal_dir) if record[0] <= consistent_index]
     for index, term in sorted(recorded, reverse=True):
         if not index:
             return LogSnapshot()

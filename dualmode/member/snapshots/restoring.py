@@ -124,7 +124,7 @@ def check_file(mapped: MappedFile, progress: ProgressCallback) -> None:
 @contextmanager
 def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
     """Create and yield the member directory. Mark it as complete on success, and remove it and the WAL on failure."""
-    made = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
+    created = data_dir / Mode.MEMBER if data_dir.exists() else data_dir
     member_dir = data_dir / Mode.MEMBER
     try:
         make_private_directory(member_dir)
@@ -135,7 +135,7 @@ def creating_member_dir(data_dir: Path, wal_dir: Path) -> Iterator[Path]:
         yield member_dir
         datadir.claim(data_dir, Mode.MEMBER)
     except BaseException:
-        shutil.rmtree(made, ignore_errors=True)
+        shutil.rmtree(created, ignore_errors=True)
         shutil.rmtree(wal_dir, ignore_errors=True)
         raise
 

@@ -96,19 +96,19 @@ class SnapshotSender:
             self._wanted.messages.pop(peer, None)
 
     async def _make(self, peer: int, message: Message, stack: ExitStack) -> None:
-        described = Snapshot()
+        snapshot = Snapshot()
 
         def describe() -> ConfState:
-            nonlocal described
-            described = self._describe()
+            nonlocal snapshot
+            snapshot = self._describe()
             # Retain the log from now on: writing the file takes time, and the peer needs the entries that follow it.
-            self._wanted.begin(peer, described.metadata.index)
-            return described.metadata.conf_state
+            self._wanted.begin(peer, snapshot.metadata.index)
+            return snapshot.metadata.conf_state
 
         file, size = await self._files.make(stack, describe, None)
-        index = described.metadata.index
+        index = snapshot.metadata.index
         _log.info("sending database snapshot", to=f"{peer:x}", snapshot_index=index, bytes=size)
-        self._send(replace(message, snapshot=described), FileSource(file, stack, self._run_blocking))
+        self._send(replace(message, snapshot=snapshot), FileSource(file, stack, self._run_blocking))
         if self._replica.is_leader and self._replica.store.applied_index == index:
             # An etcd 3.7 that joins by snapshot can hang until the next entry arrives, and an idle cluster sends none.
             with suppress(RpcError):

@@ -55,14 +55,14 @@ class SnapshotChunks:
         self._pause = pause
         self._page_count = self._dump.page_count(pause) + spare_pages
         self._digest = hashlib.sha256()
-        self._made = self._make()
+        self._chunks = self._generate()
         self.size_bytes = self._page_count * PAGE_BYTES
         #: The bytes that `take` has not returned yet.
         self.left_bytes = self.size_bytes
 
     def take(self) -> bytes:
         """Return the next chunk, or b"" at the end."""
-        chunk = next(self._made, b"")
+        chunk = next(self._chunks, b"")
         self._digest.update(chunk)
         self.left_bytes -= len(chunk)
         return chunk
@@ -71,7 +71,7 @@ class SnapshotChunks:
         """Return the SHA-256 of the chunks returned so far."""
         return self._digest.digest()
 
-    def _make(self) -> Iterator[bytes]:
+    def _generate(self) -> Iterator[bytes]:
         ready = _ChunkSink()
         for _ in self._dump.write(Writer(ready, page_count=self._page_count)):
             if ready.chunks:
@@ -127,7 +127,7 @@ class SnapshotService:
         Fails with UNKNOWN, before the hash is sent, if the store is unreadable or incomplete.
         """
         decode(etcdserverpb.SnapshotRequest, await stream.receive() or b"")
-        began = time.monotonic()
+        started = time.monotonic()
         conf_state = encode_conf_state(self._replica.conf_state)
         view = self._replica.store.backend.view(rows.RECORDS)
         try:
@@ -143,7 +143,7 @@ class SnapshotService:
             raise RpcError(Code.UNKNOWN, f"snapshot: {error}") from error
         finally:
             view.close()
-        took_seconds = time.monotonic() - began
+        took_seconds = time.monotonic() - started
         self._observe_seconds(took_seconds)
         _log.info(
             "successfully sent database snapshot to client",

@@ -31,9 +31,10 @@ class ClusterState:
 def encode(members: Iterable[Member], removed: Iterable[int], version: str | None, index: int) -> bytes:
     """Encode the membership and the cluster version at log index `index` as a v2 store."""
     cluster: dict[str, Any] = {
-        "members": _directory("/0/members", {f"{one.id:x}": _member_node(one) for one in members}),
+        "members": _directory("/0/members", {f"{member.id:x}": _member_node(member) for member in members}),
         "removed_members": _directory(
-            "/0/removed_members", {f"{one:x}": _leaf(f"/0/removed_members/{one:x}", "") for one in removed}
+            "/0/removed_members",
+            {f"{member_id:x}": _leaf(f"/0/removed_members/{member_id:x}", "") for member_id in removed},
         ),
     }
     if version is not None:
@@ -86,7 +87,7 @@ def decode(data: bytes) -> ClusterState:
             raise TypeError("the version is not a string")
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise StorageError(f"the snapshot does not contain valid JSON of etcd's v2 store: {error!r}") from None
-    return ClusterState(tuple(sorted(members, key=lambda one: one.id)), tuple(sorted(removed)), version)
+    return ClusterState(tuple(sorted(members, key=lambda member: member.id)), tuple(sorted(removed)), version)
 
 
 def _children(cluster: dict[str, Any], name: str) -> dict[str, Any]:

@@ -99,9 +99,9 @@ class BboltFile:
         if seen is None:
             seen = bytearray(self.meta.high_water)
         # The pages still to visit: page ID, depth, and the lower and upper bounds of its keys.
-        waiting: list[tuple[int, int, bytes, bytes | None]] = [(root, 0, b"", None)]
-        while waiting:
-            page, depth, low, high = waiting.pop()
+        stack: list[tuple[int, int, bytes, bytes | None]] = [(root, 0, b"", None)]
+        while stack:
+            page, depth, low, high = stack.pop()
             flags, count, begin, end = self.open_page(page, seen)
             if flags == pages.LEAF:
                 if count:
@@ -114,9 +114,9 @@ class BboltFile:
                 children = self._children(page, count, begin, end, low, high)
                 bounds = [key for key, _ in children[1:]]
                 highs = [*bounds, high]
-                waiting += [
-                    (child, depth + 1, key, upper) for (key, child), upper in zip(children, highs, strict=True)
-                ][::-1]
+                stack += [(child, depth + 1, key, upper) for (key, child), upper in zip(children, highs, strict=True)][
+                    ::-1
+                ]
             else:
                 raise StorageError(f"page {page}: flags {flags:#x} where a branch or leaf was expected")
 
@@ -131,10 +131,10 @@ class BboltFile:
             raise StorageError(f"page {page}: its header has page ID {number}")
         if overflow >= high_water - page:
             raise StorageError(f"page {page}: {overflow} overflow pages extend past the end of the file")
-        for one in range(page, page + overflow + 1):
-            if seen[one]:
-                raise StorageError(f"page {one}: multiple references")
-            seen[one] = 1
+        for page_id in range(page, page + overflow + 1):
+            if seen[page_id]:
+                raise StorageError(f"page {page_id}: multiple references")
+            seen[page_id] = 1
         end = begin + (overflow + 1) * page_size
         if flags in (pages.LEAF, pages.BRANCH) and begin + HEADER_BYTES + count * ELEMENT_BYTES > end:
             raise StorageError(f"page {page}: {count} elements exceed the page size")

@@ -128,7 +128,7 @@ class RecordRows:
                 head = large_records.head_of(head, main, sub, key)
             yield rows.HEAD + key, head
 
-    def gone(self) -> list[bytes]:
+    def deleted_heads(self) -> list[bytes]:
         """Return the head row keys of the deleted keys, which an earlier run may have written."""
         return [rows.HEAD + key for key, number in self._heads.items() if number == _DELETED]
 
@@ -145,7 +145,7 @@ class RunTables:
     records: list[Path]
     others: list[Path]
     #: Head rows from earlier runs that must be deleted.
-    gone: list[bytes]
+    deleted_heads: list[bytes]
     record_count: int
     record_bytes: int
     newest: int  # The main revision of the last record.
@@ -243,7 +243,7 @@ def _write_run(data: Data, locations: list[LeafLocation], directory: Path, numbe
     return RunTables(
         revisions.paths,
         [*history.paths, *heads.paths],
-        records.gone() if number else [],
+        records.deleted_heads() if number else [],
         records.record_count,
         records.record_bytes,
         records.newest,

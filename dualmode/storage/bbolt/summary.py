@@ -49,7 +49,7 @@ def summarise(
     `progress` is called periodically with the number of items read. Counting live keys holds all of them in memory.
     """
     crc = revision = count = 0
-    alive: set[bytes] = set()
+    live: set[bytes] = set()
     version = b""
     for name in file.buckets():
         crc = extend_crc(crc, name)
@@ -66,11 +66,11 @@ def summarise(
                 revision = max(revision, newest_revision(leaf.keys))
                 if counts_live_keys:
                     for key, record in leaf.items():
-                        (alive.discard if revision_of(key)[2] else alive.add)(keyvalue.key_of(record))
+                        (live.discard if revision_of(key)[2] else live.add)(keyvalue.key_of(record))
             elif name == b"meta" and b"storageVersion" in leaf.keys:
                 version = leaf.values()[leaf.keys.index(b"storageVersion")]
     size = file.meta.high_water * file.meta.page_size
-    return Summary(crc, revision, count, size, len(alive), version.decode(errors="replace"))
+    return Summary(crc, revision, count, size, len(live), version.decode(errors="replace"))
 
 
 def newest_revision(keys: list[bytes]) -> int:
@@ -117,7 +117,7 @@ def hash_history(
     """
     compacted = _compacted(dict(file.items(b"meta")))
     #: For each key that exists at `revision`, the bucket key of its latest record.
-    alive: dict[bytes, bytes] = {}
+    live: dict[bytes, bytes] = {}
     newest = max(1, compacted)
     for count, (name, record) in enumerate(file.items(_BUCKET)):
         main, _, is_deletion = revision_of(name)
@@ -125,9 +125,9 @@ def hash_history(
         if revision and main > revision:
             continue
         if is_deletion:
-            alive.pop(keyvalue.key_of(record), None)
+            live.pop(keyvalue.key_of(record), None)
         else:
-            alive[keyvalue.key_of(record)] = name
+            live[keyvalue.key_of(record)] = name
         if not count % _PROGRESS_ITEMS:
             progress(count)
     if revision and revision < compacted:
@@ -135,12 +135,12 @@ def hash_history(
     if revision > newest:
         raise StorageError("mvcc: required revision is a future revision")
     revision = revision or newest
-    kept = set(alive.values())
+    kept = set(live.values())
     crc: int = extend_crc(0, _BUCKET)
     for name, record in file.items(_BUCKET):
         main, _, is_deletion = revision_of(name)
-        is_left_out = main <= compacted and kept and name not in kept
-        if main <= revision and not is_left_out and not (is_deletion and main == compacted):
+        is_skipped = main <= compacted and kept and name not in kept
+        if main <= revision and not is_skipped and not (is_deletion and main == compacted):
             crc = extend_crc(extend_crc(crc, name), record)
     return HistoryHash(crc, revision, compacted)
 

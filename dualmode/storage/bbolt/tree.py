@@ -28,12 +28,12 @@ MAX_VALUE_BYTES: Final = (1 << 31) - 2
 #: A page's `count` has 16 bits, and bbolt reserves the highest value.
 _MAX_ELEMENTS: Final = 0xFFFE
 #: A leaf ends as soon as at most 1/64 of its pages is unused. That limits it to about 64 pages plus one item.
-_EMPTY_PART: Final = 64
+_MAX_UNUSED_DIVISOR: Final = 64
 
 Item = tuple[bytes, bytes]
 
 #: bbolt panics when the only child of a branch becomes empty, so a full branch leaves extra children for the next.
-_KEPT_BACK: Final = 1
+_RESERVED_CHILDREN: Final = 1
 _MIN_CHILDREN: Final = 2
 #: The most branch levels that a file below 2**64 bytes can have.
 _MAX_LEVELS: Final = 10
@@ -42,7 +42,7 @@ _MAX_LEVELS: Final = 10
 def max_leaf_pages(items_bytes: int, page_size: int) -> int:
     """Return an upper bound on the leaf pages of a tree whose keys, values and elements total `items_bytes`."""
     # Every page of a completed leaf holds at least this many item bytes. The last leaf can be arbitrarily empty.
-    filled = page_size - page_size // _EMPTY_PART - HEADER_BYTES
+    filled = page_size - page_size // _MAX_UNUSED_DIVISOR - HEADER_BYTES
     return items_bytes // filled + 2
 
 
@@ -67,7 +67,7 @@ class Run:
             end = bisect_right(ends, first + size, begin) - 1
             if end - begin >= _MAX_ELEMENTS:
                 return begin + _MAX_ELEMENTS
-            if end > begin and first + size - ends[end] <= size // _EMPTY_PART:
+            if end > begin and first + size - ends[end] <= size // _MAX_UNUSED_DIVISOR:
                 return end
             size += page_size
         return 0
@@ -96,7 +96,7 @@ def max_tree_pages(items_bytes: int, key_bytes: int, page_size: int) -> int:
     """
     leaves = max_leaf_pages(items_bytes, page_size)
     # Allow for the children that a full branch leaves for the next one, and for the higher levels.
-    children = (page_size - HEADER_BYTES) // (ELEMENT_BYTES + key_bytes) - _KEPT_BACK - _MIN_CHILDREN - 1
+    children = (page_size - HEADER_BYTES) // (ELEMENT_BYTES + key_bytes) - _RESERVED_CHILDREN - _MIN_CHILDREN - 1
     return leaves + leaves // (children - 1) + _MAX_LEVELS
 
 
@@ -205,7 +205,7 @@ class BucketWriter:
             self._branches.append(_Branch(key))
         branch = self._branches[level]
         branch.add(key, page)
-        ready = len(branch.children) - _KEPT_BACK - 1
+        ready = len(branch.children) - _RESERVED_CHILDREN - 1
         if branch.bytes > self._writer.page_size and ready >= _MIN_CHILDREN:
             first_key = branch.first_key
             written = branch.write(self._writer, ready)

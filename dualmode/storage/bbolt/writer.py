@@ -66,7 +66,7 @@ class Writer:
         assert page_size in pages.PAGE_SIZES, "unsupported page size"
         self.page_size = page_size
         self._file = file
-        self._given_pages = page_count
+        self._fixed_page_count = page_count
         self._next_page = 2
         self._freelist = pages.NO_FREELIST
         self._top = BucketWriter(self, None, b"")
@@ -92,7 +92,7 @@ class Writer:
 
     def finish(self) -> int:
         """Complete the file and return its size in bytes. Raises `MiscountError` if `page_count` was too small."""
-        page_count = self._given_pages
+        page_count = self._fixed_page_count
         if page_count is None:
             root = self._top.root_page()
             self._write_parts()
@@ -125,11 +125,11 @@ class Writer:
         page = self._next_page
         size = HEADER_BYTES + parts_bytes
         overflow = (size - 1) // self.page_size
-        whole = (overflow + 1) * self.page_size
+        padded_size = (overflow + 1) * self.page_size
         self._parts.append(pages.PAGE_HEADER.pack(page, flags, count, overflow))
         self._parts += parts
-        self._parts.append(bytes(whole - size))
-        self._parts_bytes += whole
+        self._parts.append(bytes(padded_size - size))
+        self._parts_bytes += padded_size
         if self._parts_bytes >= SNAPSHOT_WRITE_BYTES:
             self._write_parts()
         self._next_page = page + overflow + 1

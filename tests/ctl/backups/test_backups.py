@@ -11,7 +11,7 @@ import time
 import pytest
 
 import dualmode
-from dualmode.ctl.backups.directory import drop_old, listed, name_of
+from dualmode.ctl.backups.directory import backup_name, list_backups, prune
 from dualmode.ctl.backups.retention import KeepRule
 from dualmode.ctl.backups.taking import Plan, take
 from dualmode.ctl.snapshot_save import save
@@ -50,17 +50,17 @@ def test_the_newest_one_is_restored(member, tmp_path, capsys):
 def test_of_damaged_ones_the_next_that_is_whole_is_named(member, tmp_path, capsys):
     folder = tmp_path / "b"
     assert backup("take", folder, "--endpoints", member.url) == 0
-    (good,) = listed(folder)
+    (good,) = list_backups(folder)
     whole = good.path.read_bytes()
     for age, content in ((60, whole[:40000]), (120, whole[:-1] + bytes([whole[-1] ^ 1]))):
-        (folder / name_of(time.time() + 3600 - age, 9, False)).write_bytes(content)
+        (folder / backup_name(time.time() + 3600 - age, 9, False)).write_bytes(content)
     assert backup("check", folder) == 1
     assert "the newest backup is damaged" in capsys.readouterr().err
     assert backup("restore", folder, "--data-dir", tmp_path / "restored") == 1
     told = capsys.readouterr().err
     assert f"The newest intact backup is {good.path}, " in told
     assert not (tmp_path / "restored").exists()
-    cut, flipped, _ = listed(folder)
+    cut, flipped, _ = list_backups(folder)
     cut.path.unlink()
     assert backup("check", folder) == 0
     assert backup("check", folder, "--read-all") == 1
@@ -77,7 +77,7 @@ def test_an_encrypted_one_needs_its_key(member, tmp_path, capsys):
     wrong.write_text(f"{other}\n")
     public = str(secret.to_public())
     assert backup("take", tmp_path / "b", "--encrypt-for", public, "--endpoints", member.url) == 0
-    (one,) = listed(tmp_path / "b")
+    (one,) = list_backups(tmp_path / "b")
     assert one.is_encrypted
     assert one.path.read_bytes().startswith(b"age-encryption.org")
     assert backup("restore", one.path, "--data-dir", tmp_path / "restored") == 128
@@ -94,7 +94,7 @@ def test_of_an_encrypted_one_the_key_is_told_from_damage(member, tmp_path, capsy
     wrong.write_text(f"{other}\n")
     for _ in range(2):
         assert backup("take", folder, "--encrypt-for", secret.to_public(), "--endpoints", member.url) == 0
-    newest, older = listed(folder)
+    newest, older = list_backups(folder)
     capsys.readouterr()
     assert backup("restore", folder, "--identity", wrong, "--data-dir", tmp_path / "r") == 1
     assert "was encrypted for another key" in capsys.readouterr().err
@@ -126,15 +126,15 @@ def test_the_folder_sees_nothing_that_is_not_encrypted(member, tmp_path, monkeyp
 
 
 def test_the_one_just_taken_is_the_newest_whatever_the_clock_says(member, tmp_path, capsys):
-    ahead = tmp_path / name_of(time.time() + 120, 1, False)
+    ahead = tmp_path / backup_name(time.time() + 120, 1, False)
     ahead.write_bytes(b"x")
     assert backup("take", tmp_path, "--keep", "24h", "--endpoints", member.url) == 0
-    newest = listed(tmp_path)[0]
+    newest = list_backups(tmp_path)[0]
     assert newest.path != ahead
     assert newest.path.name in capsys.readouterr().out
     assert backup("check", tmp_path, "--max-age", "1m") == 0
     assert " is 0s old" in capsys.readouterr().out
-    newest.path.rename(tmp_path / name_of(time.time() + 1e6, 2, False))
+    newest.path.rename(tmp_path / backup_name(time.time() + 1e6, 2, False))
     assert backup("check", tmp_path) == 1
     assert "ahead of this machine's clock" in capsys.readouterr().err
 
@@ -143,10 +143,10 @@ def test_a_backup_counts_though_an_older_one_cannot_go(member, tmp_path, capsys,
     def refuse(folder, rule):
         raise PermissionError(1, "Operation not permitted", str(folder / "old"))
 
-    monkeypatch.setattr("dualmode.ctl.backups.taking.drop_old", refuse)
+    monkeypatch.setattr("dualmode.ctl.backups.taking.prune", refuse)
     assert backup("take", tmp_path, "--keep", "1h", "--endpoints", member.url) == 1
     assert "the backup was taken, but" in capsys.readouterr().err
-    assert len(listed(tmp_path)) == 1
+    assert len(list_backups(tmp_path)) == 1
     assert (tmp_path / "backup.prom").exists()
 
 
@@ -175,7 +175,7 @@ def test_a_command_gets_each_one(member, tmp_path, capfd):
     capfd.readouterr()
     assert backup("take", tmp_path / "b", "--to-command", "false", "--endpoints", member.url) == 1
     assert "false exited with status 1" in capfd.readouterr().err
-    assert listed(tmp_path / "b") == []
+    assert list_backups(tmp_path / "b") == []
 
 
 def test_a_command_that_has_read_a_part_has_no_backup(member, tmp_path, capfd):
@@ -192,26 +192,26 @@ def test_a_command_that_cannot_be_read_is_refused_at_once(tmp_path, capsys, comm
 
 
 def test_a_damaged_one_does_not_count_and_nothing_older_goes(tmp_path):
-    old = tmp_path / name_of(time.time() - 1e7, 1, False)
+    old = tmp_path / backup_name(time.time() - 1e7, 1, False)
     old.write_bytes(b"the one that there is")
     with pytest.raises(StorageError):
         take(Plan(tmp_path, "", KeepRule(hours=1)), lambda path: path.write_bytes(b"\0" * 65536))
-    assert [it.path for it in listed(tmp_path)] == [old]
+    assert [it.path for it in list_backups(tmp_path)] == [old]
     assert [path.name for path in tmp_path.iterdir()] == [old.name]
 
 
 def test_old_ones_go(tmp_path):
     for hour in range(5):
-        (tmp_path / name_of(3600.0 * hour, hour, False)).write_bytes(b"x")
+        (tmp_path / backup_name(3600.0 * hour, hour, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
-    assert len(drop_old(tmp_path, KeepRule(hours=2))) == 3
-    assert [it.revision for it in listed(tmp_path)] == [4, 3]
+    assert len(prune(tmp_path, KeepRule(hours=2))) == 3
+    assert [it.revision for it in list_backups(tmp_path)] == [4, 3]
     assert (tmp_path / "notes.txt").exists()
 
 
 def test_a_monitor_hears_of_one_that_is_too_old(tmp_path, capsys):
     assert backup("check", tmp_path) == 1
-    (tmp_path / name_of(time.time() - 7200, 1, False)).write_bytes(b"x")
+    (tmp_path / backup_name(time.time() - 7200, 1, False)).write_bytes(b"x")
     assert backup("check", tmp_path, "--max-age", "1h") == 1
     assert "2h0m" in capsys.readouterr().err
 
@@ -232,36 +232,36 @@ def test_a_backup_counts_though_nobody_can_be_told(member, tmp_path, capsys, mon
         backup("take", tmp_path, "--every", "1h", "--endpoints", member.url)
     assert "the backup failed" not in capsys.readouterr().err
     assert pauses[0] > 3000
-    assert len(listed(tmp_path)) == 2
+    assert len(list_backups(tmp_path)) == 2
 
 
 def test_a_name_with_a_day_that_is_none_stops_no_backup(member, tmp_path, capsys):
     (tmp_path / "20261399T163700Z-r82.db").write_bytes(b"x")
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
-    assert len(listed(tmp_path)) == 1
+    assert len(list_backups(tmp_path)) == 1
 
 
 def test_of_two_whose_names_were_swapped_the_older_is_not_restored_for_the_newer(member, tmp_path, capsys):
     assert backup("take", tmp_path / "b", "--endpoints", member.url) == 0
-    (taken,) = listed(tmp_path / "b")
-    taken.path.rename(tmp_path / "b" / name_of(taken.taken_at, taken.revision + 7, False))
+    (taken,) = list_backups(tmp_path / "b")
+    taken.path.rename(tmp_path / "b" / backup_name(taken.taken_at, taken.revision + 7, False))
     capsys.readouterr()
     assert backup("check", tmp_path / "b", "--read-all") == 1
     assert "the file name does not match its contents" in capsys.readouterr().err
     assert backup("restore", tmp_path / "b", "--data-dir", tmp_path / "restored") == 1
     assert "the file name does not match its contents" in capsys.readouterr().err
     assert not (tmp_path / "restored").exists()
-    (renamed,) = listed(tmp_path / "b")
+    (renamed,) = list_backups(tmp_path / "b")
     assert backup("restore", renamed.path, "--data-dir", tmp_path / "restored") == 0  # somebody knows what it is
 
 
 @pytest.mark.parametrize("addition", [".gz", ".partial", ".age.zst"])
 def test_no_older_one_is_restored_for_the_newest_when_that_was_changed(member, tmp_path, capsys, addition):
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
-    (whole,) = listed(tmp_path)
+    (whole,) = list_backups(tmp_path)
     whole.path.with_name(f"{whole.path.name}.sha256").write_text("a sum")
     assert backup("restore", tmp_path, "--data-dir", tmp_path / "first") == 0
-    changed = tmp_path / f"{name_of(whole.taken_at + 60, 9, False)}{addition}"
+    changed = tmp_path / f"{backup_name(whole.taken_at + 60, 9, False)}{addition}"
     changed.write_bytes(b"x")
     capsys.readouterr()
     assert backup("restore", tmp_path, "--data-dir", tmp_path / "second") == 1
@@ -276,7 +276,7 @@ def test_a_monitor_hears_that_an_encrypted_one_was_cut_off(member, tmp_path, cap
     whom = pyrage.x25519.Identity.generate().to_public()
     assert backup("take", tmp_path, "--encrypt-for", whom, "--endpoints", member.url) == 0
     assert backup("check", tmp_path) == 0
-    (taken,) = listed(tmp_path)
+    (taken,) = list_backups(tmp_path)
     whole = taken.path.read_bytes()
     for size in (len(whole) - 1, 70_000, 4096, 300, 100):
         taken.path.write_bytes(whole[:size])
@@ -306,7 +306,7 @@ def end(*_):
     assert os.listdir({str(scratch)!r})
     os.kill(os.getpid(), {int(number)})
 
-verification.verified = restoring.write_records = end
+verification.verify_snapshot = restoring.write_records = end
 console()
 """
     for words in (["check", "--read-all"], ["restore", "--data-dir", tmp_path / "restored"]):
@@ -341,4 +341,4 @@ def test_an_invalid_recipient_is_refused_with_its_line(member, tmp_path, capsys,
     error = capsys.readouterr().err
     assert f"{recipients}, line 2: " in error
     assert str(secret) not in error
-    assert listed(tmp_path / "b") == []
+    assert list_backups(tmp_path / "b") == []

@@ -7,10 +7,15 @@ from hypothesis import strategies as st
 import dualmode
 from dualmode import errors
 from dualmode.errors import RpcError, StartError
-from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, ahead, differing
+from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, differing_members, members_ahead
 from dualmode.member.cluster.joining import match_members
 from dualmode.member.cluster.reconfiguration import check_addition, check_promotion, check_removal
-from dualmode.member.cluster.version_monitor import cluster_version_of, counts_as, has_arrived, next_version
+from dualmode.member.cluster.version_monitor import (
+    cluster_version_of,
+    is_downgrade_complete,
+    next_version,
+    reported_release,
+)
 from dualmode.peer.interface import KvHash
 from dualmode.peer.member import Member
 
@@ -103,13 +108,13 @@ def test_the_version_of_a_cluster(versions: dict[int, str | None], expected: str
 )
 def test_as_which_release_a_member_counts(highest: str, cluster_version: str | None, expected: str) -> None:
     """The option says so, and a cluster that is above that already: etcd lowers none below its members."""
-    assert counts_as(highest, cluster_version) == expected
+    assert reported_release(highest, cluster_version) == expected
 
 
 def test_a_downgrade_is_over_when_all_have_arrived() -> None:
-    assert has_arrived({1: "3.6.0", 2: "3.6.14"}, "3.6.0")
-    assert not has_arrived({1: "3.6.0", 2: "3.7.1"}, "3.6.0")
-    assert not has_arrived({1: "3.6.0", 2: None}, "3.6.0")
+    assert is_downgrade_complete({1: "3.6.0", 2: "3.6.14"}, "3.6.0")
+    assert not is_downgrade_complete({1: "3.6.0", 2: "3.7.1"}, "3.6.0")
+    assert not is_downgrade_complete({1: "3.6.0", 2: None}, "3.6.0")
 
 
 @pytest.mark.parametrize(
@@ -152,13 +157,13 @@ def hashed(value: int, compacted: int = 5) -> KvHash:
     ],
 )
 def test_whose_data_is_wrong(own: KvHash, others: dict[int, KvHash], count: int, expected: list[int]) -> None:
-    assert differing(1, own, others, count) == expected
+    assert differing_members(1, own, others, count) == expected
 
 
 @given(st.integers(0, 4), st.integers(0, 4))
 def test_the_majority_is_never_wrong(same: int, other: int) -> None:
     others = {number: hashed(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
-    wrong = differing(1, hashed(1), others, 1 + same + other)
+    wrong = differing_members(1, hashed(1), others, 1 + same + other)
     if 1 + same > other:
         assert wrong == [number for number, answer in others.items() if answer.hash == 9]
     else:
@@ -167,7 +172,7 @@ def test_the_majority_is_never_wrong(same: int, other: int) -> None:
 
 def test_who_is_ahead_of_a_leader_that_leads() -> None:
     others = {2: KvHash(11, 0, 5), 3: KvHash(10, 0, 6), 4: KvHash(10, 0, 5), 5: KvHash(3, 0, -1)}
-    assert ahead(others, 10, 5) == [2, 3]
+    assert members_ahead(others, 10, 5) == [2, 3]
 
 
 def test_joining_finds_everybody_by_their_urls() -> None:

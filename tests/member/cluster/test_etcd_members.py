@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from dualmode.errors import PeerError
-from dualmode.member.cluster.etcd_members import EtcdMembers, least_of, missing_in, missing_in_any
+from dualmode.member.cluster.etcd_members import EtcdMembers, minimum_release, missing_in, missing_in_any
 from dualmode.member.state.missing_checks import (
     NESTED_RIGHTS,
     NESTED_SPACE,
@@ -50,7 +50,7 @@ BEFORE_3_6 = RIGHTS_UNDER_ALARM | RANGES
     ],
 )
 def test_releases(release: str, missing: int, least: str | None) -> None:
-    assert (missing_in(release), least_of(release)) == (missing, least)
+    assert (missing_in(release), minimum_release(release)) == (missing, least)
 
 
 def test_what_one_does_not_check_does_not_count() -> None:

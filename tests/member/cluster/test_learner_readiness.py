@@ -24,7 +24,7 @@ LEARNER = 77
 
 async def promote_by_request(leader: MemberServer) -> None:
     try:
-        await leader.cluster.promote_here(LEARNER)
+        await leader.cluster.promote_as_leader(LEARNER)
     except errors.RpcError as error:
         if error != errors.LEARNER_NOT_READY:
             raise

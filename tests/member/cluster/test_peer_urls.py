@@ -6,7 +6,7 @@ import pytest
 
 from dualmode import errors
 from dualmode.errors import RpcError
-from dualmode.member.cluster.peer_urls import checked
+from dualmode.member.cluster.peer_urls import normalize
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ from dualmode.member.cluster.peer_urls import checked
     ],
 )
 def test_urls_that_all_members_read(url: str, written: str | None) -> None:
-    assert checked([url, "http://m2:1"], has_old_members=False) == [written or url, "http://m2:1"]
+    assert normalize([url, "http://m2:1"], has_old_members=False) == [written or url, "http://m2:1"]
 
 
 @pytest.mark.parametrize(
@@ -48,13 +48,13 @@ def test_urls_that_all_members_read(url: str, written: str | None) -> None:
 def test_urls_that_end_members_of_etcd(url: str) -> None:
     for urls in ([url], ["http://m2:1", url], []):
         with pytest.raises(RpcError) as caught:
-            checked(urls, has_old_members=False)
+            normalize(urls, has_old_members=False)
         assert caught.value == errors.BAD_MEMBER_URLS
 
 
 @pytest.mark.parametrize(("url", "is_good"), [("unix://m1:2380", True), ("unix://m1", False), ("unix:///m:1", False)])
 def test_sockets_beside_an_etcd_of_3_4(url: str, is_good: bool) -> None:
     try:
-        assert (checked([url], has_old_members=True) == [url]) == is_good
+        assert (normalize([url], has_old_members=True) == [url]) == is_good
     except RpcError:
         assert not is_good

@@ -9,7 +9,7 @@ import pytest
 import trio
 from structlog.testing import capture_logs
 
-from dualmode.member.cluster.quorum_monitor import QuorumMonitor, described
+from dualmode.member.cluster.quorum_monitor import QuorumMonitor, describe_no_leader
 from dualmode.peer.member import Member
 
 VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), Member(0xC, ("http://c:1",))]
@@ -23,7 +23,7 @@ VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), 
     ],
 )
 def test_what_is_said(missing: list[Member], told: str) -> None:
-    assert described(VOTERS, missing).startswith(told)
+    assert describe_no_leader(VOTERS, missing).startswith(told)
 
 
 async def test_it_is_said_when_it_lasts_and_when_it_is_over(autojump_clock: Any) -> None:

@@ -25,7 +25,7 @@ async def test_a_compaction_in_the_pause_behind_the_one_before_is_done_when_answ
             with trio.fail_after(20):
                 while store.state.compaction_finished < target:
                     await trio.lowlevel.checkpoint()
-            assert compactor.is_at_work
+            assert compactor.is_busy
             outcome, request = AwaitableReply(), pb.CompactionRequest(revision=store.revision)
             physical = compactor.physical(outcome, request.revision)
             member.replica.pending.propose(requests.COMPACTION, request.SerializeToString(), request, physical)

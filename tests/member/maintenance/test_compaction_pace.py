@@ -1,7 +1,7 @@
 """The size of compaction steps and the pauses between them adapt to their duration."""
 
 from dualmode.member.maintenance.compaction import (
-    COMPACTION_LONGEST_PAUSE_SECONDS,
+    COMPACTION_MAX_PAUSE_SECONDS,
     COMPACTION_PAUSE_FACTOR,
     COMPACTION_STEP_SECONDS,
     CompactionPace,
@@ -22,7 +22,7 @@ def test_quick_steps_grow_to_the_most_that_is_allowed() -> None:
 
 def test_long_steps_shrink_but_never_to_nothing() -> None:
     pace = CompactionPace(1000, 0.0)
-    assert pace.pause_seconds(1.0) == COMPACTION_LONGEST_PAUSE_SECONDS
+    assert pace.pause_seconds(1.0) == COMPACTION_MAX_PAUSE_SECONDS
     assert pace.rows == 50
     for _ in range(20):
         pace.pause_seconds(1.0)
