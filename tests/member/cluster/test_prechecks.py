@@ -14,6 +14,7 @@ from dualmode.errors import RpcError
 from dualmode.member.server import MemberServer
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.alarms import NOSPACE
+from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import AwaitableReply
 from dualmode.rpc.metadata import CallMetadata
 from tests.member.auth.town import CHANGES, hashed
@@ -117,7 +118,7 @@ async def test_a_member_that_lags_behind_looks_again(member: MemberServer) -> No
     waiting: list[Any] = []
     pending.when_readable = lambda answer, reply: waiting.append(answer)  # type: ignore[method-assign]
     reply = AwaitableReply()
-    arguments = requests.TXN, NESTED_PUT.SerializeToString(), requests.take_apart(NESTED_PUT), reply
+    arguments = requests.TXN, NESTED_PUT.SerializeToString(), parse_transaction(NESTED_PUT), reply
     member.prechecks.propose(*arguments)
     [look_again] = waiting
     with pytest.raises(RpcError, match="space"):
