@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import trio
 
-from dualmode.api import concurrency, v3electionpb
+from dualmode.api import concurrency, etcdserverpb, mvccpb, v3electionpb
 from dualmode.errors import Code, RpcError
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.member.concurrency.queue import enqueue
@@ -48,7 +48,7 @@ class ElectionService:
         """Respond once the caller is the leader. A caller that disconnects earlier withdraws its candidacy."""
         call.spawn(self._campaign, call, decode(v3electionpb.CampaignRequest, message))
 
-    async def _campaign(self, call: UnaryCall, request: Any) -> None:
+    async def _campaign(self, call: UnaryCall, request: v3electionpb.CampaignRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
@@ -65,7 +65,7 @@ class ElectionService:
         call.reply(response.SerializeToString())
 
     async def _take_value_over(
-        self, client: LocalClient, response: Any, key: bytes, lease_id: int, value: bytes
+        self, client: LocalClient, response: etcdserverpb.TxnResponse, key: bytes, lease_id: int, value: bytes
     ) -> None:
         """Update the value of a candidate's key that already existed."""
         own = response.responses[0].response_range.kvs[0]
@@ -77,7 +77,9 @@ class ElectionService:
             client.start_txn(concurrency.leave(key, own.create_revision))
             raise
 
-    async def _replace(self, client: LocalClient, key: bytes, create_revision: int, value: bytes, lease_id: int) -> Any:
+    async def _replace(
+        self, client: LocalClient, key: bytes, create_revision: int, value: bytes, lease_id: int
+    ) -> etcdserverpb.ResponseHeader:
         response = await client.txn(concurrency.replace(key, create_revision, value, lease_id))
         if not response.succeeded:
             raise _NOT_LEADER
@@ -89,7 +91,7 @@ class ElectionService:
         _check_leader(request)
         call.spawn(self._proclaim, call, request)
 
-    async def _proclaim(self, call: UnaryCall, request: Any) -> None:
+    async def _proclaim(self, call: UnaryCall, request: v3electionpb.ProclaimRequest) -> None:
         client, leader = self._client_of(call), request.leader
         lease_id = await client.session(leader.lease)
         header = await self._replace(client, leader.key, leader.rev, request.value, lease_id)
@@ -101,7 +103,7 @@ class ElectionService:
         _check_leader(request)
         call.spawn(self._resign, call, request)
 
-    async def _resign(self, call: UnaryCall, request: Any) -> None:
+    async def _resign(self, call: UnaryCall, request: v3electionpb.ResignRequest) -> None:
         client, leader = self._client_of(call), request.leader
         await client.session(leader.lease)  # like etcd, grant a lease if the request has none
         response = await client.txn(concurrency.leave(leader.key, leader.rev))
@@ -113,7 +115,7 @@ class ElectionService:
         """Respond with the current leader, or fail if there is none."""
         call.spawn(self._leader, call, decode(v3electionpb.LeaderRequest, message))
 
-    async def _leader(self, call: UnaryCall, request: Any) -> None:
+    async def _leader(self, call: UnaryCall, request: v3electionpb.LeaderRequest) -> None:
         response = await self._client_of(call).range(concurrency.oldest(concurrency.prefix_of(request.name)))
         if not response.kvs:
             raise _NO_LEADER
@@ -129,7 +131,9 @@ class ElectionService:
                 await stream.send(_leader_response(header, kv))
                 await self._follow(stream, client, kv.key, header.revision + 1)
 
-    async def _find_leader(self, client: LocalClient, prefix: bytes) -> tuple[Any, Any]:
+    async def _find_leader(
+        self, client: LocalClient, prefix: bytes
+    ) -> tuple[etcdserverpb.ResponseHeader, mvccpb.KeyValue]:
         """Return the header and key of the current leader, waiting for the first candidate if there is none."""
         answer = await client.range(concurrency.oldest(prefix))
         if answer.kvs:
@@ -153,10 +157,10 @@ class ElectionService:
                     await stream.send(_leader_response(response.header, event.kv))
 
 
-def _leader_response(header: Any, kv: Any) -> bytes:
+def _leader_response(header: etcdserverpb.ResponseHeader, kv: mvccpb.KeyValue) -> bytes:
     return bytes(v3electionpb.LeaderResponse(header=header, kv=kv).SerializeToString())
 
 
-def _check_leader(request: Any) -> None:
+def _check_leader(request: v3electionpb.ProclaimRequest | v3electionpb.ResignRequest) -> None:
     if not request.HasField("leader"):
         raise _MISSING_LEADER_KEY

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import dataclass
-from typing import Any
+from typing import TypeVar
+
+from google.protobuf.message import Message
 
 from dualmode.api import concurrency, etcdserverpb
 from dualmode.errors import Code, LimitReached, RpcError
@@ -12,6 +14,8 @@ from dualmode.member.concurrency.local_watch import LocalWatch
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.calls import ServerStream, UnaryCall, UnaryHandler
 from dualmode.rpc.local_calls import LocalCall
+
+Response = TypeVar("Response", bound=Message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,12 +36,12 @@ class LocalClient:
         self._services = services
         self._caller = caller
 
-    def _start(self, handler: UnaryHandler, request: Any) -> LocalCall:
+    def _start(self, handler: UnaryHandler, request: Message) -> LocalCall:
         call = LocalCall(self._caller.metadata, self._caller.peer)
         handler(call, request.SerializeToString())
         return call
 
-    async def _call(self, handler: UnaryHandler, request: Any, response: Any) -> Any:
+    async def _call(self, handler: UnaryHandler, request: Message, response: type[Response]) -> Response:
         try:
             return response.FromString(await self._start(handler, request).result())
         except LimitReached:
@@ -45,15 +49,15 @@ class LocalClient:
         except RpcError as error:
             raise RpcError(Code.UNKNOWN, error.forget_raising().message) from None
 
-    async def range(self, request: Any) -> Any:
+    async def range(self, request: etcdserverpb.RangeRequest) -> etcdserverpb.RangeResponse:
         """Call Range and return the RangeResponse."""
         return await self._call(self._services.range, request, etcdserverpb.RangeResponse)
 
-    async def txn(self, request: Any) -> Any:
+    async def txn(self, request: etcdserverpb.TxnRequest) -> etcdserverpb.TxnResponse:
         """Call Txn and return the TxnResponse."""
         return await self._call(self._services.txn, request, etcdserverpb.TxnResponse)
 
-    async def delete(self, key: bytes) -> Any:
+    async def delete(self, key: bytes) -> etcdserverpb.DeleteRangeResponse:
         """Delete one key and return the DeleteRangeResponse."""
         request = etcdserverpb.DeleteRangeRequest(key=key)
         return await self._call(self._services.delete_range, request, etcdserverpb.DeleteRangeResponse)
@@ -65,11 +69,11 @@ class LocalClient:
         request = etcdserverpb.LeaseGrantRequest(TTL=concurrency.SESSION_TTL_SECONDS)
         return int((await self._call(self._services.grant, request, etcdserverpb.LeaseGrantResponse)).ID)
 
-    def start_txn(self, request: Any) -> None:
+    def start_txn(self, request: etcdserverpb.TxnRequest) -> None:
         """Start a transaction and ignore its outcome."""
         with contextlib.suppress(RpcError):
             self._start(self._services.txn, request)
 
-    def watch(self, request: Any) -> LocalWatch:
+    def watch(self, request: etcdserverpb.WatchCreateRequest) -> LocalWatch:
         """Create a watch. Permissions are not checked, so the keys must have been read with `range` first."""
         return LocalWatch(self._services.hub, request, self._caller)

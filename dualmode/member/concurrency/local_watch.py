@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from types import TracebackType
-from typing import Any, cast
+from typing import cast
 
 import trio
 
@@ -46,7 +46,7 @@ class _Queue:
 class LocalWatch:
     """A watch that exists for the duration of a `with` block. The caller must already be authorized for its keys."""
 
-    def __init__(self, hub: WatchHub, request: Any, call: ClientCall | None = None) -> None:
+    def __init__(self, hub: WatchHub, request: etcdserverpb.WatchCreateRequest, call: ClientCall | None = None) -> None:
         self._call = call
         self._hub = hub
         self._request = request
@@ -62,7 +62,7 @@ class LocalWatch:
     ) -> None:
         self._hub.close_stream(self._stream)
 
-    async def next(self) -> Any:
+    async def next(self) -> etcdserverpb.WatchResponse:
         """Return the next WatchResponse that has events.
 
         Raises `RpcError`, such as COMPACTED, if the watch is cancelled.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import trio
 
@@ -36,7 +36,7 @@ class LockService:
         """Respond once the caller holds the lock. A caller that disconnects earlier leaves the queue."""
         call.spawn(self._lock, call, decode(v3lockpb.LockRequest, message))
 
-    async def _lock(self, call: UnaryCall, request: Any) -> None:
+    async def _lock(self, call: UnaryCall, request: v3lockpb.LockRequest) -> None:
         client = self._client_of(call)
         lease_id = await client.session(request.lease)
         key = concurrency.key_of(request.name, lease_id)
@@ -48,7 +48,7 @@ class LockService:
             raise
         call.reply(v3lockpb.LockResponse(header=header, key=key).SerializeToString())
 
-    async def _wait(self, call: UnaryCall, client: LocalClient, place: QueueEntry) -> Any:
+    async def _wait(self, call: UnaryCall, client: LocalClient, place: QueueEntry) -> etcdserverpb.ResponseHeader:
         await trio.lowlevel.checkpoint_if_cancelled()
         first = place.response.responses[1].response_range.kvs
         if first and first[0].create_revision == place.create_revision:
@@ -64,6 +64,6 @@ class LockService:
         """Release a lock by deleting its key, regardless of which client created it."""
         call.spawn(self._unlock, call, decode(v3lockpb.UnlockRequest, message))
 
-    async def _unlock(self, call: UnaryCall, request: Any) -> None:
+    async def _unlock(self, call: UnaryCall, request: v3lockpb.UnlockRequest) -> None:
         response = await self._client_of(call).delete(request.key)
         call.reply(v3lockpb.UnlockResponse(header=response.header).SerializeToString())

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 import trio
 
 from dualmode import errors
-from dualmode.api import concurrency
+from dualmode.api import concurrency, etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.member.concurrency.local_client import LocalClient
 from dualmode.rpc.calls import UnaryCall
@@ -18,7 +18,7 @@ _DELETE: Final = 1
 class QueueEntry:
     """One waiter's key. `response` is the response to the transaction that created or found it."""
 
-    def __init__(self, client: LocalClient, name: bytes, key: bytes, response: Any) -> None:
+    def __init__(self, client: LocalClient, name: bytes, key: bytes, response: etcdserverpb.TxnResponse) -> None:
         self._client = client
         self._name = name
         self.key = key
@@ -59,7 +59,7 @@ class QueueEntry:
         self._client.start_txn(concurrency.leave(self.key, self.create_revision))
 
 
-async def enqueue(client: LocalClient, name: bytes, key: bytes, request: Any) -> QueueEntry:
+async def enqueue(client: LocalClient, name: bytes, key: bytes, request: etcdserverpb.TxnRequest) -> QueueEntry:
     """Join a queue with the transaction `request` (see `api.concurrency.enter`).
 
     Cancellation is deferred until the transaction completes, because only its result shows which key to delete.

@@ -6,9 +6,10 @@ Each `check_*` function raises the error that etcd returns for an invalid reques
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, Final
+from typing import Final
 
 from dualmode import errors
+from dualmode.api import etcdserverpb
 from dualmode.member.state.kv.transaction import (
     DELETE_RANGE,
     PUT,
@@ -26,7 +27,7 @@ _SORT_TARGETS: Final = frozenset((0, 1, 2, 3, 4))
 Intervals = list[tuple[bytes, bytes]]
 
 
-def check_range(request: Any) -> None:
+def check_range(request: etcdserverpb.RangeRequest) -> None:
     """Reject a RangeRequest with an empty key or an unknown sort option."""
     if not request.key:
         raise errors.EMPTY_KEY
@@ -34,7 +35,7 @@ def check_range(request: Any) -> None:
         raise errors.INVALID_SORT_OPTION
 
 
-def check_put(request: Any) -> None:
+def check_put(request: etcdserverpb.PutRequest) -> None:
     """Reject a PutRequest with an empty key, or with a value or lease that it also asks to ignore."""
     if not request.key:
         raise errors.EMPTY_KEY
@@ -44,7 +45,7 @@ def check_put(request: Any) -> None:
         raise errors.LEASE_PROVIDED
 
 
-def check_delete_range(request: Any) -> None:
+def check_delete_range(request: etcdserverpb.DeleteRangeRequest) -> None:
     """Reject a DeleteRangeRequest with an empty key."""
     if not request.key:
         raise errors.EMPTY_KEY
@@ -124,7 +125,7 @@ def _written_by(branch: list[Operation]) -> tuple[set[bytes], Intervals]:
     return puts, deletes
 
 
-def _literal_interval(request: Any) -> tuple[bytes, bytes]:
+def _literal_interval(request: etcdserverpb.DeleteRangeRequest) -> tuple[bytes, bytes]:
     # etcd takes the open-ended range_end "\0" literally here, so such a deletion conflicts with nothing.
     return request.key, request.range_end or request.key + b"\0"
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from heapq import merge
 from itertools import islice
 from operator import itemgetter
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
@@ -190,7 +190,7 @@ _Place = tuple[Any, bytes]
 _sorted_by: Final = itemgetter(0)
 
 
-def is_limited(request: Any) -> bool:
+def is_limited(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether reading can stop at the request's limit, in which case the key count must come from elsewhere."""
     return bool(request.limit > 0 and request.sort_order == _UNSORTED and not ranges.is_filtered(request))
 
@@ -201,7 +201,7 @@ class IncrementalRange:
     def __init__(
         self,
         view: View,
-        request: Any,
+        request: etcdserverpb.RangeRequest,
         revision: int,
         header_field: bytes,
         total: int,
@@ -343,13 +343,18 @@ class IncrementalRange:
 _Parts = list[bytes | IncrementalRange]
 
 
-class DeferredRange(NamedTuple):
-    """A range of a writing transaction that is read after the transaction has been applied."""
+class DeferredRange:
+    """A range of a transaction that is read incrementally."""
 
-    request: etcdserverpb.RangeRequest
-    header_field: bytes
-    revision: int  #: the revision to read from the view, or 0 for its newest
-    overlay: Overlay  #: changes that the range must see but that the view lacks
+    def __init__(
+        self, request: etcdserverpb.RangeRequest, header_field: bytes, revision: int, overlay: Overlay
+    ) -> None:
+        self.request = request
+        self.header_field = header_field
+        #: The revision to read from the view, or 0 for its newest.
+        self.revision = revision
+        #: Changes that the range must see but that the view lacks.
+        self.overlay = overlay
 
 
 class DeferredRanges:

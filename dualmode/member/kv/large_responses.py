@@ -6,8 +6,8 @@ A response is read from one view of the store, so its header, keys and count all
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any
 
+from dualmode.api import etcdserverpb
 from dualmode.member.auth.call_access import Access
 from dualmode.member.kv.incremental import (
     DEFAULT_BOUNDS,
@@ -52,11 +52,11 @@ class LargeResponses:
         self._long_work = long_work
         self._range_limit = range_limit
 
-    async def range(self, call: UnaryCall, request: Any) -> None:
+    async def range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
         """Respond to a validated RangeRequest."""
         await self._send(call, lambda party: self._begin_range(call, request, party))
 
-    async def stream(self, stream: ServerStream, request: Any) -> None:
+    async def stream(self, stream: ServerStream, request: etcdserverpb.RangeRequest) -> None:
         """Send a range's records as they are read.
 
         As in etcd, the last message also carries the header, `more` and `count`, so a short range is one message.
@@ -77,7 +77,7 @@ class LargeResponses:
             finally:
                 response.close()
 
-    async def count(self, call: ClientCall, request: Any) -> bytes:
+    async def count(self, call: ClientCall, request: etcdserverpb.RangeRequest) -> bytes:
         """Return the serialized RangeResponse for a count-only request."""
         party = self._access.party_of(call)
         while True:
@@ -130,7 +130,9 @@ class LargeResponses:
             _bounds_for(call),
         )
 
-    async def _begin_range(self, call: ClientCall, request: Any, party: Party) -> IncrementalRange:
+    async def _begin_range(
+        self, call: ClientCall, request: etcdserverpb.RangeRequest, party: Party
+    ) -> IncrementalRange:
         """Count the keys if necessary, then check permissions and open the view within one event-loop iteration."""
         store = self._store
         while True:

@@ -7,7 +7,7 @@ slow client ties up only one chunk of memory.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
@@ -24,7 +24,7 @@ _NONE, _ASCEND = 0, 1
 _BY_KEY: Final = 0
 
 
-def check(request: Any) -> None:
+def check(request: etcdserverpb.RangeRequest) -> None:
     """Raise the error that etcd returns for a RangeRequest that it does not stream.
 
     A sort target without a sort order is accepted, and sorts in ascending order as it does for Range.

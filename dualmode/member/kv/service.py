@@ -40,8 +40,8 @@ _ONE_BYTE_LENGTHS: Final = 0x80
 _LARGE_READS: Final = 4
 
 
-def _range_request(message: bytes) -> Any:
-    request = decode(etcdserverpb.RangeRequest, message)
+def _range_request(message: bytes) -> etcdserverpb.RangeRequest:
+    request: etcdserverpb.RangeRequest = decode(etcdserverpb.RangeRequest, message)
     checks.check_range(request)
     return request
 
@@ -126,7 +126,7 @@ class KvService:
         store = self._store
         call.reply(ranges.one_key(store.get(key), self._headers.field(store.revision)))
 
-    def _send_range(self, call: UnaryCall, request: Any) -> None:
+    def _send_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
         try:
             pending = self._try_range(call, request)
         except ReadTooLargeError:
@@ -135,7 +135,7 @@ class KvService:
         if pending is not None:
             call.spawn(self._count_first, call, request, pending)
 
-    def _try_range(self, call: UnaryCall, request: Any) -> CountIncompleteError | None:
+    def _try_range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> CountIncompleteError | None:
         """Respond to a range, or return the count that must be finished first."""
         if self._accounts.is_enabled:
             self._access.check_read(call, request.key, request.range_end)
@@ -149,7 +149,9 @@ class KvService:
         call.reply(response)
         return None
 
-    async def _count_first(self, call: UnaryCall, request: Any, first: CountIncompleteError) -> None:
+    async def _count_first(
+        self, call: UnaryCall, request: etcdserverpb.RangeRequest, first: CountIncompleteError
+    ) -> None:
         """Finish the count and respond to the range. Concurrent writes may make further counts necessary."""
         pending: CountIncompleteError | None = first
         party = self._access.party_of(call)

@@ -6,7 +6,9 @@ A plain read of one key is not timed. Any other read costs two clock reads.
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
+
+from google.protobuf.message import Message
 
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica_counters import ReplicaCounters
@@ -33,7 +35,7 @@ class SlowReads:
         self._threshold_seconds = threshold_seconds
         self._counters = counters
 
-    def after_range(self, began: float, request: Any, response: bytes) -> None:
+    def after_range(self, began: float, request: etcdserverpb.RangeRequest, response: bytes) -> None:
         """Report a range if it was slow. `began` is the value of `time.perf_counter()` before the read."""
         took = time.perf_counter() - began
         if took > self._threshold_seconds:
@@ -45,7 +47,7 @@ class SlowReads:
         if took > self._threshold_seconds:
             self._log_slow(_TXN, took, etcdserverpb.TxnRequest.FromString(message), response)
 
-    def _log_slow(self, prefix: str, took: float, request: Any, response: bytes) -> None:
+    def _log_slow(self, prefix: str, took: float, request: Message, response: bytes) -> None:
         self._counters.slow_applies += 1
         text = " ".join(str(request).split())
         LOOP_MONITOR.note(took, request=prefix + text[:LOGGED_REQUEST_CHARACTERS], size_bytes=len(response))

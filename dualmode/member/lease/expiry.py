@@ -7,9 +7,10 @@ No member removes a lease until it applies the revocation. The number of revocat
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 import trio
+from google.protobuf.message import Message
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
@@ -106,7 +107,7 @@ class LeaseExpiry:
             checkpoints = [etcdserverpb.LeaseCheckpoint(ID=one, remaining_TTL=remaining) for one, remaining in due]
             self._start(requests.LEASE_CHECKPOINT, etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))
 
-    def _start(self, kind: int, request: Any) -> None:
+    def _start(self, kind: int, request: Message) -> None:
         self._in_flight += 1
         try:
             self._propose(kind, request.SerializeToString(), request, self, self._propose_for())

@@ -10,7 +10,7 @@ are cleared. In a cluster with such members, every member must apply entries tha
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
@@ -48,7 +48,7 @@ class Alarms:
         self.types: frozenset[int] = frozenset()
         self.in_force: frozenset[int] = frozenset()
         #: Called with the AlarmMember and whether it is now raised, after each change.
-        self.on_change: Callable[[Any, bool], None] = lambda alarm, is_raised: None
+        self.on_change: Callable[[etcdserverpb.AlarmMember, bool], None] = lambda alarm, is_raised: None
         self.load()
 
     def load(self) -> None:
@@ -64,7 +64,7 @@ class Alarms:
         """Whether no alarm is raised."""
         return not self._raised
 
-    def raised(self, alarm: int = _ANY) -> list[Any]:
+    def raised(self, alarm: int = _ANY) -> list[etcdserverpb.AlarmMember]:
         """Return the AlarmMembers of one type, or of all types by default."""
         return [_alarm_member(*one) for one in sorted(self._raised) if alarm in (_ANY, one[1])]
 
@@ -88,7 +88,7 @@ class Alarms:
             return errors.NO_SPACE
         return None
 
-    def apply(self, request: Any) -> list[Any]:
+    def apply(self, request: etcdserverpb.AlarmRequest) -> list[etcdserverpb.AlarmMember]:
         """Apply an AlarmRequest and return the AlarmMembers for its response."""
         if request.action == _GET:
             return self.raised(request.alarm)
@@ -122,5 +122,5 @@ class Alarms:
             self._rows.bucket_put(*_IN_FORCE, b"%d" % max(in_force, default=_ANY))
 
 
-def _alarm_member(member_id: int, alarm: int) -> Any:
+def _alarm_member(member_id: int, alarm: int) -> etcdserverpb.AlarmMember:
     return etcdserverpb.AlarmMember(memberID=member_id, alarm=alarm)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final, NamedTuple, cast
 
 from dualmode import errors
-from dualmode.api import etcdserverpb
+from dualmode.api import etcdserverpb, membershippb
 from dualmode.errors import RpcError
 from dualmode.member.state import leases as lease_apply
 from dualmode.member.state import requests
@@ -192,7 +192,7 @@ class Applier:
             self.prepared = self.store.prepare_lease_deletion(request.ID)
         return True
 
-    def _delete_range(self, request: Any) -> bytes:
+    def _delete_range(self, request: etcdserverpb.DeleteRangeRequest) -> bytes:
         self.counts.add(operations_of([Operation(DELETE_RANGE, request)]))
         if self.prepared is not None:
             deletion, self.prepared = self.prepared, None
@@ -237,14 +237,14 @@ class Applier:
         self.counts.add(Operations(ranges=len(transaction.compares) + ranges_read))
         return self._header_field() + transaction_run.execute(cast(WriteView, view), transaction, path)
 
-    def _compaction(self, request: Any) -> bytes:
+    def _compaction(self, request: etcdserverpb.CompactionRequest) -> bytes:
         self.store.compact(request.revision)
         return self._header_field()
 
-    def _lease_grant(self, request: Any) -> bytes:
+    def _lease_grant(self, request: etcdserverpb.LeaseGrantRequest) -> bytes:
         return lease_apply.apply_grant(self._leases, self.store.leases, request, self._header_field)
 
-    def _lease_revoke(self, request: Any) -> bytes:
+    def _lease_revoke(self, request: etcdserverpb.LeaseRevokeRequest) -> bytes:
         if self.prepared is not None:
             deletion, self.prepared = self.prepared, None
             self.store.delete_prepared(deletion)
@@ -261,7 +261,7 @@ class Applier:
             lambda keys: self.counts.add(Operations(deletes=keys)),
         )
 
-    def _lease_checkpoint(self, request: Any) -> bytes:
+    def _lease_checkpoint(self, request: etcdserverpb.LeaseCheckpointRequest) -> bytes:
         rows = self.store.leases if self._keeps_checkpoints() else None
         return lease_apply.apply_checkpoint(self._leases, rows, request, self._header_field)
 
@@ -274,20 +274,20 @@ class Applier:
         version = self.membership.cluster_version
         return version is not None and parse_version(version) >= (3, 6)
 
-    def _alarm(self, request: Any) -> bytes:
+    def _alarm(self, request: etcdserverpb.AlarmRequest) -> bytes:
         response = etcdserverpb.AlarmResponse(alarms=self.alarms.apply(request))
         return self._header_field() + bytes(response.SerializeToString())
 
-    def _cluster_version_set(self, request: Any) -> bytes:
+    def _cluster_version_set(self, request: membershippb.ClusterVersionSetRequest) -> bytes:
         self.membership.set_cluster_version(request.ver)
         return self._header_field()
 
-    def _member_attributes_set(self, request: Any) -> bytes:
+    def _member_attributes_set(self, request: membershippb.ClusterMemberAttrSetRequest) -> bytes:
         attributes = request.member_attributes
         self.membership.set_attributes(request.member_ID, attributes.name, list(attributes.client_urls))
         return self._header_field()
 
-    def _downgrade_info_set(self, request: Any) -> bytes:
+    def _downgrade_info_set(self, request: membershippb.DowngradeInfoSetRequest) -> bytes:
         self.downgrade.set(request.enabled, request.ver)
         return self._header_field()
 
@@ -295,11 +295,11 @@ class Applier:
         self.missing_checks.set(checks)
         return self._header_field()
 
-    def _authenticate(self, request: Any) -> bytes:
+    def _authenticate(self, request: etcdserverpb.InternalAuthenticateRequest) -> bytes:
         response = self._management.authenticate(request, self._index)
         return self._header_field() + response
 
-    def _role_grant_permission(self, request: Any) -> bytes:
+    def _role_grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> bytes:
         check_grant(request, may_be_of_no_key=bool(self.missing_checks.checks & PERMITTED_KEYS))
         self._management.grant_permission(request)
         return self._header_field()

@@ -7,9 +7,10 @@ The applier calls these functions inside an apply batch, so a lease, its keys an
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from dualmode import errors
+from dualmode.api import etcdserverpb
 from dualmode.runtime.varints import varint
 
 #: etcd's limit, which keeps a TTL within the range of a Go duration.
@@ -58,7 +59,9 @@ class KeyDeletion(Protocol):
     def delete_range(self, key: bytes, range_end: bytes) -> list[bytes]: ...
 
 
-def apply_grant(book: LeaseRegistry, rows: LeaseRows, request: Any, header_field: HeaderField) -> bytes:
+def apply_grant(
+    book: LeaseRegistry, rows: LeaseRows, request: etcdserverpb.LeaseGrantRequest, header_field: HeaderField
+) -> bytes:
     """Apply a LeaseGrantRequest and return the serialized LeaseGrantResponse.
 
     Raises LEASE_NOT_FOUND for ID 0, LEASE_TTL_TOO_LARGE or LEASE_EXISTS.
@@ -79,7 +82,7 @@ def apply_revoke(
     store: KeyDeletion,
     book: LeaseRegistry,
     rows: LeaseRows,
-    request: Any,
+    request: etcdserverpb.LeaseRevokeRequest,
     header_field: HeaderField,
     on_deleted: Callable[[int], None] = lambda keys: None,
 ) -> bytes:
@@ -103,7 +106,9 @@ def apply_revoke(
     return header_field()
 
 
-def apply_checkpoint(book: LeaseRegistry, rows: LeaseRows | None, request: Any, header_field: HeaderField) -> bytes:
+def apply_checkpoint(
+    book: LeaseRegistry, rows: LeaseRows | None, request: etcdserverpb.LeaseCheckpointRequest, header_field: HeaderField
+) -> bytes:
     """Apply a LeaseCheckpointRequest, skipping unknown leases. Without `rows`, the checkpoints are not persisted."""
     for one in request.checkpoints:
         ttl_seconds = book.checkpoint(one.ID, one.remaining_TTL)

@@ -47,7 +47,7 @@ def translate(data: bytes) -> tuple[Any | None, int]:
     return _meaning(request), request.ID
 
 
-def _meaning(request: Any) -> Any | None:
+def _meaning(request: etcdserverpb.Request) -> Any | None:
     if request.Method != "PUT":
         return None
     if request.Path == _VERSION:

@@ -11,7 +11,7 @@ until the auth revision changes.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from dualmode.api import authpb
 from dualmode.member.state import names
@@ -25,6 +25,8 @@ _ENABLED_ROW: Final = b"authEnabled"
 _REVISION_ROW: Final = b"authRevision"
 #: etcd counts the creation of its buckets as the first change.
 _FIRST_REVISION: Final = 1
+
+Account = TypeVar("Account", "authpb.User", "authpb.Role")
 
 
 class Accounts:
@@ -46,21 +48,21 @@ class Accounts:
 
     # --- Reading ---------------------------------------------------------------------------------------------
 
-    def user(self, name: str) -> Any | None:
+    def user(self, name: str) -> authpb.User | None:
         """Return a new copy of an `authpb.User`, or None if the user does not exist."""
         stored = self._rows.bucket_get(_USERS, names.encode(name))
         return None if stored is None else _read(authpb.User, stored)
 
-    def role(self, name: str) -> Any | None:
+    def role(self, name: str) -> authpb.Role | None:
         """Return a new copy of an `authpb.Role`, or None if the role does not exist."""
         stored = self._rows.bucket_get(_ROLES, names.encode(name))
         return None if stored is None else _read(authpb.Role, stored)
 
-    def users(self) -> list[Any]:
+    def users(self) -> list[authpb.User]:
         """Return all users in order of name."""
         return [_read(authpb.User, value) for _, value in self._rows.bucket_rows(_USERS)]
 
-    def roles(self) -> list[Any]:
+    def roles(self) -> list[authpb.Role]:
         """Return all roles in order of name."""
         return [_read(authpb.Role, value) for _, value in self._rows.bucket_rows(_ROLES)]
 
@@ -80,7 +82,7 @@ class Accounts:
 
     # --- Changes, during an apply batch --------------------------------------------------------------------------
 
-    def put_user(self, user: Any) -> None:
+    def put_user(self, user: authpb.User) -> None:
         """Create or replace a user."""
         self._rows.bucket_put(_USERS, names.encode(user.name.decode()), names.serialised(user))
 
@@ -88,7 +90,7 @@ class Accounts:
         """Delete a user."""
         self._rows.bucket_delete(_USERS, names.encode(name))
 
-    def put_role(self, role: Any) -> None:
+    def put_role(self, role: authpb.Role) -> None:
         """Create or replace a role."""
         self._rows.bucket_put(_ROLES, names.encode(role.name.decode()), names.serialised(role))
 
@@ -108,5 +110,5 @@ class Accounts:
         self._rows.bucket_put(_AUTH, _REVISION_ROW, self.revision.to_bytes(8, "big"))
 
 
-def _read(message_class: Any, stored: bytes) -> Any:
+def _read(message_class: type[Account], stored: bytes) -> Account:
     return message_class.FromString(stored if stored.isascii() else names.readable(stored, message_class.DESCRIPTOR))

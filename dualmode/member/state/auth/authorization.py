@@ -11,10 +11,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import Any, Final, Protocol
 
+from dualmode.api import etcdserverpb
 from dualmode.member.state import requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.permissions import Permissions
+from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction
 from dualmode.member.state.missing_checks import NESTED_RIGHTS, PUT_RIGHTS
 
@@ -67,7 +69,8 @@ class Authorizer:
             requests.DELETE_RANGE: self.check_delete_range,
             requests.TXN: self.check_txn,
             requests.LEASE_REVOKE: self._check_lease_revoke,
-        } | dict.fromkeys(ROOT_KINDS, self._check_root)
+        }
+        self._checks.update(dict.fromkeys(ROOT_KINDS, self._check_root))
 
     def check(self, kind: int, request: Any, caller: Caller) -> None:
         """Raise `RpcError` unless `caller` may make the request. Kinds without a check are open to all."""
@@ -75,14 +78,14 @@ class Authorizer:
         if check is not None:
             check(request, caller)
 
-    def _check_root(self, request: Any, caller: Caller) -> None:
+    def _check_root(self, request: object, caller: Caller) -> None:
         self._permissions.check_root(caller)
 
-    def check_range(self, request: Any, caller: Caller) -> None:
+    def check_range(self, request: etcdserverpb.RangeRequest, caller: Caller) -> None:
         """Require read permission for a RangeRequest's interval."""
         self._permissions.check_read(caller, request.key, request.range_end)
 
-    def check_put(self, request: Any, caller: Caller) -> None:
+    def check_put(self, request: etcdserverpb.PutRequest | SimplePut, caller: Caller) -> None:
         """Require write permission for a put's key and for its lease's keys, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, b"")
         if request.lease:
@@ -90,7 +93,7 @@ class Authorizer:
         if request.prev_kv:
             self._permissions.check_read(caller, request.key, b"")
 
-    def check_delete_range(self, request: Any, caller: Caller) -> None:
+    def check_delete_range(self, request: etcdserverpb.DeleteRangeRequest, caller: Caller) -> None:
         """Require write permission for a deletion's interval, and read permission for `prev_kv`."""
         self._permissions.check_write(caller, request.key, request.range_end)
         if request.prev_kv:
@@ -117,7 +120,7 @@ class Authorizer:
         elif kind == TXN and not self._uncounted.checks & NESTED_RIGHTS:
             self.check_txn(operation.request, caller)
 
-    def _check_lease_revoke(self, request: Any, caller: Caller) -> None:
+    def _check_lease_revoke(self, request: etcdserverpb.LeaseRevokeRequest, caller: Caller) -> None:
         self.check_lease(request.ID, caller)
 
     def check_lease(self, lease_id: int, caller: Caller) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, Protocol
 
 from dualmode import errors
-from dualmode.api import authpb
+from dualmode.api import authpb, etcdserverpb
 from dualmode.member.state import names, requests
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.caller import ROOT, Caller
@@ -68,7 +68,7 @@ class Management:
 
     # --- Enabling, disabling and logging in ----------------------------------------------------------------------
 
-    def _enable(self, request: Any) -> None:
+    def _enable(self, request: etcdserverpb.AuthEnableRequest) -> None:
         if self.accounts.is_enabled:
             return
         root = self.accounts.user(ROOT)
@@ -78,13 +78,13 @@ class Management:
             raise errors.ROOT_ROLE_MISSING
         self.accounts.switch(True)
 
-    def _disable(self, request: Any) -> None:
+    def _disable(self, request: etcdserverpb.AuthDisableRequest) -> None:
         if self.accounts.is_enabled:
             self.accounts.switch(False)
             self.accounts.advance()
             self.tokens.clear()
 
-    def authenticate(self, request: Any, index: int) -> bytes:
+    def authenticate(self, request: etcdserverpb.InternalAuthenticateRequest, index: int) -> bytes:
         """Apply a login and return the response's serialized token field. The proposer has verified the password."""
         if not self.accounts.is_enabled:
             raise errors.AUTH_NOT_ENABLED
@@ -96,13 +96,13 @@ class Management:
 
     # --- Users -----------------------------------------------------------------------------------------------
 
-    def _user(self, name: str) -> Any:
+    def _user(self, name: str) -> authpb.User:
         user = self.accounts.user(name)
         if user is None:
             raise errors.USER_NOT_FOUND
         return user
 
-    def _user_add(self, request: Any) -> None:
+    def _user_add(self, request: etcdserverpb.AuthUserAddRequest) -> None:
         if not request.name:
             raise errors.USER_EMPTY
         if self.accounts.user(request.name) is not None:
@@ -113,7 +113,7 @@ class Management:
         self.accounts.put_user(user)
         self.accounts.advance()
 
-    def _hashed(self, request: Any) -> bytes:
+    def _hashed(self, request: etcdserverpb.AuthUserAddRequest | etcdserverpb.AuthUserChangePasswordRequest) -> bytes:
         if request.password and not request.hashedPassword:
             return self._hash_password(request.password)
         try:
@@ -121,7 +121,7 @@ class Management:
         except (binascii.Error, ValueError):
             raise errors.NO_PASSWORD_USER from None
 
-    def _user_delete(self, request: Any) -> None:
+    def _user_delete(self, request: etcdserverpb.AuthUserDeleteRequest) -> None:
         if self.accounts.is_enabled and request.name == ROOT:
             raise errors.INVALID_AUTH_MANAGEMENT
         self._user(request.name)
@@ -129,14 +129,14 @@ class Management:
         self.accounts.advance()
         self.tokens.forget_user(request.name)
 
-    def _user_change_password(self, request: Any) -> None:
+    def _user_change_password(self, request: etcdserverpb.AuthUserChangePasswordRequest) -> None:
         user = self._user(request.name)
         user.password = b"" if user.options.no_password else self._hashed(request)
         self.accounts.put_user(user)
         self.accounts.advance()
         self.tokens.forget_user(request.name)
 
-    def _user_grant_role(self, request: Any) -> None:
+    def _user_grant_role(self, request: etcdserverpb.AuthUserGrantRoleRequest) -> None:
         user = self._user(request.user)
         # The root role can be granted without having been created.
         if request.role != ROOT and self.accounts.role(request.role) is None:
@@ -147,12 +147,12 @@ class Management:
         self._give_roles(user, roles)
         self.accounts.advance()
 
-    def _give_roles(self, user: Any, roles: list[str]) -> None:
+    def _give_roles(self, user: authpb.User, roles: list[str]) -> None:
         user.ClearField("roles")
         user.roles.extend(roles)
         self.accounts.put_user(user)
 
-    def _user_revoke_role(self, request: Any) -> None:
+    def _user_revoke_role(self, request: etcdserverpb.AuthUserRevokeRoleRequest) -> None:
         if self.accounts.is_enabled and request.name == ROOT and request.role == ROOT:
             raise errors.INVALID_AUTH_MANAGEMENT
         user = self._user(request.name)
@@ -163,13 +163,13 @@ class Management:
 
     # --- Roles -----------------------------------------------------------------------------------------------
 
-    def _role(self, name: str) -> Any:
+    def _role(self, name: str) -> authpb.Role:
         role = self.accounts.role(name)
         if role is None:
             raise errors.ROLE_NOT_FOUND
         return role
 
-    def _role_add(self, request: Any) -> None:
+    def _role_add(self, request: etcdserverpb.AuthRoleAddRequest) -> None:
         if not request.name:
             raise errors.ROLE_EMPTY
         if self.accounts.role(request.name) is not None:
@@ -177,7 +177,7 @@ class Management:
         self.accounts.put_role(authpb.Role(name=request.name.encode()))
         self.accounts.advance()
 
-    def _role_delete(self, request: Any) -> None:
+    def _role_delete(self, request: etcdserverpb.AuthRoleDeleteRequest) -> None:
         if self.accounts.is_enabled and request.role == ROOT:
             raise errors.INVALID_AUTH_MANAGEMENT
         self._role(request.role)
@@ -187,7 +187,7 @@ class Management:
                 self._give_roles(user, [role for role in user.roles if role != request.role])
         self.accounts.advance()
 
-    def grant_permission(self, request: Any) -> None:
+    def grant_permission(self, request: etcdserverpb.AuthRoleGrantPermissionRequest) -> None:
         """Grant a role a permission that has passed `check_grant`."""
         role = self._role(request.name)
         given, permissions = _known(request.perm), role.keyPermission
@@ -202,7 +202,7 @@ class Management:
         self.accounts.put_role(role)
         self.accounts.advance()
 
-    def _role_revoke_permission(self, request: Any) -> None:
+    def _role_revoke_permission(self, request: etcdserverpb.AuthRoleRevokePermissionRequest) -> None:
         role = self._role(request.role)
         revoked = (request.key, request.range_end)
         kept = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
@@ -212,12 +212,12 @@ class Management:
         self.accounts.advance()
 
 
-def _known(given: Any) -> Any:
+def _known(given: authpb.Permission) -> authpb.Permission:
     """Return a copy of a permission without unknown fields, which etcd drops here too."""
     return authpb.Permission(permType=given.permType, key=given.key, range_end=given.range_end)
 
 
-def check_grant(request: Any, may_be_of_no_key: bool = False) -> None:
+def check_grant(request: etcdserverpb.AuthRoleGrantPermissionRequest, may_be_of_no_key: bool = False) -> None:
     """Check that a grant has a permission and, unless `may_be_of_no_key`, that its range is not empty.
 
     This is also checked before proposing, because an entry without a permission crashes etcd 3.4 permanently.

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
+from dualmode.api import authpb
 from dualmode.member.state.auth.caller import ROOT
 from dualmode.member.state.auth.key_set import Interval, KeySet
 from dualmode.storage.mvcc.interval import FROM_KEY, interval
@@ -26,7 +27,7 @@ _NO_KEYS: Final = KeySet(())
 _ROOT_RIGHTS: Final = UserPermissions(True, _NO_KEYS, _NO_KEYS)
 
 
-def permissions_of(user: Any, roles: Iterable[Any]) -> UserPermissions:
+def permissions_of(user: authpb.User, roles: Iterable[authpb.Role]) -> UserPermissions:
     """Return the effective permissions of an `authpb.User`, given those of its `authpb.Role`s that exist."""
     if ROOT in user.roles:
         return _ROOT_RIGHTS

@@ -7,8 +7,6 @@ writes. Ranges in nested transactions are never dropped.
 
 from __future__ import annotations
 
-from typing import Any
-
 from dualmode.api import etcdserverpb
 from dualmode.member.state.kv.transaction import RANGE, Transaction
 
@@ -22,7 +20,7 @@ def may_fail(transaction: Transaction, has_users: bool) -> bool:
     return False
 
 
-def nested(request: Any) -> Any:
+def nested(request: etcdserverpb.TxnRequest) -> etcdserverpb.TxnRequest:
     """Return a copy of a TxnRequest in which each top-level range is in a nested transaction."""
     made = etcdserverpb.TxnRequest()
     made.CopyFrom(request)
@@ -33,7 +31,7 @@ def nested(request: Any) -> Any:
     return made
 
 
-def unnested(answer: bytes, request: Any) -> bytes:
+def unnested(answer: bytes, request: etcdserverpb.TxnRequest) -> bytes:
     """Convert the serialized response to `nested(request)` into the response to `request`."""
     made = etcdserverpb.TxnResponse.FromString(answer)
     branch = request.success if made.succeeded else request.failure

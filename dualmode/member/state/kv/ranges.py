@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple, Protocol
 
+from dualmode.api import etcdserverpb
 from dualmode.member.state.kv.counts import CountedView, Counting
 from dualmode.member.state.kv.keys_only import without_values
 from dualmode.runtime.varints import varint
@@ -85,7 +86,7 @@ class CachedRanges(Protocol):
 
 def execute(
     view: ReadView,
-    request: Any,
+    request: etcdserverpb.RangeRequest,
     header_field: bytes,
     counting: Counting = _COUNT_EACH_TIME,
     cache: CachedRanges | None = None,
@@ -127,7 +128,7 @@ def execute(
     return b"".join(parts)
 
 
-def _page(cache: CachedRanges, view: ReadView, request: Any, counting: Counting) -> bytes:
+def _page(cache: CachedRanges, view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting) -> bytes:
     key, range_end, limit = request.key, request.range_end, max(request.limit, 0)
     revision = request.revision if request.revision > 0 else view.revision
     found, count, rest = cache.read(*interval(key, range_end), limit, revision)
@@ -139,7 +140,7 @@ def _page(cache: CachedRanges, view: ReadView, request: Any, counting: Counting)
     return b"".join(found)
 
 
-def _is_ranked(request: Any) -> bool:
+def _is_ranked(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether the request asks for the top few records by a numeric field, or for the last few by key."""
     if request.limit <= 0 or not request.range_end or is_filtered(request):
         return False
@@ -148,7 +149,7 @@ def _is_ranked(request: Any) -> bool:
     return bool(request.sort_target != _BY_VALUE and request.sort_order != _NONE)
 
 
-def _ranked(cache: CachedRanges, request: Any) -> bytes:
+def _ranked(cache: CachedRanges, request: etcdserverpb.RangeRequest) -> bytes:
     low, high = interval(request.key, request.range_end)
     tag, is_descending = _SORT_TAGS[request.sort_target], request.sort_order == _DESCEND
     found, count = cache.ranked(low, high, request.limit, request.revision, tag, is_descending)
@@ -170,14 +171,14 @@ def elements(kvs: list[bytes]) -> list[bytes]:
     return parts
 
 
-def _is_sorted(request: Any) -> bool:
+def _is_sorted(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether the request asks for an order other than ascending by key."""
     if request.sort_target == _BY_KEY:
         return bool(request.sort_order == _DESCEND)
     return True
 
 
-def _all_keys(view: ReadView, request: Any, piece_keys: int) -> bytes:
+def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: int) -> bytes:
     """Return the `kvs` and `count` fields for all keys of an interval, holding few values in memory at a time."""
     key, range_end, revision = request.key, request.range_end, request.revision
     parts: list[bytes] = []
@@ -208,7 +209,7 @@ def count_field(count: int) -> bytes:
     return b"\x20" + varint(count) if count else b""
 
 
-def is_filtered(request: Any) -> bool:
+def is_filtered(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether the request filters by creation or modification revision."""
     return bool(
         request.min_mod_revision
@@ -218,7 +219,9 @@ def is_filtered(request: Any) -> bool:
     )
 
 
-def _fetch(view: ReadView, request: Any, counting: Counting, piece_keys: int) -> tuple[list[bytes], int]:
+def _fetch(
+    view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, piece_keys: int
+) -> tuple[list[bytes], int]:
     """Return the interval's records and its total count, reading at most limit + 1 records if the order allows.
 
     The count ignores the limit and the filters. Only an explicit sort order or a filter reads the whole interval. Given
@@ -236,7 +239,7 @@ def _fetch(view: ReadView, request: Any, counting: Counting, piece_keys: int) ->
     return kvs, total
 
 
-def _select_all(view: ReadView, request: Any, piece_keys: int) -> list[bytes]:
+def _select_all(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: int) -> list[bytes]:
     """Return all records of the interval. A keys-only request that does not sort by value gets them without values."""
     key, range_end, revision = request.key, request.range_end, request.revision
     if not request.keys_only or request.sort_target == _BY_VALUE:
@@ -250,7 +253,7 @@ def _select_all(view: ReadView, request: Any, piece_keys: int) -> list[bytes]:
         key = keyvalue.key_of(piece[-1]) + b"\0"
 
 
-def filtered(kvs: list[bytes], request: Any) -> list[bytes]:
+def filtered(kvs: list[bytes], request: etcdserverpb.RangeRequest) -> list[bytes]:
     """Return the records that pass the request's revision filters."""
     low_mod, high_mod = request.min_mod_revision, request.max_mod_revision
     low_create, high_create = request.min_create_revision, request.max_create_revision
@@ -280,11 +283,11 @@ _SORTED_BY: Final[tuple[Callable[[bytes], Any], ...]] = (
 class SortOrder(NamedTuple):
     """The order in which a request wants its records."""
 
-    of: Callable[[bytes], Any]  # extracts the sort value from a record
+    of: Callable[[bytes], Any]  #: extracts the sort value from a record
     is_descending: bool
 
 
-def sort_order(request: Any) -> SortOrder | None:
+def sort_order(request: etcdserverpb.RangeRequest) -> SortOrder | None:
     """Return the request's sort order, or None if it is ascending by key."""
     order, target = request.sort_order, request.sort_target
     if target != _BY_KEY and order == _NONE:
@@ -294,7 +297,7 @@ def sort_order(request: Any) -> SortOrder | None:
     return SortOrder(_SORTED_BY[target], order == _DESCEND)
 
 
-def _sort(kvs: list[bytes], request: Any) -> list[bytes]:
+def _sort(kvs: list[bytes], request: etcdserverpb.RangeRequest) -> list[bytes]:
     order = sort_order(request)
     if order is None:
         return kvs

@@ -112,7 +112,7 @@ class Transaction:
         return self._success
 
 
-def parse_transaction(request: Any, max_operations: int = UNLIMITED) -> Transaction:
+def parse_transaction(request: etcdserverpb.TxnRequest, max_operations: int = UNLIMITED) -> Transaction:
     """Convert a protobuf TxnRequest to a `Transaction`."""
     compares, success, failure = request.compare, request.success, request.failure
     longest = max(len(compares), len(success), len(failure))
@@ -127,14 +127,14 @@ def parse_transaction(request: Any, max_operations: int = UNLIMITED) -> Transact
     )
 
 
-def compare_of(message: Any) -> Compare:
+def compare_of(message: etcdserverpb.Compare) -> Compare:
     """Convert a protobuf Compare to a `Compare`."""
     target = message.target
     wanted = getattr(message, _WANTED[target]) if 0 <= target < len(_WANTED) else 0
     return Compare(message.key, message.range_end, message.result, target, wanted)
 
 
-def operation_of(message: Any, max_operations: int) -> Operation:
+def operation_of(message: etcdserverpb.RequestOp, max_operations: int) -> Operation:
     """Convert a protobuf RequestOp to an `Operation`."""
     name = message.WhichOneof("request")
     if name == "request_put":

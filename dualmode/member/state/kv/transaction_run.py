@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 from dualmode import errors
+from dualmode.api import etcdserverpb
 from dualmode.member.state.kv import ranges, writes
 from dualmode.member.state.kv.transaction import (
     DELETE_RANGE,
@@ -237,7 +238,7 @@ def _inner_header(store: writes.WriteView) -> bytes:
     return inner_header(store.current_revision)
 
 
-def only_deletion(branch: list[Operation]) -> Any | None:
+def only_deletion(branch: list[Operation]) -> etcdserverpb.DeleteRangeRequest | None:
     """Return the DeleteRangeRequest of a branch that has no other operation, or None."""
     return branch[0].request if len(branch) == 1 and branch[0].kind == DELETE_RANGE else None
 

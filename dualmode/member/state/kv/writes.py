@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from dualmode import errors
+from dualmode.api import etcdserverpb
 from dualmode.member.state.kv import ranges
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
@@ -31,20 +32,20 @@ class Leases(Protocol):
     def has(self, lease_id: int) -> bool: ...
 
 
-def check_put(store: ranges.ReadView, leases: Leases, request: Any) -> None:
+def check_put(store: ranges.ReadView, leases: Leases, request: etcdserverpb.PutRequest) -> None:
     """Raise KEY_NOT_FOUND if the put keeps the value or lease of a missing key, and then check its lease."""
     if (request.ignore_value or request.ignore_lease) and store.get(request.key) is None:
         raise errors.KEY_NOT_FOUND
     check_lease(leases, request)
 
 
-def check_lease(leases: Leases, request: Any) -> None:
+def check_lease(leases: Leases, request: etcdserverpb.PutRequest) -> None:
     """Raise LEASE_NOT_FOUND if the put names a lease that does not exist."""
     if request.lease and not leases.has(request.lease):
         raise errors.LEASE_NOT_FOUND
 
 
-def put(store: WriteView, request: Any) -> bytes | None:
+def put(store: WriteView, request: etcdserverpb.PutRequest) -> bytes | None:
     """Write a put that has passed `check_put`. Return the previous record if the request asks for it."""
     value, lease = request.value, request.lease
     if request.ignore_value or request.ignore_lease:
@@ -60,7 +61,9 @@ def put(store: WriteView, request: Any) -> bytes | None:
     return previous if request.prev_kv else None
 
 
-def delete_range(store: WriteView, request: Any, header_field: Callable[[], bytes]) -> bytes:
+def delete_range(
+    store: WriteView, request: etcdserverpb.DeleteRangeRequest, header_field: Callable[[], bytes]
+) -> bytes:
     """Delete a range and return the serialized DeleteRangeResponse. `header_field` is called after the deletion."""
     previous = store.delete_range(request.key, request.range_end)
     return delete_range_response(header_field(), len(previous), previous if request.prev_kv else [])
