@@ -1,1 +1,1 @@
-"""dualmode beside etcd under the same load: `make bench`."""
+"""Benchmarks that compare dualmode with etcd under the same load. docs/benchmarks.md lists the commands."""

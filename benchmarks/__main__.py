@@ -1,4 +1,4 @@
-"""Does: `make bench`: etcd and dualmode in turns under the same loads; a table with ratios and bars."""
+"""`make bench-workloads`: run each workload against etcd and dualmode in turn, and print ratios and targets."""
 
 from __future__ import annotations
 
@@ -19,23 +19,27 @@ from benchmarks.workloads import TOPOLOGIES, Topology
 
 
 @click.command()
-@click.option("--quick", is_flag=True, help="One repetition of short runs: some minutes, for a first look.")
+@click.option("--quick", is_flag=True, help="Do one short run per row, which takes a few minutes.")
 @click.option("--repetitions", default=3, show_default=True)
-@click.option("--seconds", default=0.8, show_default=True, help="Of each run.")
-@click.option("--only", default="", help='Workloads whose name contains this, such as "put", "range of" or "watch".')
-@click.option("--real-use", is_flag=True, help="The first rows only: what programs ask for, other keys each time.")
-@click.option("--shape", "shape_name", default="", help='Only this shape, such as "10x10".')
-@click.option("--loader", type=click.Choice(["h2load", "native"]), help="h2load where it is installed.")
+@click.option("--seconds", default=0.8, show_default=True, help="Duration of each run.")
+@click.option(
+    "--only", default="", help='Only workloads whose name contains this text, such as "put", "range of" or "watch".'
+)
+@click.option("--real-use", is_flag=True, help="Only the workloads with random keys that resemble real use.")
+@click.option(
+    "--shape", "shape_name", default="", help='Only this shape: connections x requests in flight, such as "10x10".'
+)
+@click.option(
+    "--loader", type=click.Choice(["h2load", "native"]), help="The load generator (default: h2load if installed)."
+)
 @click.option(
     "--ours",
     type=click.Choice(["dualmode", "compiled", "etcd"]),
     default="dualmode",
-    help="compiled: what `make wheel` has built. etcd: against itself.",
+    help="What to compare with etcd: plain Python, the build from `make wheel`, or etcd itself.",
 )
-@click.option(
-    "--etcd", type=click.Path(exists=True, dir_okay=False), help="Another etcd than the wheel's, such as /usr/bin/etcd."
-)
-@click.option("--data", type=click.Path(file_okay=False, path_type=Path), help="Where data directories are made.")
+@click.option("--etcd", type=click.Path(exists=True, dir_okay=False), help="An etcd binary (default: 3.5.1 from PyPI).")
+@click.option("--data", type=click.Path(file_okay=False, path_type=Path), help="Parent of the data directories.")
 @click.option("--plot", is_flag=True, help="Also draw charts into bench-results/charts.")
 def main(
     quick: bool,
@@ -50,16 +54,16 @@ def main(
     data: Path | None,
     plot: bool,
 ) -> None:
-    """Loads etcd and dualmode in turns and prints what an operation costs on each."""
+    """Measure the cost of each operation on etcd and on dualmode."""
     loader = loader or USUAL
     if quick:
         repetitions, seconds = 1, 0.4
     chosen = possible([case for case in plan(only, shape_name) if case.is_real_use or not real_use])
     if ours == "compiled" and not COMPILED.exists():
-        raise click.UsageError("there are no compiled modules yet: run `make wheel` first")
+        raise click.UsageError("the compiled build is missing; run `make wheel` first")
     programs = {ETCD: etcd or "etcd", OURS: ours}
     if not chosen:
-        raise click.UsageError(f"nothing to measure with {only!r} in its name, shape {shape_name or 'any'}")
+        raise click.UsageError(f"no workload has {only!r} in its name and the shape {shape_name or 'any'}")
     with contextlib.ExitStack() as stack:
         root = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-", dir=data)))
         results = Results(report.machine(loader, repetitions, seconds, ours, programs[ETCD]))
@@ -111,7 +115,7 @@ def possible(cases: list[Case]) -> list[Case]:
     files = open_files()
     for case in cases:
         if not case.fits(files):
-            print(f"left out: {case.name} {case.shape}: a process may open {files} files here", file=sys.stderr)
+            print(f"skipping {case.name} {case.shape}: the open file limit is {files}", file=sys.stderr)
     return [case for case in cases if case.fits(files)]
 
 

@@ -1,4 +1,4 @@
-"""Does: turns auth on in a member, and calls it as a user who is not root and has a role."""
+"""Enable authentication on a member and call it as an ordinary user with one role."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Does: what it takes to restore, run, back up and verify a large store, beside etcd's own tools.
+"""Measure restoring, starting, backing up and verifying a large store, compared with etcd's tools.
 
     python -m benchmarks.backups [--keys 10000000] [--value-bytes 64]
 
-Each begins with the same snapshot, which is made here. One client puts a key again and again, before the backup and
-during it: what it waits for is what people notice.
+Each program starts from the same generated snapshot. One client writes a key continuously before and during the backup,
+to show the effect on latency.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ def run(command: Sequence[str | Path]) -> str:
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
     if process.returncode:
-        raise click.ClickException(f"{command[0]} ended with {process.returncode}")
+        raise click.ClickException(f"{command[0]} exited with {process.returncode}")
     spent = usage.ru_utime + usage.ru_stime
     return f"{time.monotonic() - began:.1f} s, {spent:.1f} s of CPU, {usage.ru_maxrss / 1024:,.0f} MiB"
 
@@ -131,7 +131,7 @@ def measure(program: str, snapshot: Path, folder: Path) -> dict[str, str]:
                 say(name, run(command))
         for asker in (before, during):
             say("puts, median / p99 / longest", asker.line())
-        say("the server during it", f"{peak_mib(pid):,.0f} MiB at most")
+        say("server during the backup", f"{peak_mib(pid):,.0f} MiB at most")
     for name, command in others:
         say(name, run(command))
     return figures
@@ -142,7 +142,7 @@ def measure(program: str, snapshot: Path, folder: Path) -> dict[str, str]:
 @click.option("--value-bytes", default=64, show_default=True)
 @PROGRAMS_OPTION
 def main(keys: int, value_bytes: int, programs: tuple[str, ...]) -> None:
-    """One program after the other."""
+    """Measure restore and backup for each program."""
     processes.READY_TIMEOUT_SECONDS = START_SECONDS
     figures = {}
     with tempfile.TemporaryDirectory(prefix="backups-") as scratch:

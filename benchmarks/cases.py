@@ -1,4 +1,4 @@
-"""Decides: the rows of the table: what is measured in which shape of load and which topology, and with which bar."""
+"""The rows of `make bench-workloads`: each workload with its concurrency, topology and performance target."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def _watches() -> list[Case]:
         for shape in watching.SHAPES
     ]
     rate = f"{watching.PUTS_PER_SECOND:,}/s"
-    return [*cases, Case(ONE, "Watch latency beside Puts", rate, None, watching.latency_under_load, 11)]
+    return [*cases, Case(ONE, "Watch latency during Puts", rate, None, watching.latency_under_load, 11)]
 
 
 def _elsewhere() -> list[Case]:

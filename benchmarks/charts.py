@@ -1,8 +1,8 @@
-"""Decides: charts of ratios to etcd, as SVG text.
+"""SVG charts of the ratios to etcd.
 
     python -m benchmarks.charts bench-results/20260102-030405.json
 
-draws those of a run that was kept, as `make bench ARGS=--plot` draws those of the run itself.
+This draws a saved run. `make bench-workloads ARGS=--plot` draws the current one.
 """
 
 from __future__ import annotations
@@ -95,16 +95,16 @@ def charts(results: Results) -> dict[str, str]:
     made = {}
     for shape in dict.fromkeys(row.shape for row in loads):
         lines = [Measured(row.workload, row.cpu_ratio, row.bar) for row in loads if row.shape == shape]
-        made[f"cpu-{shape}.svg"] = chart(f"{shape}: work for each CPU second of the server, etcd is 1", lines)
+        made[f"cpu-{shape}.svg"] = chart(f"{shape}: operations per server CPU second, relative to etcd", lines)
     if watches:
         lines = [Measured(f"{row.workload} {row.shape}", row.cpu_ratio, row.bar) for row in watches]
-        made["cpu-watch.svg"] = chart("Watches: work for each CPU second of the server, etcd is 1", lines)
+        made["cpu-watch.svg"] = chart("Watches: operations per server CPU second, relative to etcd", lines)
     alone = [Measured(row.workload, _sooner(row, "p50"), 1.0) for row in rows if row.shape == "1x1"]
     if alone:
-        made["p50-1x1.svg"] = chart("1x1: how many times sooner than etcd the median answer comes", alone)
+        made["p50-1x1.svg"] = chart("1x1: etcd's median latency divided by dualmode's", alone)
     tail = [Measured(f"{row.workload} {row.shape}", _sooner(row, "p99"), 1.0) for row in rows if row.judges_p99]
     if tail:
-        made["p99.svg"] = chart("p99: how many times sooner than etcd the slowest of a hundred answers comes", tail)
+        made["p99.svg"] = chart("p99: etcd's p99 latency divided by dualmode's", tail)
     return made
 
 
@@ -118,14 +118,14 @@ def draw(results: Results, folder: Path = FOLDER) -> list[str]:
     made = charts(results)
     for name, text in made.items():
         (folder / name).write_text(text)
-        print(f"drawn: {folder.name}/{name}")
+        print(f"wrote {folder.name}/{name}")
     return list(made)
 
 
 @click.command()
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 def main(file: Path) -> None:
-    """Draws what `make bench` kept as FILE into docs/charts."""
+    """Draw the results saved in FILE into bench-results/charts."""
     draw(Results.from_json(json.loads(file.read_text())))
 
 

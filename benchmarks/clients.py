@@ -1,7 +1,7 @@
-"""Does: Python's clients of etcd side by side: `python -m benchmarks.clients`.
+"""Compare Python client libraries for etcd: `python -m benchmarks.clients`.
 
-Each of the others lives in an environment that pip makes for it (`--keep DIRECTORY` keeps them for next time). All do
-the same calls, on etcd and on a member of ours; the table has the calls a second and the processor time of each.
+pip installs each third-party client into its own environment, which `--keep DIRECTORY` preserves. All clients make the
+same calls against etcd and a dualmode member. The table shows calls per second and CPU time per call.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def measure(pythons: dict[str, str], server: str, address: str) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--keep", type=Path, help="directory of the environments")
+    parser.add_argument("--keep", type=Path, help="Keep the client environments in this directory.")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         pythons = interpreters(arguments.keep or Path(directory))

@@ -1,10 +1,9 @@
-"""Does: what it costs that one interpreter uses one core, and what proxies in front of a member bring on several.
+"""Measure whether proxies in front of a member, which runs on one core, make use of more cores.
 
     python -m benchmarks.cores [--etcd path/to/etcd] [--compiled] [--only put] [--shape 10x10]
 
-The same loads go to a member alone and to one and two `dualmode proxy` in front of another, which end TLS and HTTP/2
-and forward without TLS; two get half of the connections each. Counted is the CPU time of the member and its proxies
-together, and beside it the loader's, which needs the same cores.
+The same loads go directly to a member, and through one or two proxies that terminate TLS and forward in plaintext. The
+table shows the combined CPU time of the member and its proxies, and that of the load generator.
 """
 
 from __future__ import annotations
@@ -65,7 +64,7 @@ def fronted(ours: str, proxies: int, directory: Path, tls: Certificates | None) 
 
 
 def cases(only: str, shape: str) -> list[Case]:
-    """The rows of `make bench` that are measured here, plain and over TLS."""
+    """The rows of `make bench-workloads` that are measured here, plain and over TLS."""
     return [
         case
         for case in plan(only, shape)
@@ -116,13 +115,15 @@ def table(rows: list[Row]) -> list[str]:
 
 @click.command()
 @click.option("--rounds", default=3, show_default=True)
-@click.option("--seconds", default=1.0, show_default=True, help="Of each run; over 1,000 connections it takes longer.")
-@click.option("--only", default="", help="Loads whose name contains this.")
-@click.option("--shape", default="", help="Only this one, such as 10x10.")
-@click.option("--compiled", is_flag=True, help="What `make wheel` has built, in place of plain Python.")
-@click.option("--etcd", type=click.Path(exists=True, dir_okay=False), help="Measured beside them.")
+@click.option(
+    "--seconds", default=1.0, show_default=True, help="Duration of each run. Runs with 1,000 connections take longer."
+)
+@click.option("--only", default="", help="Only loads whose name contains this text.")
+@click.option("--shape", default="", help="Only this shape, such as 10x10.")
+@click.option("--compiled", is_flag=True, help="Measure the build from `make wheel` instead of plain Python.")
+@click.option("--etcd", type=click.Path(exists=True, dir_okay=False), help="An etcd binary to compare with.")
 def main(rounds: int, seconds: float, only: str, shape: str, compiled: bool, etcd: str | None) -> None:
-    """One core, and more than one."""
+    """Compare a member on its own with a member behind one or two proxies."""
     ours = "compiled" if compiled else "dualmode"
     chosen, rows = possible(cases(only, shape)), []
     for topology in (ONE, TLS):

@@ -1,4 +1,4 @@
-"""Does: what a process has cost so far, read from /proc."""
+"""The CPU time and memory of a process, read from Linux."""
 
 from __future__ import annotations
 

@@ -1,15 +1,13 @@
-"""Does: how long others wait while one client asks for everything, beside etcd.
+"""Measure the latency of small requests while one client reads everything, for etcd and dualmode.
 
     python -m benchmarks.fairness [--mb 100] [--seconds 10] [--heavy list] [--program path/to/etcd]
 
-Three members of each program get so many megabytes in keys of 1 to 10 KB. A steady load of small Ranges and Puts runs
-at the leader: while nobody else asks for anything, then while somebody does something heavy there, again and again:
+Three members are filled with values of 1 to 10 kB. A steady load of small Ranges and Puts runs at the leader, first on
+its own and then while a client in another process repeats one of these:
 
-* list: a Range of all keys, over gRPC;
+* list: a Range of all keys over gRPC;
 * json: the same through the JSON gateway;
-* watches: a hundred watches, each of a hundredth of a million changes, from revision 1 on.
-
-The heavy client has a process of its own: in ours it would hold up the steady load itself.
+* watches: 100 watches from revision 1, each covering 1% of 1,000,000 changes.
 """
 
 from __future__ import annotations
@@ -217,7 +215,16 @@ def measure(target: Target, heavy: str, seconds: float) -> dict[str, Phase]:
 def table(figures: dict[str, dict[str, Phase]]) -> list[str]:
     """Markdown."""
     latencies = [f"{kind} p50/p99/max ms" for kind in KINDS]
-    heads = ["beside it", "server", *latencies, "times, MB", "MiB before/peak", "elections", "late heartbeats", "CPU s"]
+    heads = [
+        "concurrent load",
+        "server",
+        *latencies,
+        "times, MB",
+        "MiB before/peak",
+        "elections",
+        "late heartbeats",
+        "CPU s",
+    ]
     lines = ["| " + " | ".join(heads) + " |", "| --- | --- |" + " ---: |" * (len(heads) - 2)]
     for name in next(iter(figures.values())):
         for program, found in figures.items():
@@ -232,13 +239,13 @@ def table(figures: dict[str, dict[str, Phase]]) -> list[str]:
 
 
 @click.command()
-@click.option("--mb", "total_mb", default=100, show_default=True, help="In keys of 1 to 10 KB.")
-@click.option("--seconds", default=10.0, show_default=True, help="Of each phase.")
+@click.option("--mb", "total_mb", default=100, show_default=True, help="Megabytes of data, in values of 1 to 10 kB.")
+@click.option("--seconds", default=10.0, show_default=True, help="Duration of each phase.")
 @click.option("--heavy", type=click.Choice(list(HEAVY)), default="list", show_default=True)
-@click.option("--heartbeat-ms", default=HEARTBEAT_MS, show_default=True, help="More where others use the machine, too.")
+@click.option("--heartbeat-ms", default=HEARTBEAT_MS, show_default=True, help="Increase this on a busy machine.")
 @PROGRAMS_OPTION
 def main(total_mb: int, seconds: float, heavy: str, heartbeat_ms: int, programs: tuple[str, ...]) -> None:
-    """Three members of each program, one after the other."""
+    """Measure a three-member cluster of each program."""
     figures = {}
     flags = (f"--heartbeat-interval={heartbeat_ms}", f"--election-timeout={10 * heartbeat_ms}")
     for program in programs:

@@ -1,12 +1,11 @@
-"""Does: guards the hot path against getting slower unseen: CPU time as ratios to a loop that does nothing of ours.
+"""`make guard`: detect performance regressions by comparing CPU time with a calibration loop.
 
-    python -m benchmarks.guard            compares with guard.json; ends with 1 where something takes too long
-    python -m benchmarks.guard --record   writes guard.json anew
+    python -m benchmarks.guard            compare with guard.json; exit with status 1 if a workload is too slow
+    python -m benchmarks.guard --record   rewrite guard.json
 
-Each thing is done several times, and the least CPU time counts: what another process takes of the machine is not in it.
-The ratio to a calibration loop of the same kind of work (bytes, dicts, calls) takes the machine out. The two come in
-turns, since a machine that others share is twice as fast at one time as a minute later. The room is generous: the
-guard is for a pass too many, not for a per cent.
+Each workload runs several times and the lowest CPU time counts. It is divided by the time of a loop that does similar
+work without dualmode, which cancels out the machine's speed. The two alternate, because a shared machine's speed
+varies. The tolerance is wide: the guard catches extra passes over the data, not a few percent.
 """
 
 from __future__ import annotations
@@ -375,9 +374,9 @@ def measured(names: Sequence[str]) -> dict[str, float]:
 
 
 @click.command()
-@click.option("--record", is_flag=True, help="Take what is measured now for the figure to hold.")
+@click.option("--record", is_flag=True, help="Record the current measurements as the baseline.")
 def main(record: bool) -> None:
-    """Compares the hot path with what it was."""
+    """Compare the CPU cost of the hot path and of a three-member cluster with the recorded values."""
     now = measured([*GUARDED, *CLUSTER_GUARDED])
     if record:
         RECORD.write_text(json.dumps({name: round(ratio, 2) for name, ratio in now.items()}, indent=1) + "\n")

@@ -1,4 +1,4 @@
-"""Does: runs h2load (nghttp2) and reads what it printed."""
+"""Run nghttp2's h2load and parse its output."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Does: what a long history does to a member, and a compaction of it while it serves, beside etcd.
+"""Measure a member with a long history, and its latency during compaction, for etcd and dualmode.
 
     python -m benchmarks.history [--revisions 1000000] [--keys 100]
 
-Each server gets that many revisions of that few keys. Then a steady load of 1,000 requests a second (half Puts, half
-Ranges) runs: for a while, during a compaction of all of it that is waited for, and for a while after it.
+After the revisions are written, a steady load of 1,000 requests per second (half Puts, half Ranges) runs before, during
+and after a physical compaction of the whole history.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def fill(target: Target, directory: Path, revisions: int, keys: int) -> None:
         load(USUAL, url, workloads[number % keys], FILL_SHAPE, count, directory, answer_bytes)
         done, number = done + count, number + 1
     if revision(target) != before + revisions:
-        raise LoadFailedError(f"{revision(target) - before} of {revisions} revisions happened")
+        raise LoadFailedError(f"{revision(target) - before} of {revisions} revisions were written")
 
 
 def revision(target: Target) -> int:
@@ -113,7 +113,7 @@ def measure(program: str, revisions: int, keys: int, directory: Path) -> dict[st
         figures["memory_after_mib"] = target.resident_mib()
         for name in ("with_history", "compacted"):
             say(name.replace("_", " "), ", ".join(f"{kind} {cost:.1f} us" for kind, cost in figures[name].items()))
-        say("memory after it", f"{figures['memory_after_mib']:.0f} MiB")
+        say("memory afterwards", f"{figures['memory_after_mib']:.0f} MiB")
     return figures
 
 
@@ -122,7 +122,7 @@ def measure(program: str, revisions: int, keys: int, directory: Path) -> dict[st
 @click.option("--keys", default=100, show_default=True)
 @PROGRAMS_OPTION
 def main(revisions: int, keys: int, programs: tuple[str, ...]) -> None:
-    """A long history, and the end of it."""
+    """Write a long history, then compact it under load."""
     click.echo("| server | what | figure |")
     click.echo("| --- | --- | --- |")
     figures = {}

@@ -1,4 +1,4 @@
-"""Decides: just enough of an HTTP/1.1 client to load the JSON gateway, in the form of the one for HTTP/2."""
+"""A minimal sans-I/O HTTP/1.1 client for loading the JSON gateway, with the same interface as `http2_client`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class Http1Connection:
 
     def request(self, body: bytes, end: bool = True, path: int = 0) -> int:
         """Asks with all of `body`."""
-        assert end, "a request is whole here"
+        assert end, "streamed requests are not supported"
         self._stream += 1
         self.output += b"%sContent-Length: %d\r\n\r\n%s" % (self._heads[path], len(body), body)
         return self._stream
@@ -44,9 +44,9 @@ class Http1Connection:
             return []
         length = _HEAD.match(head + b"\r\n")
         if length is None:
-            raise LoadFailedError(f"no 200 with a length: {self._input[:500]!r}")
+            raise LoadFailedError(f"expected a 200 response with a length: {self._input[:500]!r}")
         if len(body) > int(length[1]):
-            raise LoadFailedError(f"more than one answer to a request: {self._input[:500]!r}")
+            raise LoadFailedError(f"more than one response to a request: {self._input[:500]!r}")
         if len(body) < int(length[1]):
             return []
         self._input = b""

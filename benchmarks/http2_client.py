@@ -1,7 +1,7 @@
-"""Decides: just enough of an HTTP/2 client to load a server: no header decoding, no checks, huge receive windows.
+"""A minimal sans-I/O HTTP/2 client for load generation, with very large receive windows and no validation.
 
-Every request has the same header block, in literals that touch no dynamic table; what the server's header blocks say is
-not read (the caller proves success by what the store holds afterwards).
+Requests use constant header blocks that avoid the HPACK table. Response headers are not decoded, so callers verify
+success from response bodies or from the store's contents.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Does: counts the instructions that a member needs for an operation, with valgrind: exact where time is not.
+"""Count a member's instructions per operation with valgrind, which is repeatable where timing is not.
 
     python -m benchmarks.instructions --only put --shape 10x10
 
-On a busy machine the same Put takes 30 microseconds now and 60 a minute later; its instructions differ by a percent.
-The kernel's are not among them. With compiled modules the functions are listed too, each with all that it calls.
+On a busy machine, CPU time varies by a factor of 2 while the instruction count varies by 1%. Kernel instructions are
+not counted. For the compiled build, functions are also listed with their inclusive counts.
 """
 
 from __future__ import annotations
@@ -33,13 +33,13 @@ _COMPILED_NAME: Final = re.compile(r"CPyDef_(\w+)")
 
 
 @click.command()
-@click.option("--only", default="put", show_default=True, help="The first workload whose name contains this.")
+@click.option("--only", default="put", show_default=True, help="Use the first workload whose name contains this text.")
 @click.option("--shape", default="10x10", show_default=True)
 @click.option("--ours", type=click.Choice(["dualmode", "compiled"]), default="compiled", show_default=True)
 @click.option("--operations", default=10_000, show_default=True)
-@click.option("--most", default=30, show_default=True, help="List so many functions.")
+@click.option("--most", default=30, show_default=True, help="Number of functions to list.")
 def main(only: str, shape: str, ours: str, operations: int, most: int) -> None:
-    """Instructions of a member alone for each operation."""
+    """Count the instructions per operation of a single member."""
     if shutil.which("valgrind") is None:
         raise click.UsageError("valgrind is not installed")
     cases = [case for case in plan(only, shape) if case.topology is ONE]
@@ -48,7 +48,7 @@ def main(only: str, shape: str, ours: str, operations: int, most: int) -> None:
     processes.READY_TIMEOUT_SECONDS = processes.STOP_TIMEOUT_SECONDS = START_SECONDS
     with tempfile.TemporaryDirectory(prefix="instructions-") as folder:
         total, functions = counted(cases[0], PROGRAMS[ours], operations, Path(folder))
-    click.echo(f"{cases[0].name} {shape}, {ours}: {total:,} instructions for each operation")
+    click.echo(f"{cases[0].name} {shape}, {ours}: {total:,} instructions per operation")
     for name, instructions in functions[:most]:
         click.echo(f"{instructions:9,}  {name}")
 

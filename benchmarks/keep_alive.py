@@ -1,6 +1,6 @@
-"""Does: keeps leases alive: one LeaseKeepAlive stream for each client, as client libraries have it.
+"""The keep-alive workload, with one LeaseKeepAlive stream per connection, as client libraries use it.
 
-A shape is connections (each with one stream) x keep-alives under way on it, each for a lease of its own.
+A shape is the number of connections times the keep-alives in flight on each. Each is for a different lease.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Streams:
     def _read(self, message: bytes) -> int:
         response = etcdserverpb.LeaseKeepAliveResponse.FromString(message)
         if response.TTL <= 0 or response.ID not in self._began:
-            raise LoadFailedError(f"a keep-alive was answered with {response}")
+            raise LoadFailedError(f"unexpected keep-alive response: {response}")
         self._known[message] = response.ID
         return int(response.ID)
 
@@ -82,7 +82,7 @@ def check(client: Client) -> None:
     """Raises `LoadFailedError` when one of them is gone."""
     found = {lease.ID for lease in client.LeaseLeases().leases}
     if not found >= set(range(1, LEASES + 1)):
-        raise LoadFailedError(f"{len(found)} of {LEASES} leases are there")
+        raise LoadFailedError(f"{len(found)} of {LEASES} leases exist")
 
 
 def run(url: str, shape: Shape, requests: int) -> Load:

@@ -1,9 +1,9 @@
-"""Does: what size does to a member: memory, start-up, and the cost of a Put and a Range, beside etcd.
+"""Measure memory, start-up time and the cost of a Put and a Range as a store grows, for etcd and dualmode.
 
     python -m benchmarks.large [--keys 1000000]
 
-Each server is filled with that many keys of 256-byte values and measured at a tenth and a hundredth on the way, then
-restarted, then measured again with 10,000 watches of other keys.
+Each server is filled with 256-byte values and measured at 1%, 10% and 100% of the keys. It is then restarted, and
+measured again with 10,000 watches on other keys.
 """
 
 from __future__ import annotations
@@ -111,7 +111,7 @@ def measure(program: str, keys: int, directory: Path) -> dict[str, str]:
 @click.option("--keys", default=1_000_000, show_default=True)
 @PROGRAMS_OPTION
 def main(keys: int, programs: tuple[str, ...]) -> None:
-    """Members of a size."""
+    """Measure a single member of each program as its store grows."""
     click.echo("| server | what | figure |")
     click.echo("| --- | --- | --- |")
     with tempfile.TemporaryDirectory(prefix="large-") as folder:

@@ -1,4 +1,4 @@
-"""Does: sends one request again and again, with h2load or, where that is missing, with what we have ourselves."""
+"""Send one request repeatedly, with h2load if it is installed and otherwise with the built-in load generator."""
 
 from __future__ import annotations
 

@@ -1,11 +1,10 @@
-"""Does: measures who waits while three members do work that grows with the data.
+"""Measure client latency while three members delete or compact a large amount of data.
 
-python -m benchmarks.long_work                       a million keys deleted, a million records compacted
-python -m benchmarks.long_work --keys 100000 deletion
+    python -m benchmarks.long_work                       delete 1,000,000 keys, then compact 1,000,000 records
+    python -m benchmarks.long_work --keys 100000 deletion
 
-One member leads; a reader asks it and a follower for one key, serializable, and a watcher asks for progress, again and
-again, while the work is done. During a compaction puts go on, too. What is shown of each is the time from question to
-answer, the loader's own part included.
+Meanwhile, clients repeat serializable reads at the leader and at a follower, and request watch progress. Puts also
+continue during the compaction. Latencies include the load generator's own time.
 """
 
 from __future__ import annotations
@@ -164,10 +163,16 @@ WORK = {"deletion": deletion, "compaction": compaction}
 
 @click.command()
 @click.argument("names", nargs=-1, type=click.Choice(list(WORK)))
-@click.option("--keys", default=1_000_000, help="Or records of history, for a compaction.")
-@click.option("--program", "programs", multiple=True, default=("etcd", "dualmode"), help="etcd, dualmode, or a path.")
+@click.option("--keys", default=1_000_000, help="Keys to delete, or history records to compact.")
+@click.option(
+    "--program",
+    "programs",
+    multiple=True,
+    default=("etcd", "dualmode"),
+    help="etcd, dualmode, or the path of an etcd binary.",
+)
 def main(names: tuple[str, ...], keys: int, programs: tuple[str, ...]) -> None:
-    """Three members of each program in turn."""
+    """Measure a three-member cluster of each program."""
     for name in names or WORK:
         for program in programs:
             click.echo(f"{name}, three members of {program}:")

@@ -1,4 +1,4 @@
-"""Does: one measured run: load, cost of the server, and proof that every request succeeded."""
+"""One measured run: generate the load, record the server's CPU time and verify that every request succeeded."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class Bench:
         return sample_of(load, spent, loader_spent)
 
     def _proven(self, workload: Workload, shape: Shape, requests: int) -> Load:
-        """h2load sees HTTP's 200, which a gRPC error has too: the store says whether writes happened, the size of
+        """h2load sees HTTP's 200, which a gRPC error has too: the store says whether writes were applied, the size of
         the answers whether reads did."""
         servers = self.target.loaded(self.topology)
         clients = [self.target.clients[self.target.servers.index(server)] for server in servers]
@@ -112,7 +112,7 @@ class Bench:
         if workload.is_write:
             happened = self._revision() - revision
             if happened != load.requests:
-                raise LoadFailedError(f"{workload.name}: {happened} of {load.requests} writes happened")
+                raise LoadFailedError(f"{workload.name}: {happened} of {load.requests} writes were applied")
         for one, answer in zip(loads, answers, strict=False):
             if not workload.is_write and one.data_bytes != one.requests * answer:
                 raise LoadFailedError(f"{workload.name}: {one.data_bytes} bytes, not {one.requests} times {answer}")

@@ -1,4 +1,4 @@
-"""Decides: where gRPC messages begin and end in what a stream brings, without looking into them."""
+"""Splitting of a byte stream into gRPC messages, without decoding them."""
 
 from __future__ import annotations
 

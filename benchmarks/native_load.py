@@ -1,6 +1,6 @@
-"""Does: our own loader: requests that vary, where h2load is missing or sends too much of the same.
+"""The built-in load generator, for requests that vary or for machines without h2load.
 
-One thread and one selector: it takes more CPU than h2load, so compare servers under the same loader only.
+It uses one thread and more CPU than h2load, so only compare results from the same generator.
 """
 
 from __future__ import annotations
@@ -100,7 +100,7 @@ class Links:
             link.flush()
         while not is_done():
             if time.monotonic() > deadline:
-                raise LoadFailedError(f"not done in {timeout_seconds} s")
+                raise LoadFailedError(f"the load did not finish within {timeout_seconds} s")
             for key, _ in self._selector.select(tick()):
                 for stream, data in self.links[key.data].read():
                     take(key.data, stream, data)

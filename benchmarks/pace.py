@@ -1,4 +1,4 @@
-"""Decides: when the next request of a load of a fixed rate is due, whatever the server does with those before it."""
+"""The schedule of a fixed-rate load, which does not depend on how fast the server responds."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Does: what a call costs through `dualmode proxy`, beside etcd's own gRPC proxy and TCP gateway.
+"""Compare the cost of a call through `dualmode proxy`, `etcd grpc-proxy` and `etcd gateway`.
 
     python -m benchmarks.proxies [--seconds 2] [--rounds 3] [--compiled] [--etcd path/to/etcd]
 
-One etcd behind all of them, alternating rounds, the same loader in front. Counted is the CPU time of the proxy
-process; latency at 1x1 is compared with that of direct calls. Watch fan-out: puts straight to the member, each seen by
-1,000 watches of one prefix (10 clients with 100 each) before the next.
+All proxies forward to the same etcd and are measured in turn. The table shows each proxy's own CPU time and the latency
+that it adds to a direct call. For watch fan-out, each Put goes directly to the member and must reach 1,000 watches (10
+clients with 100 each) before the next is sent.
 """
 
 from __future__ import annotations
@@ -96,10 +96,12 @@ def endpoint_of(server: Server) -> str:
 @click.command()
 @click.option("--seconds", default=2.0)
 @click.option("--rounds", default=3)
-@click.option("--compiled", is_flag=True, help="Also what `make wheel` has built.")
-@click.option("--etcd", "program", type=click.Path(exists=True, dir_okay=False), default=str(ETCD), help="Its program.")
+@click.option("--compiled", is_flag=True, help="Also measure the build from `make wheel`.")
+@click.option(
+    "--etcd", "program", type=click.Path(exists=True, dir_okay=False), default=str(ETCD), help="An etcd binary."
+)
 def main(seconds: float, rounds: int, compiled: bool, program: str) -> None:
-    """Proxies side by side."""
+    """Compare the proxies and print a Markdown table."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         directory = Path(folder)
         etcd = stack.enter_context(start_member((program,), "etcd", directory))
@@ -120,8 +122,7 @@ def main(seconds: float, rounds: int, compiled: bool, program: str) -> None:
             subprocess.run([program, "--version"], capture_output=True, text=True, check=True).stdout.split("\n")[0]
         )
         click.echo(
-            "| Load | Way | per second | p50 us | added us | p99 us | CPU us of the proxy "
-            "| work per CPU second to grpc-proxy |"
+            "| Load | Route | per second | p50 us | added us | p99 us | CPU us of the proxy | CPU ratio to grpc-proxy |"
         )
         click.echo("| --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |")
         for workload in (one for one in WORKLOADS if one.name in NAMES):

@@ -1,7 +1,6 @@
-"""Decides: what programs ask a server for, other keys each time, while others write: the first rows of the table.
+"""Workloads that resemble real use: random keys out of 20,000, with writes mixed into the reads.
 
-All of them are about the same 20,000 keys. Nothing is asked for twice but by chance, so what a server remembers helps
-it only where it would help it in use.
+Requests only repeat by chance, so a server's caches help no more than they would in production.
 """
 
 from __future__ import annotations
@@ -39,8 +38,8 @@ WATCHED: Final = "Put seen by one of 500 watches"
 WATCHES: Final = 500
 #: By row: the prefix of the keys that are written since the revision that it asks for.
 WRITTEN_SINCE: Final = {
-    "500 keys, much else written since": b"else/",
-    "500 keys, each written twice since": PREFIX,
+    "Later page, other keys written": b"else/",
+    "Later page, all keys overwritten twice": PREFIX,
 }
 
 _METHODS: Final = ("Range", "Put", "Txn", "LeaseGrant", "LeaseRevoke", "DeleteRange")
@@ -248,14 +247,14 @@ def script(chain: Callable[[int, int], Sequence[Call]]) -> Script:
 
 #: Name, how many times etcd's work for each CPU second is wanted, and the requests.
 ROWS: Final[tuple[tuple[str, float, Callable[[Field], Script]], ...]] = (
-    ("500 keys at an older revision", 4.0, lambda field: field.reads(field.old_page)),
+    ("500 keys at a recent revision", 4.0, lambda field: field.reads(field.old_page)),
     *((name, 4.0, lambda field: field.reads(field.late_page)) for name in WRITTEN_SINCE),
     ("One key at an older revision", 3.0, lambda field: field.reads(field.one_old_key)),
-    ("First key from anywhere", 10.0, lambda field: field.reads(field.first_behind)),
+    ("First key after a random key", 10.0, lambda field: field.reads(field.first_behind)),
     ("Count of an interval", 10.0, lambda field: field.reads(field.count)),
     ("Newest of 1,000 keys", 3.0, lambda field: field.reads(field.newest)),
     ("Oldest of all keys", 3.0, lambda field: field.reads(field.oldest)),
-    ("500 neighbours", 6.0, lambda field: field.reads(field.neighbours)),
+    ("500 adjacent keys", 6.0, lambda field: field.reads(field.neighbours)),
     ("One key", 3.0, lambda field: field.reads(field.one_key)),
     ("Txn of 50 reads", 2.0, lambda field: field.reads(field.many_keys)),
     ("Txn of 50 Puts", 2.0, Field.transactions),

@@ -1,4 +1,4 @@
-"""Does: says what was measured, and on what: a table on the terminal, JSON in a folder."""
+"""Print benchmark results with a description of the machine, and save them as JSON."""
 
 from __future__ import annotations
 
@@ -31,23 +31,23 @@ def machine(loader: str, repetitions: int, seconds: float, ours: str, etcd: str)
         (line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name")), ": ?"
     )
     cores = sum(line.startswith("processor") for line in Path("/proc/cpuinfo").read_text().splitlines())
-    dirty = " with changes" if output("git", "status", "--porcelain", "-uno") else ""
+    dirty = " (modified)" if output("git", "status", "--porcelain", "-uno") else ""
     return {
         "taken": time.strftime("%Y-%m-%d"),
         "dualmode": output("git", "rev-parse", "--short", "HEAD") + dirty,
         "etcd": output(PROGRAMS.get(etcd, (etcd,))[0], "--version").splitlines()[0].removeprefix("etcd Version: "),
-        "hot path": {"dualmode": "plain Python", "compiled": "compiled (`make wheel`)"}.get(ours, "none of ours"),
+        "hot path": {"dualmode": "plain Python", "compiled": "compiled (`make wheel`)"}.get(ours, "not applicable"),
         "Python": platform.python_version(),
         "machine": f"{cores} cores, {cpu.split(': ')[1]}, Linux {platform.release()}",
         "load average before": f"{os.getloadavg()[0]:.1f}",  # far above 0: others used the machine too
-        "loader": h2load.version() if loader == "h2load" else "our own (benchmarks/loaders.py)",
-        "method": f"median of {repetitions} runs of about {seconds} s each, servers in turns, fsync on",
+        "load generator": h2load.version() if loader == "h2load" else "built-in",
+        "method": f"median of {repetitions} runs of about {seconds} s each, servers alternating, fsync on",
     }
 
 
 def show(results: Results) -> None:
     console = Console(width=None if sys.stdout.isatty() else 180)
-    table = Table(title="CPU time of the server for each operation, and what follows from it")
+    table = Table(title="Server CPU time per operation, throughput and latency")
     for number, column in enumerate(COLUMNS):
         table.add_column(column, justify="left" if number in (0, 1, len(COLUMNS) - 1) else "right")
     for row in results.rows:
@@ -69,4 +69,4 @@ def keep(name: str, figures: dict[str, Any]) -> None:
     FOLDER.mkdir(exist_ok=True)
     path = FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}{name}.json"
     path.write_text(json.dumps(figures, indent=1) + "\n")
-    print(f"kept as {path}")
+    print(f"saved as {path}")

@@ -1,4 +1,4 @@
-"""Decides: medians, spreads, ratios and bars, and the Markdown that keeps them."""
+"""Benchmark samples and their statistics: medians, spreads, ratios and performance targets."""
 
 from __future__ import annotations
 
@@ -123,8 +123,8 @@ class Results:
 
 
 COLUMNS: Final = (
-    *("workload", "shape", "etcd us/op", "ours us/op", "CPU ratio", "etcd op/s", "ours op/s", "speed ratio"),
-    *("etcd p50/p99/p99.9 us", "ours p50/p99/p99.9 us", "spread", "bar"),
+    *("workload", "shape", "etcd us/op", "dualmode us/op", "CPU ratio", "etcd op/s", "dualmode op/s", "speed ratio"),
+    *("etcd p50/p99/p99.9 us", "dualmode p50/p99/p99.9 us", "spread", "target"),
 )
 
 

@@ -1,4 +1,4 @@
-"""Decides: requests that vary: which calls are made one after another, and how large each right answer is."""
+"""Scripts of varying requests: the sequence of calls, and the expected size of each response."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
-"""Does: what a snapshot of a large store costs, beside etcd: time, CPU and memory of the server.
+"""Measure the time, CPU and memory that a server needs to stream a large snapshot, for etcd and dualmode.
 
     python -m benchmarks.snapshots [--keys 750000] [--value-bytes 1024] [--rounds 3]
 
-The file has a gigabyte or so: pages are not full. The client reads the stream and throws it away; one more round that
-is not measured checks its SHA-256.
+With the defaults, the file is about 1 GB. The client discards the stream, and an extra unmeasured round verifies its
+SHA-256 digest.
 """
 
 from __future__ import annotations
@@ -60,7 +60,7 @@ def fill(target: Target, keys: int, value_bytes: int) -> None:
         list(together.map(put, range(0, keys, PUTS_OF_A_TXN)))
         counted = client.Range(key=b"snapshot/", range_end=b"snapshot0", count_only=True).count
     if counted != keys:
-        raise LoadFailedError(f"{counted} of {keys} keys are there")
+        raise LoadFailedError(f"{counted} of {keys} keys exist")
 
 
 def read(url: str, each: Callable[[bytes], None] | None = None) -> int:
@@ -102,7 +102,7 @@ def check(url: str) -> int:
 
     read(url, each)
     if digest.digest() != tail:
-        raise LoadFailedError("the snapshot's digest is not that of its content")
+        raise LoadFailedError("the snapshot's digest does not match its content")
     return size
 
 
@@ -129,7 +129,7 @@ def measure(target: Target) -> dict[str, float]:
 @click.option("--rounds", default=3, show_default=True)
 @PROGRAMS_OPTION
 def main(keys: int, value_bytes: int, rounds: int, programs: tuple[str, ...]) -> None:
-    """Snapshots of a gigabyte, the servers in turns."""
+    """Stream snapshots from each program in turn."""
     samples: dict[str, list[dict[str, float]]] = {name: [] for name in programs}
     sizes = {}
     with tempfile.TemporaryDirectory(prefix="snapshots-") as folder, ExitStack() as stack:

@@ -1,9 +1,9 @@
-"""Does: how long a first Put waits for a member that starts, and how long its orderly stop takes, beside etcd.
+"""Measure the time from starting a member to its first Put, and the time of a graceful shutdown.
 
     python -m benchmarks.starts [--etcd PATH] [--rounds 20]
 
-The rows take turns, so that what else the machine does falls on all of them alike. Processor time is that of the
-server's process until its end. Modules are compiled before the first round, as an installation does it.
+The rows alternate, so that other load on the machine affects all equally. CPU time covers the server's whole life.
+Bytecode is compiled before the first round, as it would be by an installation.
 """
 
 from __future__ import annotations
@@ -105,7 +105,7 @@ def measure(etcd: str, environ: dict[str, str]) -> dict[str, tuple[float, ...]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--etcd", default=str(ETCD), help="another one than the wheel's")
+    parser.add_argument("--etcd", default=str(ETCD), help="An etcd binary (default: 3.5.1 from PyPI).")
     parser.add_argument("--rounds", type=int, default=20)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:

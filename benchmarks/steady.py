@@ -1,4 +1,4 @@
-"""Does: a steady load, Puts and Ranges in turns at a fixed rate, to see what something else does to it."""
+"""A fixed-rate load of alternating Puts and Ranges, for measuring how other work affects latency."""
 
 from __future__ import annotations
 

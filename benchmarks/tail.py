@@ -1,10 +1,10 @@
-"""Does: how long Puts and Ranges take while a member works on something else, beside etcd.
+"""Measure Put and Range latency during background work, for etcd and dualmode.
 
     python -m benchmarks.tail [--keys 200000] [--seconds 10]
 
-Each server gets that many keys of 1 KiB, twice, so that there is some history. Then a steady load of 500 requests a
-second (half Puts, half Ranges, of any keys) runs: while the member has nothing else to do, during so many other writes
-that its store flushes and merges, and during a compaction, a snapshot and a defragmentation, each to its end.
+Each key is written twice with 1 KiB, so that there is history. A steady load of 500 requests per second (half Puts,
+half Ranges) then runs on an idle member, during bulk writes that make the store flush and compact, and during a
+compaction, a snapshot and a defragmentation.
 """
 
 from __future__ import annotations
@@ -134,11 +134,11 @@ def table(figures: dict[str, dict[str, Phase]]) -> list[str]:
 
 @click.command()
 @click.option("--keys", default=200_000, show_default=True)
-@click.option("--seconds", default=10.0, show_default=True, help="Of the quiet phase and of the other writes.")
-@click.option("--during", "wanted", multiple=True, help="Only this, such as 'other writes'; more than once.")
+@click.option("--seconds", default=10.0, show_default=True, help="Duration of the quiet phase and of the other writes.")
+@click.option("--during", "wanted", multiple=True, help="Only this phase, such as 'other writes'. Repeatable.")
 @PROGRAMS_OPTION
 def main(keys: int, seconds: float, wanted: tuple[str, ...], programs: tuple[str, ...]) -> None:
-    """One member alone of each program, one after the other."""
+    """Measure a single member of each program."""
     figures = {}
     for program in programs:
         with tempfile.TemporaryDirectory(prefix="tail-") as folder:

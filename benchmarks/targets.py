@@ -1,4 +1,4 @@
-"""Does: what is measured: one member or a cluster of three, ours or etcd's, and which of its members a load goes to."""
+"""The servers under test: one member or three, of dualmode or etcd, and which of them receive the load."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ PROGRAMS_OPTION = click.option(
     multiple=True,
     default=("etcd", "dualmode"),
     show_default=True,
-    help="More than once; also compiled, or an etcd's path.",
+    help="etcd, dualmode, compiled, or the path of an etcd binary. Repeatable.",
 )
 #: The same for both. fsync stays on, the data directories lie beside each other.
 FLAGS = ("--snapshot-count=100000", "--quota-backend-bytes=4294967296")

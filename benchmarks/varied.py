@@ -1,4 +1,4 @@
-"""Does: prepares what varied requests need: the keys that they read, and the answers by which success is known."""
+"""Set-up for the workloads with varying requests: the keys that they read and the responses that they expect."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _paging(client: Client) -> Script:
         page = client.call("Range", request)
         seen += len(page.kvs)
         if page.count != PAGED_KEYS - seen + len(page.kvs):
-            raise LoadFailedError(f"a page that counts {page.count} keys behind {seen - len(page.kvs)}")
+            raise LoadFailedError(f"a page has a count of {page.count} keys after {seen - len(page.kvs)}")
         return page
 
     script = scripts.paging(b"paged/", b"paged0", ask)

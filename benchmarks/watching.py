@@ -1,4 +1,4 @@
-"""Does: watchers: how much an event costs that many are given, and how soon it comes while puts go on."""
+"""Watch workloads: the cost of delivering an event to many watchers, and event latency under a stream of Puts."""
 
 from __future__ import annotations
 

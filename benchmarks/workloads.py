@@ -1,4 +1,4 @@
-"""Decides: what is measured: the requests, the shapes of load, and the bars that dualmode holds itself to."""
+"""The fixed-request workloads, their concurrency shapes and topologies, and dualmode's performance targets."""
 
 from __future__ import annotations
 

@@ -1,9 +1,8 @@
-"""Does: what calls of a Python client cost its program: `measure.py CLIENT HOST PORT`, run in its environment.
+"""Measure a Python client library inside its own environment: `measure.py CLIENT HOST PORT`.
 
-Prints a line of JSON: for put, get and watch the calls (events) a second, one after the other, and the processor time
-of each in microseconds. The events are there before: all since the key `bench/start`, whose names begin with `past/`.
-They are so many that what a server waits before it sends the first one hardly counts. Imports nothing of this project
-unless CLIENT is one of ours.
+Prints one line of JSON with the sequential rate and the CPU microseconds per put, get and watch event. The watch
+replays existing events under `past/`, starting at the key `bench/start`. There are enough of them to hide a server's
+delay before the first one. The script imports dualmode only if CLIENT is a dualmode client.
 """
 
 import asyncio

@@ -1,1 +1,1 @@
-"""What very many connections, leases and keys cost a member, beside etcd: a module for each of them."""
+"""Benchmarks of one member with very many connections, leases or keys."""

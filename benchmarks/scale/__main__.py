@@ -1,8 +1,8 @@
-"""Does: what very many connections, leases and keys cost a member, beside etcd, as one table.
+"""Measure one member with very many connections, leases and keys, for etcd and dualmode.
 
     python -m benchmarks.scale [--connections 10000] [--leases 1000000] [--keys 10000000]
 
-Each is measured at a tenth, too: who grows faster than the work is seen by that. Every measurement has a new member.
+Each size is also measured at 10%, which reveals superlinear costs. Every measurement uses a new member.
 """
 
 from __future__ import annotations
@@ -59,16 +59,16 @@ def shown(value: float | None) -> str:
 
 
 @click.command()
-@click.option("--connections", "connection_count", default=10_000, show_default=True, help="0 leaves them out.")
-@click.option("--leases", "lease_count", default=1_000_000, show_default=True, help="The same.")
-@click.option("--keys", "key_count", default=10_000_000, show_default=True, help="The same.")
+@click.option("--connections", "connection_count", default=10_000, show_default=True, help="0 skips this measurement.")
+@click.option("--leases", "lease_count", default=1_000_000, show_default=True, help="0 skips this measurement.")
+@click.option("--keys", "key_count", default=10_000_000, show_default=True, help="0 skips this measurement.")
 @PROGRAMS_OPTION
 def main(connection_count: int, lease_count: int, key_count: int, programs: tuple[str, ...]) -> None:
-    """Members with very much to hold."""
+    """Measure each program at scale and print a Markdown table."""
     processes.READY_TIMEOUT_SECONDS = START_SECONDS
     possible = max(open_files() - OTHER_FILES - connections.SHAPE.connections, 0)
     if connection_count > possible:
-        print(f"{possible:,} connections, since a process may open no more files here", file=sys.stderr)
+        print(f"{possible:,} connections because of the open file limit", file=sys.stderr)
     parts: dict[Part, int] = {
         connections.measure: min(connection_count, possible),
         leases.measure: lease_count,

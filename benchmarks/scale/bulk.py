@@ -1,4 +1,4 @@
-"""Does: very many requests to one member, and what they cost it."""
+"""Send very many requests to one member and measure their cost."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Does: opens very many connections with a watch each, and puts what one of them sees."""
+"""Open very many connections with one watch each, and measure Puts that one of the watches receives."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ def measure(target: Target, connections: int, seconds: float) -> Iterator[tuple[
     try:
         watchers.wait(created=connections)
         yield "until all watches are confirmed, s", time.monotonic() - began
-        yield "CPU for it, s", target.cpu_seconds() - before
-        yield "memory for them, MiB", target.resident_mib() - memory
-        yield "CPU of a Put that one of them sees, us", cost_of_a_put(target, watchers, connections, seconds)
+        yield "CPU to create the watches, s", target.cpu_seconds() - before
+        yield "memory for the connections, MiB", target.resident_mib() - memory
+        yield "CPU per watched Put, us", cost_of_a_put(target, watchers, connections, seconds)
     finally:
         watchers.close()
 

@@ -1,4 +1,4 @@
-"""Does: puts very many keys, restarts the member that has them, and reads some from anywhere."""
+"""Write very many keys, restart the member, and read random keys and pages."""
 
 from __future__ import annotations
 
@@ -38,11 +38,11 @@ def measure(target: Target, keys: int, seconds: float) -> Iterator[tuple[str, fl
     took, spent = bulk.cost(target, puts(keys), SHAPE, -(-keys // PUTS_OF_A_TXN))
     prove(target, keys)
     yield "until all keys are put, s", took
-    yield "CPU of a key, us", spent / keys * 1e6
+    yield "CPU per key, us", spent / keys * 1e6
     yield "memory with the keys, MiB", target.resident_mib()
     took = target.restart()
     yield "restart with the keys until healthy, s", took
-    yield "memory after it, MiB", target.resident_mib()
+    yield "memory afterwards, MiB", target.resident_mib()
     prove(target, keys)
     bench = Bench(target, ONE, Path(), "native")
     for name, records, shape in (("a Get of any key", 1, SHAPE), (f"a page of {PAGE_KEYS}", PAGE_KEYS, PAGE_SHAPE)):
@@ -82,4 +82,4 @@ def prove(target: Target, keys: int) -> None:
     request = pb.RangeRequest(key=PREFIX, range_end=END, count_only=True)
     found = target.client.call("Range", request, bulk.WHOLE_TIMEOUT_SECONDS).count
     if found != keys:
-        raise LoadFailedError(f"{found} of {keys} keys are there")
+        raise LoadFailedError(f"{found} of {keys} keys exist")

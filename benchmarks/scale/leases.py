@@ -1,4 +1,4 @@
-"""Does: grants very many leases, and restarts the member that has them."""
+"""Grant very many leases and restart the member."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def measure(target: Target, leases: int, _seconds: float) -> Iterator[tuple[str,
     took, spent = bulk.cost(target, script, SHAPE, leases)
     prove(target, leases)
     yield "until all leases are granted, s", took
-    yield "CPU of a grant, us", spent / leases * 1e6
+    yield "CPU per grant, us", spent / leases * 1e6
     yield "memory with the leases, MiB", target.resident_mib()
     took = target.restart()
     prove(target, leases)

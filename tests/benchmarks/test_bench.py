@@ -1,4 +1,4 @@
-"""What the bench computes and keeps; that it loads a real server is seen by running it (docs/testing.md)."""
+"""Benchmark statistics, h2load output parsing and the HTTP/2 load client."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The charts' text, and that what was kept can be drawn later."""
+"""The SVG charts, and drawing them from saved results."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which loads show what one core costs, and what is said of them."""
+"""The loads and the table of the multi-core benchmark."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The guard of the hot path: that it lets pass what it recorded, and nothing that takes twice as long."""
+"""The performance guard accepts recorded values and rejects a twofold slowdown."""
 
 from __future__ import annotations
 

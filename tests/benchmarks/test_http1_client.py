@@ -1,4 +1,4 @@
-"""The client that loads the JSON gateway: what it sends and takes for an answer, and that a member is loaded by it."""
+"""The HTTP/1.1 load client: its requests, its response parsing and a run against a member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""That only a lease's answer with a TTL counts."""
+"""The keep-alive workload counts only responses with a positive TTL."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""gRPC messages out of bytes that are cut anywhere."""
+"""Reassembly of gRPC messages from arbitrarily split bytes."""
 
 from __future__ import annotations
 

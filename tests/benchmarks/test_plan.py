@@ -1,4 +1,4 @@
-"""Which rows there are, and when the next request of a steady load is due."""
+"""The list of benchmark rows, and the schedule of a fixed-rate load."""
 
 from __future__ import annotations
 

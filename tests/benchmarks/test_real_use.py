@@ -1,4 +1,4 @@
-"""The first rows of the table: nothing is asked for twice, and writes go on beside reads."""
+"""The real-use workloads vary their keys and mix writes into reads."""
 
 from __future__ import annotations
 

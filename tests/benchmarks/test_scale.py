@@ -1,4 +1,4 @@
-"""Each part of `benchmarks.scale` with little to hold, and what its table says of a member that failed."""
+"""Each scale benchmark at a small size, and how the table reports a failed member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Requests that vary: what each asks for, and how large its answer has to be."""
+"""Request scripts: their calls and the expected response sizes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the table of the tail says."""
+"""The table of the tail latency benchmark."""
 
 from __future__ import annotations
 

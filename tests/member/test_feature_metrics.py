@@ -1,4 +1,4 @@
-"""Which features /metrics says are on."""
+"""The etcd_server_feature_enabled metric."""
 
 from dualmode.config.load import load
 from dualmode.config.option import Mode

@@ -1,4 +1,4 @@
-"""What /metrics says of a member, where it is not a plain count."""
+"""Member metrics that are not plain counters."""
 
 from pathlib import Path
 

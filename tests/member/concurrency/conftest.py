@@ -1,4 +1,4 @@
-"""A whole member, called without listeners; a caller may go away."""
+"""A member that is called without listeners, by callers that can disconnect."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
@@ -16,7 +16,7 @@ from tests.member.conftest import running_member
 
 
 class Call(LocalCall):
-    """A unary call whose client may go (`go`)."""
+    """A unary call whose client can disconnect with `go`."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__()
@@ -36,7 +36,7 @@ class Call(LocalCall):
 
 
 class Stream:
-    """A server stream: its request is given, its answers gather in `sent`."""
+    """A server stream with one request, which collects its responses in `sent`."""
 
     def __init__(self, request: bytes) -> None:
         call = LocalCall()
@@ -53,7 +53,7 @@ class Stream:
 
 
 class Caller:
-    """Calls methods of a member by their names."""
+    """A client that calls a member's methods by name."""
 
     def __init__(self, member: MemberServer, nursery: trio.Nursery) -> None:
         self.member = member
@@ -89,7 +89,7 @@ class Caller:
         return [kv.key for kv in (await self.call("Range", key=b"\0", range_end=b"\0")).kvs]
 
     async def until_keys(self, count: int) -> list[bytes]:
-        """Waits until there are so many keys."""
+        """Wait until the store has `count` keys, and return them."""
         with trio.fail_after(20):
             while len(keys := await self.keys()) != count:
                 await trio.testing.wait_all_tasks_blocked()

@@ -1,4 +1,4 @@
-"""Elections: who leads, with which value, and who is told of it."""
+"""The Election service: campaigns, proclaimed values and observers."""
 
 from typing import Any
 

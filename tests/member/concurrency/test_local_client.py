@@ -1,4 +1,4 @@
-"""What is called for somebody is called with their name, and fails as etcd lets it fail here."""
+"""In-process calls carry the caller's identity and report errors as etcd does."""
 
 from typing import Any, cast
 

@@ -1,4 +1,4 @@
-"""A watch of this process itself."""
+"""In-process watches on the watch hub."""
 
 from pathlib import Path
 from typing import Any

@@ -1,4 +1,4 @@
-"""Locks: one holder at a time, in the order of coming; who goes or whose lease ends drops out."""
+"""The Lock service: one holder at a time, in arrival order, skipping departed callers and expired leases."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Request checks as tables: what etcd refuses, and with which error."""
+"""Tables of invalid KV requests and the errors that etcd returns for them."""
 
 from typing import Any
 

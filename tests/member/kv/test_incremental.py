@@ -1,4 +1,4 @@
-"""An answer that is read in steps is the one that is read at once, whatever is written meanwhile."""
+"""An incremental read equals an immediate one, despite concurrent writes and compactions."""
 
 from __future__ import annotations
 

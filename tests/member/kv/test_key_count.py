@@ -1,4 +1,4 @@
-"""The number of keys in the metrics is the number of keys, whatever has come and gone since it was counted."""
+"""The key count metric stays exact as keys are created and deleted."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A large read never holds the loop: counted are the bytes of each of its turns, and who is served in between."""
+"""Large reads send a bounded amount per event-loop iteration and let other requests run."""
 
 from __future__ import annotations
 

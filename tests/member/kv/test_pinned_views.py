@@ -1,4 +1,4 @@
-"""Whoever reads page by page goes on in what there was at the first page."""
+"""Later pages of a list are read from the view that its first page pinned."""
 
 from __future__ import annotations
 

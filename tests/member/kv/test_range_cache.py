@@ -1,4 +1,4 @@
-"""What segments have is what a plain dictionary has, whatever is read and written in between."""
+"""The range cache agrees with a dictionary under any sequence of reads and writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How much one range may read."""
+"""--max-range-keys and --max-range-bytes on every read path."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""RangeStream on a whole member: chunks that make up the answer of Range, whatever is written meanwhile."""
+"""RangeStream chunks add up to the Range response, despite concurrent writes."""
 
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

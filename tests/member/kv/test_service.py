@@ -1,4 +1,4 @@
-"""What is asked before an answer is given, also when its records are kept."""
+"""The KV service's checks before a response, including responses from the cache."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Reads that hold up the loop are told of, as etcd does it."""
+"""Slow reads are logged and counted as in etcd."""
 
 from __future__ import annotations
 

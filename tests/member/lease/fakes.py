@@ -1,4 +1,4 @@
-"""What surrounds the lease calls: a stream, a call, a log that applies at once or when told, another leader."""
+"""Fakes for testing the lease service: a call, a stream, a log with controlled apply, and a leader."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ HEADERS = ResponseHeaders(0xC0FFEE, 0xBEEF)
 
 
 class FakeCall:
-    """A unary call; keeps its answer."""
+    """A unary call that records its response or error."""
 
     def __init__(self) -> None:
         self.metadata: Any = None
@@ -41,7 +41,7 @@ class FakeCall:
         self.spawned.append((function, *arguments))
 
     async def run_spawned(self) -> None:
-        """What the handler left to a task; its error becomes the call's."""
+        """Run the task that the handler spawned. An error that it raises fails the call."""
         ((function, *arguments),) = self.spawned
         try:
             await function(*arguments)
@@ -60,9 +60,9 @@ class FakeCall:
 
 
 class FakeStream:
-    """A keep-alive stream whose client has sent these messages and then half-closes."""
+    """A keep-alive stream whose client sends one request per lease ID and then half-closes."""
 
-    #: Whether the handler is offered what it can answer at once.
+    #: Whether requests are offered to the handler's callback before its task receives them.
     offers = True
 
     def __init__(self, *lease_ids: int) -> None:
@@ -135,7 +135,7 @@ class FakeRows:
 
 
 class OtherLeader:
-    """The leader, somewhere else, or this member with a majority to ask."""
+    """A leader with preset results, which stands for either a remote leader or this member's quorum."""
 
     def __init__(self) -> None:
         self.is_confirmed = True
@@ -167,7 +167,7 @@ class OtherLeader:
 
 
 class Scene:
-    """A lease service whose proposals wait until `apply`; the clock is trio's (virtual, in these tests)."""
+    """A lease service with fake dependencies. Unless `applies_at_once` is set, proposals wait for `apply`."""
 
     def __init__(self, *, is_primary: bool = True, applies_at_once: bool = True, **options: Any) -> None:
         self.lessor = Lessor(2)
@@ -221,7 +221,7 @@ class Scene:
             self.apply()
 
     def apply(self) -> None:
-        """Does what waits in the log."""
+        """Apply all pending proposals."""
         leases = AppliedLeases(self.lessor, trio.current_time)
         while self.proposed:
             kind, request, reply = self.proposed.popleft()
@@ -236,7 +236,7 @@ class Scene:
                 reply.fail(error)
 
     def call(self, method: Any, request: Any) -> Any:
-        """The answer to a unary call, decoded by the name of its request; or its error."""
+        """Make a unary call and return its decoded response or its error."""
         call = FakeCall()
         try:
             method(call, request.SerializeToString())

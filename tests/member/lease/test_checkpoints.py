@@ -1,4 +1,4 @@
-"""--experimental-enable-lease-checkpoint: what remained of a lease outlives a restart, if it is asked for."""
+"""Lease checkpoints preserve the remaining TTL across a restart when they are enabled."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The task that revokes what has expired, on a virtual clock."""
+"""The task that revokes expired leases, on a virtual clock."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lessor, case by case, on a simulated clock."""
+"""Individual behaviours of the lessor, with explicit times."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lessor against a dictionary of expiry times."""
+"""A stateful comparison of the lessor with a dictionary of expiry times."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The lease calls as clients see them; facts of etcd's `v3rpc/lease.go` and `etcdserver/v3_server.go`."""
+"""The lease service as clients see it, following etcd's `v3rpc/lease.go` and `etcdserver/v3_server.go`."""
 
 from __future__ import annotations
 

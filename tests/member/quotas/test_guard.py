@@ -1,4 +1,4 @@
-"""Keys and bytes under a prefix: what is refused, and what a member knows after whatever has happened."""
+"""Prefix quotas: which writes are refused, and that usage stays exact."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An applier on a real store in a temporary folder, driven as the replica drives it."""
+"""An applier on a real store in a temporary directory, driven as the replica drives it."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,7 +22,7 @@ from dualmode.storage.mvcc.store import Store
 
 
 class Bench:
-    """One applier, and the index of the next entry."""
+    """An applier with its store and the index of the last applied entry."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
@@ -39,7 +39,7 @@ class Bench:
         )
 
     def apply(self, kind: int, request: Any, response: Any, caller: Caller = NOBODY) -> Any:
-        """The decoded answer, or the RpcError; each call is a pass of its own."""
+        """Apply a request in its own batch and return the decoded response or the `RpcError`."""
         self.index += 1
         self.store.begin_pass()
         taken = parse_transaction(request) if kind == requests.TXN else request
@@ -57,7 +57,7 @@ def bench(tmp_path: Path) -> Iterator[Bench]:
 
 @pytest.fixture
 def other_bench(tmp_path: Path) -> Iterator[Bench]:
-    """For what is done twice, in two ways."""
+    """A second, independent applier for comparing two ways of doing the same thing."""
     backend = Backend.open(tmp_path / "other")
     yield Bench(Store(backend))
     backend.close()

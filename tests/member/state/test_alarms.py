@@ -1,4 +1,4 @@
-"""Alarms and the quota, where entries are applied."""
+"""Alarms and the storage quota at apply time."""
 
 from typing import Any
 

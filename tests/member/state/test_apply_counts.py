@@ -1,4 +1,4 @@
-"""What the metrics say was done: etcd's own numbers, from the real program beside ours."""
+"""Operation counts in the metrics equal those of a real etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How long entries take, by what they do and whether it was done."""
+"""The apply duration histograms, by operation and outcome."""
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb

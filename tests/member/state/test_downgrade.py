@@ -1,4 +1,4 @@
-"""Downgrades: what may be asked for, and that it is kept."""
+"""Validation and persistence of cluster downgrades."""
 
 from collections.abc import Iterator
 from pathlib import Path

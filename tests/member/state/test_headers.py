@@ -1,4 +1,4 @@
-"""The bytes of response headers against protobuf's."""
+"""Serialized response headers equal protobuf's."""
 
 import pytest
 from hypothesis import given

@@ -1,4 +1,4 @@
-"""Ids against vectors taken from a running etcd (reference, section 4.9)."""
+"""Member and cluster IDs equal those taken from a running etcd."""
 
 import pytest
 

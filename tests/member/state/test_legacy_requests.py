@@ -1,4 +1,4 @@
-"""Entries of etcd's v2 store, as 3.5 wrote them into a log."""
+"""Translation of v2 store entries as etcd 3.5 writes them."""
 
 from __future__ import annotations
 

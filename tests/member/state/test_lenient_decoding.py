@@ -1,4 +1,4 @@
-"""Entries that members of etcd can write and protobuf's Python cannot read."""
+"""Decoding of entries that etcd can write but Python's protobuf rejects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Checks that members of etcd do not make do not count for entries, as soon as the log says so."""
+"""Checks that etcd members lack are skipped for log entries once an entry disables them."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What requests cost, and when the store has no room for them."""
+"""The estimated cost of requests, and when they exceed the storage quota."""
 
 from typing import Any
 

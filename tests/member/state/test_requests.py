@@ -1,4 +1,4 @@
-"""Puts and transactions are read from log entries by a short way; what it gives is held against protobuf's."""
+"""Encoding and decoding of log entries, with the fast path compared against protobuf."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Entries held against the rights of who proposed them, on a real store: every operation, wherever it stands.
+"""Authorization of log entries on a real store, for every operation at every nesting level.
 
-A test for each hole that etcd published in 2026 and that an entry can go through: CVE-2026-33343 (a transaction inside
-a transaction), and previous records and leases of puts inside transactions (etcd pull requests 21681, 21685).
+This includes etcd's vulnerabilities of 2026: nested transactions (CVE-2026-33343), and previous records and leases of
+puts in transactions (etcd pull requests 21681 and 21685).
 """
 
 from __future__ import annotations

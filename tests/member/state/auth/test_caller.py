@@ -1,4 +1,4 @@
-"""Who an entry is for, in the bytes of the log."""
+"""The encoding of a caller in a log entry."""
 
 from __future__ import annotations
 

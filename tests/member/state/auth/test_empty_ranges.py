@@ -1,4 +1,4 @@
-"""Ranges that hold no key: allowed as members of etcd allow them (3.4.23 and 3.5.30 were asked)."""
+"""Empty ranges are authorized exactly as etcd 3.4.23 and 3.5.30 authorize them."""
 
 from __future__ import annotations
 

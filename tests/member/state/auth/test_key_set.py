@@ -1,4 +1,4 @@
-"""Sets of keys against a model that knows no intervals: all short keys of a small alphabet, one by one."""
+"""Key sets compared with a model that enumerates all short keys of a small alphabet."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Entries that change users and roles: answers, errors, rows and the revision, on a real store."""
+"""Entries that change users and roles: responses, errors, stored rows and the auth revision."""
 
 from __future__ import annotations
 

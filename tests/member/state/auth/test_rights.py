@@ -1,4 +1,4 @@
-"""From roles to what a user may do."""
+"""A user's effective permissions, computed from the user's roles."""
 
 from __future__ import annotations
 

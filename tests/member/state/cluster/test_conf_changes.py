@@ -1,4 +1,4 @@
-"""Changes of members: judged alike everywhere when they are applied."""
+"""Validation of membership changes when they are applied."""
 
 from collections.abc import Callable
 from pathlib import Path

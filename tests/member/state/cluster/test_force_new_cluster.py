@@ -1,4 +1,4 @@
-"""The entries that leave a member alone in its cluster."""
+"""The entries that --force-new-cluster appends."""
 
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""What was changed_at since is the difference of two counts, wherever blocks begin and end."""
+"""Key count deltas equal the difference of two counts, regardless of block boundaries."""
 
 import random
 

@@ -1,4 +1,4 @@
-"""Counts that are remembered are the counts that a walk gives, whatever happens in between."""
+"""Cached key counts equal those of a full scan, under any sequence of changes."""
 
 import random
 from collections.abc import Iterator

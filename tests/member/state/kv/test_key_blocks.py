@@ -1,4 +1,4 @@
-"""Counts from blocks: right whatever has happened, and without a walk where somebody has counted before."""
+"""Counts from key blocks are exact, and need no scan once the blocks are known."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Values are dropped from many records at once, and nothing else is."""
+"""Bulk removal of values leaves all other fields intact."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A transaction whose ranges stand in transactions of their own does the same, and is answered as if they did not."""
+"""Wrapping a transaction's ranges in nested transactions changes neither its effect nor its response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Transactions of single reads: from their bytes they are answered as `transaction_run` answers them."""
+"""The fast path for single-key reads returns the same response as `transaction_run`."""
 
 from __future__ import annotations
 

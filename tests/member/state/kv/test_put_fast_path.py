@@ -1,4 +1,4 @@
-"""Puts of key and value are read from their bytes: they are what protobuf says, or are left to it."""
+"""The Put fast path agrees with protobuf or declines the request."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ranges on a real store: pages, keys only, and what is counted."""
+"""Ranges on a real store: pages, keys-only reads and counts."""
 
 from collections.abc import Iterator
 from pathlib import Path

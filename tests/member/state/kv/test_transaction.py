@@ -1,4 +1,4 @@
-"""A TxnRequest taken apart: everything that is in it, and no more work than it may make."""
+"""Conversion of a TxnRequest keeps all its content and stops at the operation limit."""
 
 from typing import Any
 

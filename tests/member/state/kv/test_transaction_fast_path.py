@@ -1,4 +1,4 @@
-"""Transactions of the usual shape are read from their bytes: they are what protobuf says, or are left to it."""
+"""The transaction fast path agrees with protobuf or declines the request."""
 
 from typing import Any
 

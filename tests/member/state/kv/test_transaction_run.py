@@ -1,4 +1,4 @@
-"""Transactions: compares against the state before, all or nothing, one revision."""
+"""Transactions compare against the prior state and apply atomically at one revision."""
 
 from typing import Any
 

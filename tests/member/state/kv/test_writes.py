@@ -1,4 +1,4 @@
-"""Put, DeleteRange and Compact as etcd answers them."""
+"""Put, DeleteRange and Compact respond as in etcd."""
 
 from typing import Any
 
