@@ -258,12 +258,12 @@ class LeaseService:
         Raises LEASE_NOT_FOUND, or another `RpcError` if the query should be retried.
         """
         self._check_primary()
-        if not self._lessor.has(lease_id) or not self._leader.is_confirmed:
-            with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
-                await self._leader.confirm()
-            if scope.cancelled_caught:
-                raise errors.TIMEOUT_WAIT_APPLIED
-            self._check_primary()
+        # A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet.
+        with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
+            await self._leader.confirm()
+        if scope.cancelled_caught:
+            raise errors.TIMEOUT_WAIT_APPLIED
+        self._check_primary()
         lease = self._lessor.get(lease_id)
         if lease is None:
             raise errors.LEASE_NOT_FOUND

@@ -110,6 +110,18 @@ async def test_the_leader_does_not_deny_a_lease_whose_grant_it_has_yet_to_apply(
     assert (await scene.service.time_to_live_as_leader(9, False)).grantedTTL == 60
 
 
+async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach(autojump_clock: Any) -> None:
+    scene = Scene()
+    scene.lessor.grant(9, 60, 0.0)
+
+    async def apply_put() -> None:
+        await trio.sleep(0.1)
+        scene.rows.keys[9] = [b"a"]
+
+    scene.leader.confirm = apply_put  # type: ignore[method-assign]
+    assert list((await scene.service.time_to_live_as_leader(9, True)).keys) == [b"a"]
+
+
 async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock: Any) -> None:
     scene = Scene()
     lease = scene.lessor.grant(9, 5, 0.0)
