@@ -18,7 +18,7 @@ from dualmode.errors import Code, PeerError, RpcError, reason_of
 from dualmode.peer import renewal_batches
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
-from dualmode.peer.lease_connections import LeaseConnection, LeaseConnections, Response
+from dualmode.peer.lease_connections import LeaseConnections, Response
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH, ClientWatches, MemberState
 from dualmode.runtime.lazy_imports import lazily
@@ -33,6 +33,10 @@ PEER_RESPONSE_BYTES: Final = 64 * 1024 * 1024
 
 #: Calls in flight through httpx. Others wait outside its pool, whose cost grows with the number of waiting calls.
 CONCURRENT_CALLS: Final = 32
+#: Single keep-alives in flight to an etcd leader, each on its own connection: 6,400 per second at a round trip of 5 ms.
+CONCURRENT_RENEWALS: Final = 32
+#: A leader that did not accept a batch is offered one again after this time, since it may have been replaced.
+UNBATCHED_SECONDS: Final = 60.0
 
 Parsed = TypeVar("Parsed")
 
@@ -69,6 +73,8 @@ class PeerClient:
         self._answer_bytes = answer_bytes
         self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
         self._lease_connections = LeaseConnections(self._tls, local_address, answer_bytes)
+        self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
+        self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
         self._connections = ReloadingPool(
             lambda context: httpx.AsyncClient(
@@ -110,7 +116,48 @@ class PeerClient:
 
         The caller limits the size of a batch, the number of concurrent calls and their duration.
         """
-        return await self._lease_connections.call(url, lambda connection: _renew(connection, lease_ids))
+        if url != self._unbatched_url or trio.current_time() >= self._unbatched_until:
+            response = await self._lease_connections.post(url, renewal_batches.PATH, renewal_batches.encode(lease_ids))
+            if response.status_code != 404:
+                results = renewal_batches.decode(response.content) if response.status_code == 200 else None
+                if results is None or len(results) != len(lease_ids):
+                    raise _lease_error(url, response)
+                return results
+            self._unbatched_url, self._unbatched_until = url, trio.current_time() + UNBATCHED_SECONDS
+        return await self._keep_alive_each(url, lease_ids)
+
+    async def _keep_alive_each(self, url: str, lease_ids: list[int]) -> list[int]:
+        """Renew leases with one request each, on several connections, for a leader that does not accept batches."""
+        results = [renewal_batches.RETRY] * len(lease_ids)
+        remaining = enumerate(lease_ids)
+        failures: list[PeerError] = []
+
+        async def renew_some() -> None:
+            async with self._renewal_slots:
+                for position, lease_id in remaining:
+                    if failures:
+                        return
+                    try:
+                        results[position] = await self._keep_alive_one(url, lease_id)
+                    except PeerError as error:
+                        failures.append(error)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(len(lease_ids), CONCURRENT_RENEWALS)):
+                nursery.start_soon(renew_some)
+        if failures and set(results) == {renewal_batches.RETRY}:
+            raise failures[0]
+        return results
+
+    async def _keep_alive_one(self, url: str, lease_id: int) -> int:
+        body = etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString()
+        response = await self._lease_connections.post(url, b"/leases", body)
+        if response.status_code != 200:
+            return renewal_batches.NOT_FOUND if response.status_code == 404 else renewal_batches.RETRY
+        try:
+            return etcdserverpb.LeaseKeepAliveResponse.FromString(response.content).TTL
+        except DecodeError:
+            raise _lease_error(url, response) from None
 
     async def time_to_live(self, url: str, lease_id: int, with_keys: bool) -> etcdserverpb.LeaseTimeToLiveResponse:
         """Query the leader for a lease's remaining TTL. Raises LEASE_NOT_FOUND if there is no such lease.
@@ -119,13 +166,15 @@ class PeerClient:
         """
         inner = etcdserverpb.LeaseTimeToLiveRequest(ID=lease_id, keys=with_keys)
         body = leasepb.LeaseInternalRequest(LeaseTimeToLiveRequest=inner).SerializeToString()
-        [response] = await self._lease_connections.call(url, lambda one: one.post(b"/leases/internal", [body]))
+        response = await self._lease_connections.post(url, b"/leases/internal", body)
         if response.status_code == 404:
             raise errors.LEASE_NOT_FOUND
+        if response.status_code != 200:
+            raise _lease_error(url, response)
         try:
-            return leasepb.LeaseInternalResponse.FromString(_lease_body(response)).LeaseTimeToLiveResponse
-        except (DecodeError, PeerError) as error:
-            raise PeerError(f"{url}/leases/internal: {error}") from None
+            return leasepb.LeaseInternalResponse.FromString(response.content).LeaseTimeToLiveResponse
+        except DecodeError:
+            raise _lease_error(url, response) from None
 
     async def hash_kv(
         self,
@@ -247,34 +296,9 @@ async def _read(url: str, response: httpx.Response, max_bytes: int) -> _Response
     return _Response(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))
 
 
-async def _renew(connection: LeaseConnection, lease_ids: list[int]) -> list[int]:
-    """Renew leases with one batch request, or with one pipelined request per lease if the leader is etcd."""
-    if connection.supports_batches:
-        [response] = await connection.post(renewal_batches.PATH, [renewal_batches.encode(lease_ids)])
-        if response.status_code != 404:
-            results = renewal_batches.decode(_lease_body(response))
-            if results is None or len(results) != len(lease_ids):
-                raise PeerError("the response to a batch of keep-alives is malformed")
-            return results
-        connection.supports_batches = False
-    bodies = [etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString() for lease_id in lease_ids]
-    results = [_renewal_result(response) for response in await connection.post(b"/leases", bodies)]
-    return results + [renewal_batches.RETRY] * (len(lease_ids) - len(results))
-
-
-def _renewal_result(response: Response) -> int:
-    if response.status_code != 200:
-        return renewal_batches.NOT_FOUND if response.status_code == 404 else renewal_batches.RETRY
-    try:
-        return etcdserverpb.LeaseKeepAliveResponse.FromString(response.content).TTL
-    except DecodeError:
-        raise PeerError("the response is not a LeaseKeepAliveResponse") from None
-
-
-def _lease_body(response: Response) -> bytes:
-    if response.status_code != 200:
-        raise PeerError(f"{response.status_code} {response.content[:200].decode(errors='replace').strip()}")
-    return response.content
+def _lease_error(url: str, response: Response) -> PeerError:
+    text = response.content[:200].decode(errors="replace").strip()
+    return PeerError(f"{url}: unexpected response to a lease request: {response.status_code} {text}")
 
 
 def _parsed(make: Callable[[], Parsed], url: str) -> Parsed:

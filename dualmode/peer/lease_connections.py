@@ -1,14 +1,16 @@
 """Persistent HTTP/1.1 connections that carry lease requests to the leader.
 
-A follower forwards every keep-alive of its clients, so this path must cost microseconds per lease. httpx and h11 cannot
-pipeline requests, and the cost of httpx's pool grows with the number of waiting calls.
+A follower forwards every keep-alive of its clients, so this path has to be cheap. A call through httpx costs over 1 ms,
+and more the more calls are waiting.
+
+Requests are never pipelined. etcd's peer listener resets its read deadline on every read, which makes Go's HTTP server
+stall for 5 s before each request that it has already buffered.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import trio
 
@@ -27,8 +29,6 @@ _LENGTH: Final = re.compile(rb"\r\ncontent-length:[ \t]*(\d{1,18})\b")
 _CHUNKED: Final = re.compile(rb"\r\ntransfer-encoding:[ \t]*chunked")
 _CHUNK_SIZE: Final = re.compile(rb"[0-9A-Fa-f]{1,15}\b")
 
-Result = TypeVar("Result")
-
 
 class Response(NamedTuple):
     """The status code and body of an HTTP response."""
@@ -46,37 +46,19 @@ class LeaseConnection:
 
     def __init__(self, target: Url, stream: SocketStream, writers: list[Any], max_body_bytes: int) -> None:
         """`writers` is the list in which `stream` leaves the function that finishes a partial write."""
-        #: Cleared when the peer turns out not to serve batched keep-alives (etcd and earlier dualmode releases).
-        self.supports_batches = True
         self._host = target.address.encode()
         self._stream = stream
         self._writers = writers
         self._max_body_bytes = max_body_bytes
         self._buffer = bytearray()
 
-    async def post(self, path: bytes, bodies: list[bytes]) -> list[Response]:
-        """Send one pipelined POST request per body and return the responses in order.
-
-        If the peer closes the connection after some responses, only those are returned. Raises `PeerError`.
-        """
+    async def post(self, path: bytes, body: bytes) -> Response:
+        """Send a POST request and return the response. Raises `PeerError`."""
         head = b"POST %b HTTP/1.1\r\nHost: %b\r\nContent-Type: application/protobuf\r\n" % (path, self._host)
-        self._stream.send(b"".join([b"%bContent-Length: %d\r\n\r\n%b" % (head, len(body), body) for body in bodies]))
+        self._stream.send(b"%bContent-Length: %d\r\n\r\n%b" % (head, len(body), body))
         while self._writers:
             await self._writers.pop()()
-        responses: list[Response] = []
-        try:
-            while len(responses) < len(bodies):
-                responses.append(await self._read_response())
-        except ClosedError:
-            if not responses:
-                raise
-            self.close()
-        return responses
-
-    @property
-    def is_closed(self) -> bool:
-        """Whether this end has closed the connection."""
-        return self._stream.is_closed
+        return await self._read_response()
 
     def close(self) -> None:
         """Close the connection immediately."""
@@ -147,10 +129,10 @@ class LeaseConnections:
         #: The URL and the TLS context of the idle connections. The context changes when certificates are reloaded.
         self._key: tuple[str, object] = ("", None)
 
-    async def call(self, url: str, exchange: Callable[[LeaseConnection], Awaitable[Result]]) -> Result:
-        """Run `exchange` on a connection to `url` and return its result. Raises `PeerError`.
+    async def post(self, url: str, path: bytes, body: bytes) -> Response:
+        """Send a POST request to the peer at `url` and return the response. Raises `PeerError`.
 
-        `exchange` must be idempotent: it is repeated if the peer has closed an idle connection, as etcd does after 5 s.
+        The request must be idempotent: it is repeated if the peer closed an idle connection, as etcd does after 5 s.
         """
         key = (url, self._tls.context(trio.current_time()) if url.startswith("https:") else None)
         if key != self._key:
@@ -159,10 +141,10 @@ class LeaseConnections:
         try:
             while self._idle and key == self._key:
                 try:
-                    return await self._use(self._idle.pop(), key, exchange)
+                    return await self._use(self._idle.pop(), key, path, body)
                 except ClosedError:
                     continue
-            return await self._use(await self._connect(parse_url(url)), key, exchange)
+            return await self._use(await self._connect(parse_url(url)), key, path, body)
         except (PeerError, OSError, ValueError) as error:
             raise PeerError(f"{url}: {reason_of(error)}") from None
 
@@ -172,22 +154,17 @@ class LeaseConnections:
         for connection in idle:
             connection.close()
 
-    async def _use(
-        self,
-        connection: LeaseConnection,
-        key: tuple[str, object],
-        exchange: Callable[[LeaseConnection], Awaitable[Result]],
-    ) -> Result:
+    async def _use(self, connection: LeaseConnection, key: tuple[str, object], path: bytes, body: bytes) -> Response:
         try:
-            result = await exchange(connection)
+            response = await connection.post(path, body)
         except BaseException:
-            connection.close()  # responses may still be on their way
+            connection.close()  # the response may still be on its way
             raise
-        if key == self._key and not connection.is_closed:
+        if key == self._key:
             self._idle.append(connection)
         else:
             connection.close()
-        return result
+        return response
 
     async def _connect(self, target: Url) -> LeaseConnection:
         # Requests are written before responses are read, so the calling task finishes partial writes itself.

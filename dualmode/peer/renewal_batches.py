@@ -10,8 +10,7 @@ import struct
 from typing import Final
 
 PATH: Final = b"/dualmode/leases"
-#: Maximum number of leases in one batch. Pipelined for an etcd leader, a batch is about 35 kB in each direction, which
-#: fits into the socket buffers.
+#: Maximum number of leases in one batch.
 MAX_LEASES: Final = 256
 
 #: The lease does not exist. Clients receive this value as the TTL.

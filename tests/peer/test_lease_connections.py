@@ -14,8 +14,10 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import leasepb
 from dualmode.errors import PeerError, RpcError
-from dualmode.peer.client import PeerClient
+from dualmode.peer.client import CONCURRENT_RENEWALS, PeerClient
 from dualmode.peer.renewal_batches import MAX_LEASES, NOT_FOUND, RETRY
+from tests.interop.grpc_client import connect
+from tests.interop.servers import start_etcd
 from tests.peer.fakes import speaking
 
 
@@ -93,18 +95,25 @@ async def test_a_dualmode_leader_renews_a_whole_batch(tmp_path: Path) -> None:
         await client.close()
 
 
-async def test_an_etcd_leader_gets_pipelined_requests_on_one_connection() -> None:
+async def test_an_etcd_leader_gets_single_requests_on_a_limited_number_of_connections() -> None:
     async with etcd_leader() as (leader, client):
         assert await client.keep_alive(leader.url, [5, 6, 7]) == [60, RETRY, NOT_FOUND]
         assert len((await client.time_to_live(leader.url, 5, True)).keys) == 1000
-        assert await client.keep_alive(leader.url, [7, 5] * 128) == [NOT_FOUND, 60] * 128
-        assert (leader.connections, leader.paths.count(b"/dualmode/leases")) == (1, 1)
+
+        async def renew_many() -> None:
+            assert await client.keep_alive(leader.url, [7, 5] * 40) == [NOT_FOUND, 60] * 40
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(3):
+                nursery.start_soon(renew_many)
+        assert leader.connections <= CONCURRENT_RENEWALS
+        assert leader.paths.count(b"/dualmode/leases") == 1
 
 
 async def test_a_connection_that_the_leader_has_closed_is_replaced() -> None:
-    async with etcd_leader(requests_per_connection=3) as (leader, client):
-        assert await client.keep_alive(leader.url, [5, 5]) == [60, 60]
-        assert await client.keep_alive(leader.url, [5, 7, 5]) == [60, NOT_FOUND, RETRY]
+    async with etcd_leader(requests_per_connection=2) as (leader, client):
+        for _ in range(3):
+            assert await client.keep_alive(leader.url, [5]) == [60]
         assert leader.connections == 2
 
 
@@ -113,5 +122,17 @@ async def test_the_responses_to_a_cancelled_call_are_not_given_to_the_next_one()
         assert await client.keep_alive(leader.url, [5]) == [60]
         with trio.CancelScope() as scope:
             scope.cancel()
-            await client.keep_alive(leader.url, [7])
+            await client.time_to_live(leader.url, 5, True)
         assert await client.keep_alive(leader.url, [5]) == [60]
+
+
+@pytest.mark.slow
+async def test_a_real_etcd_leader_renews_a_full_batch(tmp_path: Path) -> None:
+    """etcd stalls for 5 s before each pipelined request, which no fake would show."""
+    with start_etcd(tmp_path) as etcd, connect(etcd) as grpc:
+        grpc.LeaseGrant(ID=5, TTL=600)
+        url, client = grpc.MemberList().members[0].peerURLs[0], PeerClient(None)
+        with trio.fail_after(30):
+            assert await client.keep_alive(url, [5, 6] * (MAX_LEASES // 2)) == [600, NOT_FOUND] * (MAX_LEASES // 2)
+            assert (await client.time_to_live(url, 5, False)).grantedTTL == 600
+        await client.close()

@@ -21,8 +21,8 @@ from dualmode.peer.renewal_batches import MAX_LEASES, RETRY
 from dualmode.rpc.calls import ServerStream
 from dualmode.runtime.waking import Signal
 
-#: Batches in flight, each on its own connection. An etcd leader serves a connection sequentially and blocks on an
-#: expired lease until it is revoked, so one would not be enough.
+#: Batches in flight. One would not be enough, because an etcd leader delays its response for an expired lease until
+#: that lease is revoked.
 CONCURRENT_BATCHES: Final = 8
 #: Unfinished renewals per member, and unsent responses per stream. Beyond these limits, streams are not read and flow
 #: control makes their clients wait.
