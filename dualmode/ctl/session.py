@@ -7,6 +7,8 @@ Commands that need concurrency use `concurrent_session`.
 from __future__ import annotations
 
 import functools
+import os
+import stat
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
@@ -18,8 +20,8 @@ from dualmode.client.core.link import finish
 from dualmode.client.drivers.blocking import BlockingLink
 from dualmode.client.status import CallError
 from dualmode.ctl.errors import CommandError, bad_arguments
-from dualmode.ctl.piped_files import rereadable
 from dualmode.errors import Code
+from dualmode.runtime import platform
 
 if TYPE_CHECKING:
     from dualmode.client.core.link import Link
@@ -42,7 +44,7 @@ class Session:
         self.options = options
         for name in _TLS_FILES:
             if path := getattr(options, name):
-                setattr(options, name, rereadable(path))
+                setattr(options, name, _rereadable(path))
         #: The number of positional arguments before `--`, or None if there is no `--`.
         self.before_dash = before_dash
         #: From --endpoints, or from DNS with --discovery-srv.
@@ -116,9 +118,9 @@ class Session:
             return options.user, options.password
         name, colon, password = options.user.partition(":")
         if name and not colon:
-            from dualmode.ctl import passwords
+            from dualmode.ctl.standard_input import prompt_password
 
-            options.password = password = passwords.ask("Password: ")
+            options.password = password = prompt_password("Password: ")
         return name, password
 
 
@@ -182,3 +184,18 @@ def command(function: Callable[..., Coroutine[Any, Any, int | None]]) -> Callabl
         return finish(function(Session(call.options, call.before_dash), *words, **flags))
 
     return run
+
+
+def _rereadable(path: str) -> str:
+    """Return `path`, or for a pipe the path of a private copy that can be read repeatedly until the process exits.
+
+    TLS files can be pipes, as in `--cacert <(kubectl get secret ...)`.
+    """
+    try:
+        if not stat.S_ISFIFO(os.stat(path).st_mode):
+            return path
+        with open(path, "rb") as pipe:
+            data = pipe.read()
+    except (OSError, ValueError):
+        return path  # the code that opens it reports the error
+    return platform.private_copy(data)

@@ -1,4 +1,4 @@
-"""Reading of standard input."""
+"""Reading of standard input, and of passwords from it or from the terminal."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ import os
 import sys
 from collections.abc import Iterator
 from typing import Final
+
+from dualmode.ctl.errors import bad_arguments
 
 _READ_BYTES: Final = 64 * 1024
 
@@ -33,3 +35,35 @@ def unbuffered_lines() -> Iterator[str]:
             yield line.decode("utf-8", "surrogateescape") + "\n"
     if rest:
         yield rest.decode("utf-8", "surrogateescape")
+
+
+def prompt_password(prompt: str) -> str:
+    """Prompt for a password. Raises CommandError if standard input is not a terminal and has no password."""
+    if sys.stdin.isatty():
+        from getpass import getpass
+
+        return getpass(prompt)
+    print(prompt, end="", file=sys.stderr, flush=True)
+    return read_password()
+
+
+def read_password() -> str:
+    """Read a password from one line of standard input, stripping surrounding whitespace.
+
+    Raises CommandError if it is empty, so that a failed command in a pipeline cannot create an account without a
+    password.
+    """
+    line = next(lines(), "").strip()
+    if not line:
+        raise bad_arguments("no password on standard input")
+    return line
+
+
+def prompt_new_password(name: str) -> str:
+    """Prompt twice for the new password of user `name`. Raises CommandError if it is empty or the entries differ."""
+    password = prompt_password(f"Password of {name}: ")
+    if not password:
+        raise bad_arguments("empty password")
+    if password != prompt_password(f"Type password of {name} again for confirmation: "):
+        raise bad_arguments("given passwords are different")
+    return password

@@ -14,7 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux
-from dualmode.member.cluster.autopilot_task import AutopilotTask
+from dualmode.member.cluster.autopilot import AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor

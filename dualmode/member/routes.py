@@ -12,9 +12,8 @@ from dualmode.edge.mux import NOT_FOUND, Guard, MuxBuilder
 from dualmode.http.routing import Mux
 from dualmode.member.auth.limit_keys import LimitKeys
 from dualmode.member.client_calls import ClientCalls
-from dualmode.member.cluster.peer_metrics import peer_bindings
 from dualmode.member.maintenance.facts import MemberFacts
-from dualmode.member.metric_bindings import bindings, features, time_effects
+from dualmode.member.metric_bindings import bindings, features, peer_bindings, time_effects
 from dualmode.member.peering import Peering
 from dualmode.member.quotas.service import quota_bindings
 from dualmode.member.server import MemberServer
@@ -29,9 +28,8 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 from dualmode.rpc.method_table import MethodTable, Shared
 from dualmode.rpc.reflection import ReflectionService
 from dualmode.status.browser_page import BrowserPageRoute
-from dualmode.status.caller_pages import CallerPageRoute
-from dualmode.status.process_metrics import process_page
-from dualmode.status.routes import StatusRoutes
+from dualmode.status.metrics import process_page
+from dualmode.status.routes import CallerPageRoute, StatusRoutes
 from dualmode.status.rpc_metrics import Bindings, rpc_bindings
 from dualmode.throttling.clients import Clients
 from dualmode.throttling.guard import ClientLimits, refusal_bindings

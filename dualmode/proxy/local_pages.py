@@ -18,7 +18,7 @@ from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.status.answers import JSON, Answer
-from dualmode.status.process_metrics import process_page
+from dualmode.status.metrics import process_page
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.routes import PageRoute
 from dualmode.status.rpc_metrics import Bindings

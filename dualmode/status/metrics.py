@@ -1,14 +1,21 @@
-"""The /metrics endpoint, which reads each bound metric at scrape time."""
+"""The /metrics endpoint, which reads each bound metric at scrape time, and the process metrics that it always has."""
 
 from __future__ import annotations
 
+import resource
 from collections.abc import Awaitable, Callable
-from typing import Final
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
+from dualmode.runtime import platform
+from dualmode.runtime.lazy_imports import import_in_thread
 from dualmode.status.answers import Answer, Query
 from dualmode.status.catalogue import FAMILIES
 from dualmode.status.prometheus_text import render
 from dualmode.status.rpc_metrics import Bindings
+
+if TYPE_CHECKING:
+    from prometheus_client import CollectorRegistry
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -44,3 +51,42 @@ class MetricsPage:
         parts = [render(family, self._bindings[name]()) for name, family in FAMILIES.items() if name in self._bindings]
         parts += [text() for text in self._more]
         return Answer(200, "".join(parts).encode(), CONTENT_TYPE)
+
+
+def process_page() -> MetricsPage:
+    """Return a metrics endpoint with the process metrics bound. The server binds the others."""
+    metrics = MetricsPage(ProcessPage().render)
+    metrics.look_first(partial(import_in_thread, "prometheus_client"))
+    metrics.bind(process_bindings())
+    return metrics
+
+
+def process_bindings() -> Bindings:
+    """Return the file descriptor metrics under etcd's names."""
+    return {
+        "os_fd_used": platform.open_descriptor_count,
+        "os_fd_limit": lambda: resource.getrlimit(resource.RLIMIT_NOFILE)[0],
+    }
+
+
+class ProcessPage:
+    """The process_* and python_* metrics, in a private registry that leaves the default one to the host program."""
+
+    def __init__(self) -> None:
+        self._registry: CollectorRegistry | None = None
+
+    def render(self) -> str:
+        from prometheus_client import generate_latest  # deferred until the first scrape
+
+        if self._registry is None:
+            self._registry = _process_registry()
+        return generate_latest(self._registry).decode()
+
+
+def _process_registry() -> CollectorRegistry:
+    from prometheus_client import CollectorRegistry, GCCollector, PlatformCollector, ProcessCollector
+
+    registry = CollectorRegistry()
+    for collector in (ProcessCollector, PlatformCollector, GCCollector):
+        collector(registry=registry)
+    return registry

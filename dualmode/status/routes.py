@@ -1,14 +1,22 @@
-"""Routes of the monitoring endpoints: /version, /health, /livez, /readyz, /metrics and /debug/vars."""
+"""Routes of the monitoring endpoints: /version, /health, /livez, /readyz, /metrics and /debug/vars.
+
+The JSON endpoints of the status page require authorisation, with the same credentials and errors as the JSON gateway.
+"""
 
 from __future__ import annotations
 
 import json
 import resource
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
+from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
-from dualmode.http.routing import Link, Route, Sink
+from dualmode.http.routing import Link, PeerIdentity, Route, Sink
+from dualmode.rpc.calls import Metadata
+from dualmode.rpc.gateway.request import json_metadata
+from dualmode.rpc.gateway.responses import refuse
 from dualmode.status.answers import JSON, Answer, Query, not_allowed, query_of
 from dualmode.status.facts import ServerFacts, Versions
 from dualmode.status.health import HealthChecks, HealthPage
@@ -123,3 +131,43 @@ def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> 
         "raft.status": dict(raft_status),
     }
     return Answer(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")
+
+
+@dataclass(frozen=True, slots=True)
+class PageCall:
+    """The metadata and peer identity of a request, in the form that authorisation checks expect."""
+
+    metadata: Metadata
+    peer: PeerIdentity
+
+
+class CallerPageRoute:
+    """A GET route that returns JSON. `check` raises RpcError if the caller may not read it."""
+
+    body_limit = 0
+
+    def __init__(self, check: Callable[[PageCall], object], page: Callable[[], Awaitable[dict[str, Any]]]) -> None:
+        self._check = check
+        self._page = page
+
+    def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
+
+        async def answer() -> None:
+            page = Answer(200, json.dumps(await self._page()).encode(), JSON)
+            link.respond(stream_id, page.head, page.body)
+
+        if head.method != b"GET":
+            refused = not_allowed(b"GET")
+            link.respond(stream_id, refused.head, refused.body)
+            return None
+        try:
+            self._check(PageCall(json_metadata(head), link.peer))
+        except RpcError as error:
+            refuse(link, stream_id, error.forget_raising())
+        else:
+            link.spawn(answer)
+        return None
+
+    def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
+        """Serve the request, ignoring its body."""
+        self.serve(link, stream_id, head, b"")

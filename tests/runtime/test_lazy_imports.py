@@ -24,7 +24,7 @@ for _ in range(2):
 assert {library!r} in sys.modules
 """
 SCRAPE = """
-from dualmode.status.process_metrics import process_page
+from dualmode.status.metrics import process_page
 async def use():
     assert b"process_cpu_seconds_total" in (await process_page().awaited_answer({})).body
 """

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api import authpb
-from dualmode.ctl import passwords
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.auth import call
@@ -13,6 +12,7 @@ from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import header_only, line
 from dualmode.ctl.session import Session, command
+from dualmode.ctl.standard_input import prompt_new_password, read_password
 
 
 @command
@@ -25,7 +25,7 @@ async def add_user(
     if no_password or new_user_password:
         name, password = words[0], "" if no_password else new_user_password
     elif not colon:
-        password = passwords.prompt_twice(name) if interactive else passwords.read()
+        password = prompt_new_password(name) if interactive else read_password()
     elif not name:
         raise bad_arguments("empty user name is not allowed")
     options = authpb.UserAddOptions(no_password=no_password)
@@ -70,7 +70,7 @@ async def delete_user(session: Session, words: tuple[str, ...]) -> None:
 async def change_password(session: Session, words: tuple[str, ...], interactive: bool) -> None:
     """Change a user's password."""
     check_count(words, 1, "user passwd command requires user name as its argument")
-    password = passwords.prompt_twice(words[0]) if interactive else passwords.read()
+    password = prompt_new_password(words[0]) if interactive else read_password()
     async with session.client() as etcd:
         response = await call(etcd, "UserChangePassword", name=words[0], password=password)
     session.show(header_only(response, "Password updated"))

@@ -27,7 +27,7 @@ from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.runtime import log
 from dualmode.serving import until_cancelled
 from dualmode.status.answers import TEXT, Answer
-from dualmode.status.process_metrics import process_page
+from dualmode.status.metrics import process_page
 from dualmode.status.routes import PageRoute
 from dualmode.urls import Url, parse_address
 

@@ -9,7 +9,7 @@ import pytest
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.config.settings import AutopilotSettings
-from dualmode.member.cluster.autopilot_task import AutopilotTask
+from dualmode.member.cluster.autopilot import AutopilotTask
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
