@@ -46,6 +46,10 @@ class ClusterLeader:
             return False
         return trio.current_time() - self._confirmed_at < self._confirmed_seconds
 
+    @property
+    def is_caught_up(self) -> bool:
+        return self._replica.store.applied_index >= self._replica.node.committed
+
     async def confirm(self) -> None:
         asked_at, term = trio.current_time(), self._replica.node.term
         await self._replica.pending.wait_until_readable()

@@ -22,6 +22,10 @@ class Leader(Protocol):
     def is_confirmed(self) -> bool:
         """Whether a quorum has confirmed this member as leader within the last election timeout."""
 
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether this member has applied every entry that it knows to be committed."""
+
     async def confirm(self) -> None:
         """Confirm this member's leadership with a quorum and wait until all committed entries are applied.
 

@@ -207,7 +207,7 @@ class LeaseService:
         with trio.move_on_after(LEADER_WAIT_SECONDS):
             try:
                 # An unknown lease may be committed, and acknowledged by a follower, but not yet applied here.
-                if not is_confirmed or not all(lessor.has(lease_id) for lease_id in remaining):
+                if not is_confirmed or not (self._leader.is_caught_up or all(map(lessor.has, remaining))):
                     await self._leader.confirm()
                 is_current = True
                 await self._clear_checkpoints(remaining)
@@ -259,11 +259,12 @@ class LeaseService:
         """
         self._check_primary()
         # A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet.
-        with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
-            await self._leader.confirm()
-        if scope.cancelled_caught:
-            raise errors.TIMEOUT_WAIT_APPLIED
-        self._check_primary()
+        if not (self._leader.is_confirmed and self._leader.is_caught_up):
+            with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
+                await self._leader.confirm()
+            if scope.cancelled_caught:
+                raise errors.TIMEOUT_WAIT_APPLIED
+            self._check_primary()
         lease = self._lessor.get(lease_id)
         if lease is None:
             raise errors.LEASE_NOT_FOUND

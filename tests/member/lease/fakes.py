@@ -139,6 +139,7 @@ class OtherLeader:
 
     def __init__(self) -> None:
         self.is_confirmed = True
+        self.is_caught_up = False
         self.confirmation: RpcError | None = None
         self.confirmations = 0
         self.keep_alive_answer: int | RpcError = errors.NO_LEADER

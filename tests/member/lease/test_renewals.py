@@ -122,6 +122,15 @@ async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach
     assert list((await scene.service.time_to_live_as_leader(9, True)).keys) == [b"a"]
 
 
+async def test_a_leader_that_is_caught_up_needs_no_quorum_to_deny_a_lease(autojump_clock: Any) -> None:
+    scene = Scene()
+    scene.leader.is_caught_up = True
+    scene.lessor.grant(9, 60, 0.0)
+    assert await scene.service.renew_as_leader([10]) == [NOT_FOUND]
+    assert (await scene.service.time_to_live_as_leader(9, False)).TTL == 60
+    assert scene.leader.confirmations == 0
+
+
 async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock: Any) -> None:
     scene = Scene()
     lease = scene.lessor.grant(9, 5, 0.0)
