@@ -88,7 +88,7 @@ def check_mode(listing: Listing, expected: Mode) -> None:
     found = identify(listing)
     if found is not None and found is not expected:
         raise StartError(
-            f"{listing.path} is the data dir of a {found}, and a {expected} was asked for: "
+            f"{listing.path} is the data dir of a {found} and cannot be used by a {expected}: "
             f"give the {expected} a --data-dir of its own, or run `dualmode {found}`"
         )
 

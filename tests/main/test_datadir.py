@@ -72,9 +72,9 @@ def test_refuses(listing: Listing, fault: str) -> None:
 def test_a_mode_asked_for_by_name() -> None:
     check_mode(_listing(), Mode.PROXY)
     check_mode(_listing("proxy"), Mode.PROXY)
-    with pytest.raises(StartError, match="d is the data dir of a member, and a proxy was asked for"):
+    with pytest.raises(StartError, match="d is the data dir of a member and cannot be used by a proxy"):
         check_mode(_listing("member", "dualmode.json", OURS), Mode.PROXY)
-    with pytest.raises(StartError, match="d is the data dir of a proxy, and a member was asked for"):
+    with pytest.raises(StartError, match="d is the data dir of a proxy and cannot be used by a member"):
         check_mode(_listing("proxy"), Mode.MEMBER)
 
 

@@ -98,8 +98,8 @@ def test_the_mode(line: str, there: str, kind: type, dualmode: Dispatcher) -> No
     [
         ("", ["d/member", "d/proxy"], "both member and proxy directories exist"),
         ("member", ["d/member", "d/proxy"], "both member and proxy directories exist"),
-        ("member", ["d/proxy"], "d is the data dir of a proxy, and a member was asked for"),
-        ("proxy", ["d/member"], "d is the data dir of a member, and a proxy was asked for"),
+        ("member", ["d/proxy"], "d is the data dir of a proxy and cannot be used by a member"),
+        ("proxy", ["d/member"], "d is the data dir of a member and cannot be used by a proxy"),
         ("", ["d/member/snap/db"], "d was written by etcd"),
         ("member", ["d/member/wal/0-0.wal"], "d was written by etcd"),
     ],
