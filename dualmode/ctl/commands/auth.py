@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final, TypeVar
+
+from google.protobuf.message import Message
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.client.etcd import EtcdClient
@@ -13,12 +15,16 @@ from dualmode.ctl.output import accounts as output
 from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import Session, command
 
+Response = TypeVar("Response", bound=Message)
 
-async def call(etcd: EtcdClient, method: str, **fields: Any) -> Any:
-    """Call `method` of the Auth service with a request built from `fields`, and return its response."""
-    kind = method if method.startswith("Auth") else f"Auth{method}"
-    request = getattr(pb, f"{kind}Request")(**fields)
-    return await etcd.call(f"/etcdserverpb.Auth/{method}", request, getattr(pb, f"{kind}Response"))
+
+async def call(etcd: EtcdClient, request: Message, response_class: type[Response]) -> Response:
+    """Call the method of the Auth service that takes `request`, and return its response."""
+    method = request.DESCRIPTOR.name.removesuffix("Request")
+    if method.startswith(("AuthUser", "AuthRole")):
+        method = method.removeprefix("Auth")
+    response: Response = await etcd.call(f"/etcdserverpb.Auth/{method}", request, response_class)
+    return response
 
 
 @command
@@ -27,17 +33,17 @@ async def enable(session: Session, words: tuple[str, ...]) -> None:
     check_count(words, 0, "auth enable command does not accept any arguments")
     async with session.client() as etcd:
         try:
-            await call(etcd, "AuthEnable")
+            await call(etcd, pb.AuthEnableRequest(), pb.AuthEnableResponse)
         except CallError as error:
             if "root user does not have root role" not in error.message:
                 raise
             try:
-                await call(etcd, "RoleAdd", name="root")
+                await call(etcd, pb.AuthRoleAddRequest(name="root"), pb.AuthRoleAddResponse)
             except CallError as failure:
                 if "already exists" not in failure.message:
                     raise
-            await call(etcd, "UserGrantRole", user="root", role="root")
-            await call(etcd, "AuthEnable")
+            await call(etcd, pb.AuthUserGrantRoleRequest(user="root", role="root"), pb.AuthUserGrantRoleResponse)
+            await call(etcd, pb.AuthEnableRequest(), pb.AuthEnableResponse)
     session.write(line("Authentication Enabled")())
 
 
@@ -46,7 +52,7 @@ async def disable(session: Session, words: tuple[str, ...]) -> None:
     """Disable authentication."""
     check_count(words, 0, "auth disable command does not accept any arguments")
     async with session.client() as etcd:
-        await call(etcd, "AuthDisable")
+        await call(etcd, pb.AuthDisableRequest(), pb.AuthDisableResponse)
     session.write(line("Authentication Disabled")())
 
 
@@ -55,7 +61,8 @@ async def status(session: Session, words: tuple[str, ...]) -> None:
     """Print whether authentication is enabled."""
     check_count(words, 0, "auth status command does not accept any arguments")
     async with session.client() as etcd:
-        session.show(output.auth_status(await call(etcd, "AuthStatus")))
+        response = await call(etcd, pb.AuthStatusRequest(), pb.AuthStatusResponse)
+        session.show(output.auth_status(response))
 
 
 AUTH: Final = Command(

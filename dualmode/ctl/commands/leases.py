@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import Any, Final
+from typing import Final
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
@@ -68,7 +68,7 @@ def format_time_to_live(response: pb.LeaseTimeToLiveResponse, with_keys: bool) -
         lines += [("ID", LeaseId(response.ID)), ("TTL", response.TTL), ("GrantedTTL", response.grantedTTL)]
         return lines + [("Key", quoted(key)) for key in response.keys]
 
-    def struct() -> Any:
+    def struct() -> object:
         keys = [in_base64(key) for key in response.keys] or None
         return as_struct(response.header) | {
             "id": response.ID,

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api import authpb
+from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.commands.key_ranges import interval
 from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
-from dualmode.ctl.output.reply import header_only
 from dualmode.ctl.session import Session, command
 
 _KINDS: Final = {"read": 0, "write": 1, "readwrite": 2}
@@ -22,7 +22,8 @@ async def add_role(session: Session, words: tuple[str, ...]) -> None:
     """Create a role."""
     check_count(words, 1, "role add command requires role name as its argument")
     async with session.client() as etcd:
-        session.show(header_only(await call(etcd, "RoleAdd", name=words[0]), f"Role {words[0]} created"))
+        response = await call(etcd, pb.AuthRoleAddRequest(name=words[0]), pb.AuthRoleAddResponse)
+        session.show(output.header_only(response, f"Role {words[0]} created"))
 
 
 @command
@@ -30,7 +31,8 @@ async def get_role(session: Session, words: tuple[str, ...]) -> None:
     """Print a role's permissions."""
     check_count(words, 1, "role get command requires role name as its argument")
     async with session.client() as etcd:
-        session.show(output.role(await call(etcd, "RoleGet", role=words[0]), words[0]))
+        response = await call(etcd, pb.AuthRoleGetRequest(role=words[0]), pb.AuthRoleGetResponse)
+        session.show(output.role(response, words[0]))
 
 
 @command
@@ -38,7 +40,7 @@ async def list_roles(session: Session, words: tuple[str, ...]) -> None:
     """List the roles."""
     check_count(words, 0, "role list command requires no arguments")
     async with session.client() as etcd:
-        response = await call(etcd, "RoleList")
+        response = await call(etcd, pb.AuthRoleListRequest(), pb.AuthRoleListResponse)
     session.show(output.names(response, response.roles, "Roles"))
 
 
@@ -47,7 +49,8 @@ async def delete_role(session: Session, words: tuple[str, ...]) -> None:
     """Delete a role."""
     check_count(words, 1, "role delete command requires role name as its argument")
     async with session.client() as etcd:
-        session.show(header_only(await call(etcd, "RoleDelete", role=words[0]), f"Role {words[0]} deleted"))
+        response = await call(etcd, pb.AuthRoleDeleteRequest(role=words[0]), pb.AuthRoleDeleteResponse)
+        session.show(output.header_only(response, f"Role {words[0]} deleted"))
 
 
 @command
@@ -61,8 +64,10 @@ async def grant_permission(session: Session, words: tuple[str, ...], prefix: boo
     key, range_end = interval(words[2:], prefix, from_key)
     permission = authpb.Permission(permType=kind, key=key, range_end=range_end)
     async with session.client() as etcd:
-        response = await call(etcd, "RoleGrantPermission", name=words[0], perm=permission)
-    session.show(header_only(response, f"Role {words[0]} updated"))
+        response = await call(
+            etcd, pb.AuthRoleGrantPermissionRequest(name=words[0], perm=permission), pb.AuthRoleGrantPermissionResponse
+        )
+    session.show(output.header_only(response, f"Role {words[0]} updated"))
 
 
 @command
@@ -72,8 +77,12 @@ async def revoke_permission(session: Session, words: tuple[str, ...], prefix: bo
         raise bad_arguments("role revoke-permission command requires role name and key [endkey] as its argument")
     key, range_end = interval(words[1:], prefix, from_key)
     async with session.client() as etcd:
-        response = await call(etcd, "RoleRevokePermission", role=words[0], key=key, range_end=range_end)
-    session.show(header_only(response, _revoked(words[0], key, range_end)))
+        response = await call(
+            etcd,
+            pb.AuthRoleRevokePermissionRequest(role=words[0], key=key, range_end=range_end),
+            pb.AuthRoleRevokePermissionResponse,
+        )
+    session.show(output.header_only(response, _revoked(words[0], key, range_end)))
 
 
 def _revoked(role: str, key: bytes, range_end: bytes) -> str:

@@ -36,7 +36,6 @@ _TARGETS: Final = {
     "value": ("value", 3),
     "lease": ("lease", 4),
 }
-_SECTIONS: Final = ("compares:", "success requests (get, put, del):", "failure requests (get, put, del):")
 _OPERATIONS: Final = Command(
     "txn", help="The operations allowed in a transaction.", commands=[get.GET, keys.PUT, keys.DELETE]
 )
@@ -107,13 +106,17 @@ async def transact(session: Session, words: tuple[str, ...], interactive: bool) 
     """Read one transaction from standard input and run it."""
     check_count(words, 0, "txn command does not accept argument")
     lines = standard_input.lines()
-    sections: list[list[Any]] = []
-    for title, read in zip(_SECTIONS, (comparison, operation, operation), strict=True):
+
+    def section(title: str) -> Iterator[str]:
         if interactive:
             session.write(f"{title}\n".encode())
-        sections.append([read(text) for text in read_section(lines)])
+        return read_section(lines)
+
+    compares = [comparison(text) for text in section("compares:")]
+    success = [operation(text) for text in section("success requests (get, put, del):")]
+    failure = [operation(text) for text in section("failure requests (get, put, del):")]
     async with session.client() as etcd:
-        response = await etcd.txn(*sections)
+        response = await etcd.txn(compares, success, failure)
     session.show(output.format_txn(response, session.options.hex))
 
 

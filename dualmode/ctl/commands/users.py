@@ -5,12 +5,13 @@ from __future__ import annotations
 from typing import Final
 
 from dualmode.api import authpb
+from dualmode.api import etcdserverpb as pb
 from dualmode.ctl.command_line.commands import Command
 from dualmode.ctl.command_line.flags import Flag, boolean, text
 from dualmode.ctl.commands.auth import call
 from dualmode.ctl.errors import bad_arguments, check_count
 from dualmode.ctl.output import accounts as output
-from dualmode.ctl.output.reply import header_only, line
+from dualmode.ctl.output.reply import line
 from dualmode.ctl.session import Session, command
 from dualmode.ctl.standard_input import prompt_new_password, read_password
 
@@ -30,8 +31,10 @@ async def add_user(
         raise bad_arguments("empty user name is not allowed")
     options = authpb.UserAddOptions(no_password=no_password)
     async with session.client() as etcd:
-        response = await call(etcd, "UserAdd", name=name, password=password, options=options)
-    session.show(header_only(response, f"User {name} created"))
+        response = await call(
+            etcd, pb.AuthUserAddRequest(name=name, password=password, options=options), pb.AuthUserAddResponse
+        )
+    session.show(output.header_only(response, f"User {name} created"))
 
 
 @command
@@ -39,14 +42,15 @@ async def get_user(session: Session, words: tuple[str, ...], detail: bool) -> No
     """Print a user's roles and, with `detail`, their permissions."""
     check_count(words, 1, "user get command requires user name as its argument")
     async with session.client() as etcd:
-        response = await call(etcd, "UserGet", name=words[0])
+        response = await call(etcd, pb.AuthUserGetRequest(name=words[0]), pb.AuthUserGetResponse)
         if not detail:
             session.show(output.user(response, words[0]))
             return
         session.write(line(f"User: {words[0]}")())
         for role in response.roles:
             session.write(b"\n")
-            session.show(output.role(await call(etcd, "RoleGet", role=role), role))
+            permissions = await call(etcd, pb.AuthRoleGetRequest(role=role), pb.AuthRoleGetResponse)
+            session.show(output.role(permissions, role))
 
 
 @command
@@ -54,7 +58,7 @@ async def list_users(session: Session, words: tuple[str, ...]) -> None:
     """List the users."""
     check_count(words, 0, "user list command requires no arguments")
     async with session.client() as etcd:
-        response = await call(etcd, "UserList")
+        response = await call(etcd, pb.AuthUserListRequest(), pb.AuthUserListResponse)
     session.show(output.names(response, response.users))
 
 
@@ -63,7 +67,8 @@ async def delete_user(session: Session, words: tuple[str, ...]) -> None:
     """Delete a user."""
     check_count(words, 1, "user delete command requires user name as its argument")
     async with session.client() as etcd:
-        session.show(header_only(await call(etcd, "UserDelete", name=words[0]), f"User {words[0]} deleted"))
+        response = await call(etcd, pb.AuthUserDeleteRequest(name=words[0]), pb.AuthUserDeleteResponse)
+        session.show(output.header_only(response, f"User {words[0]} deleted"))
 
 
 @command
@@ -72,8 +77,10 @@ async def change_password(session: Session, words: tuple[str, ...], interactive:
     check_count(words, 1, "user passwd command requires user name as its argument")
     password = prompt_new_password(words[0]) if interactive else read_password()
     async with session.client() as etcd:
-        response = await call(etcd, "UserChangePassword", name=words[0], password=password)
-    session.show(header_only(response, "Password updated"))
+        response = await call(
+            etcd, pb.AuthUserChangePasswordRequest(name=words[0], password=password), pb.AuthUserChangePasswordResponse
+        )
+    session.show(output.header_only(response, "Password updated"))
 
 
 @command
@@ -81,8 +88,10 @@ async def grant_role(session: Session, words: tuple[str, ...]) -> None:
     """Grant a role to a user."""
     check_count(words, 2, "user grant command requires user name and role name as its argument")
     async with session.client() as etcd:
-        response = await call(etcd, "UserGrantRole", user=words[0], role=words[1])
-    session.show(header_only(response, f"Role {words[1]} is granted to user {words[0]}"))
+        response = await call(
+            etcd, pb.AuthUserGrantRoleRequest(user=words[0], role=words[1]), pb.AuthUserGrantRoleResponse
+        )
+    session.show(output.header_only(response, f"Role {words[1]} is granted to user {words[0]}"))
 
 
 @command
@@ -90,8 +99,10 @@ async def revoke_role(session: Session, words: tuple[str, ...]) -> None:
     """Revoke a role from a user."""
     check_count(words, 2, "user revoke-role requires user name and role name as its argument")
     async with session.client() as etcd:
-        response = await call(etcd, "UserRevokeRole", name=words[0], role=words[1])
-    session.show(header_only(response, f"Role {words[1]} is revoked from user {words[0]}"))
+        response = await call(
+            etcd, pb.AuthUserRevokeRoleRequest(name=words[0], role=words[1]), pb.AuthUserRevokeRoleResponse
+        )
+    session.show(output.header_only(response, f"Role {words[1]} is revoked from user {words[0]}"))
 
 
 def _interactive() -> Flag:

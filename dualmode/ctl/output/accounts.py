@@ -15,6 +15,22 @@ PERMISSIONS: Final = {0: "READ", 1: "WRITE", 2: "READWRITE"}
 _EVERYTHING: Final = b"\0"
 
 
+def header_only(
+    response: pb.AuthUserAddResponse
+    | pb.AuthUserDeleteResponse
+    | pb.AuthUserChangePasswordResponse
+    | pb.AuthUserGrantRoleResponse
+    | pb.AuthUserRevokeRoleResponse
+    | pb.AuthRoleAddResponse
+    | pb.AuthRoleDeleteResponse
+    | pb.AuthRoleGrantPermissionResponse
+    | pb.AuthRoleRevokePermissionResponse,
+    text: str,
+) -> Reply:
+    """Format a response that has only a header, printing `text` in the simple format."""
+    return Reply(line(text), response, lambda: header_fields(response.header))
+
+
 def names(
     response: pb.AuthUserListResponse | pb.AuthRoleListResponse, found: Sequence[str], heading: str = ""
 ) -> Reply:

@@ -7,7 +7,7 @@ therefore chooses which set to print.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from dualmode.api import dualmodepb
 from dualmode.api import etcdserverpb as pb
@@ -186,7 +186,7 @@ def health(responses: Sequence[Health]) -> Reply:
             lines += [("Took", result.took), ("Error", result.error), ("", "")]
         return lines
 
-    def struct() -> Any:
+    def struct() -> object:
         rows = [
             {"endpoint": result.endpoint, "health": result.is_healthy, "took": result.took, "error": result.error}
             for result in responses

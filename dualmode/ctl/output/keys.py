@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Any
-
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.ctl.output.go_json import as_struct
@@ -92,14 +89,13 @@ def format_txn(response: pb.TxnResponse, in_hex: bool) -> Reply:
 
 
 def _operation_reply(item: pb.ResponseOp, in_hex: bool) -> Reply:
-    kind = item.WhichOneof("response")
-    forms: dict[str | None, Callable[[Any, bool], Reply]] = {
-        "response_range": format_range,
-        "response_put": format_put,
-        "response_delete_range": format_delete,
-        "response_txn": format_txn,
-    }
-    return forms[kind](getattr(item, kind or ""), in_hex)
+    if item.HasField("response_range"):
+        return format_range(item.response_range, in_hex)
+    if item.HasField("response_put"):
+        return format_put(item.response_put, in_hex)
+    if item.HasField("response_delete_range"):
+        return format_delete(item.response_delete_range, in_hex)
+    return format_txn(item.response_txn, in_hex)
 
 
 def format_watch(response: pb.WatchResponse, in_hex: bool) -> Reply:
@@ -123,7 +119,7 @@ def format_watch(response: pb.WatchResponse, in_hex: bool) -> Reply:
             lines += pair_fields(event.kv)
         return lines
 
-    def struct() -> Any:
+    def struct() -> object:
         return {
             "Header": as_struct(response.header),
             "Events": [as_struct(event) for event in response.events],

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from dualmode.ctl.errors import CommandError, Exit
 
 if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
     from dualmode.api import etcdserverpb as pb
 
 
@@ -36,14 +38,14 @@ class Reply(NamedTuple):
     #: The simple format, including newlines. It is bytes because keys and values need not be text.
     simple: Callable[[], bytes]
     #: The protobuf message, for the protobuf format and by default for JSON.
-    message: Any = None
+    message: Message | None = None
     fields: Callable[[], Fields] | None = None
     #: The table's headings and rows.
     table: Callable[[], tuple[Sequence[str], Sequence[Sequence[str]]]] | None = None
     #: The JSON structure, if etcdctl's differs from the message.
-    struct: Callable[[], Any] | None = None
+    struct: Callable[[], object] | None = None
     #: The JSON structure with hexadecimal IDs, if `--hex` changes it.
-    hex_struct: Callable[[], Any] | None = None
+    hex_struct: Callable[[], object] | None = None
 
     def render(self, form: str, in_hex: bool = False) -> bytes:
         """Render the result in the format `form`, with hexadecimal IDs if `in_hex`.
@@ -56,7 +58,10 @@ class Reply(NamedTuple):
             from dualmode.ctl.output.go_json import as_struct, to_json  # deferred, to keep start-up fast
 
             struct = (in_hex and self.hex_struct) or self.struct
-            return to_json(struct() if struct else as_struct(self.message)).encode() + b"\n"
+            if struct:
+                return to_json(struct()).encode() + b"\n"
+            assert self.message is not None, "a reply needs a message or a JSON structure"
+            return to_json(as_struct(self.message)).encode() + b"\n"
         if form == "protobuf" and self.message is not None:
             return bytes(self.message.SerializeToString())
         if form == "fields" and self.fields is not None:
@@ -90,11 +95,6 @@ def header_fields(header: pb.ResponseHeader) -> list[tuple[str, object]]:
         ("Revision", header.revision),
         ("RaftTerm", header.raft_term),
     ]
-
-
-def header_only(message: Any, text: str) -> Reply:
-    """Format a response that has only a header, printing `text` in the simple format."""
-    return Reply(line(text), message, lambda: header_fields(message.header))
 
 
 def format_bool(value: bool) -> str:

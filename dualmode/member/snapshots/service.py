@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import time
 from collections.abc import Callable, Iterator
-from typing import Any, Final
+from typing import Final, TypeVar
 
 import trio
 
@@ -34,6 +34,8 @@ SNAPSHOT_BLOB_BYTES: Final = 32 * 1024
 
 _log = log.get("snapshot")
 _SERVICE: Final = "etcdserverpb.Maintenance"
+
+Result = TypeVar("Result")
 
 
 class SnapshotChunks:
@@ -151,9 +153,10 @@ class SnapshotService:
             took=f"{took_seconds:.3f}s",
         )
 
-    async def _run_exclusively(self, function: Callable[..., Any], *arguments: Any) -> Any:
+    async def _run_exclusively(self, function: Callable[..., Result], *arguments: object) -> Result:
         async with self._lock:
-            return await self._run_blocking(function, *arguments)
+            result: Result = await self._run_blocking(function, *arguments)
+            return result
 
     async def _send(self, stream: ServerStream, chunks: SnapshotChunks) -> None:
         """Send all chunks and the hash. Queued messages are transmitted while the next chunk is generated."""
