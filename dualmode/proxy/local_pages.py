@@ -17,9 +17,9 @@ from dualmode.proxy.endpoints.health_checks import health
 from dualmode.proxy.registration.service import RegistrationService
 from dualmode.proxy.sharing.watch_service import SharedWatchService
 from dualmode.proxy.workers.worker import Worker, metrics_route
-from dualmode.status.answers import JSON, Answer
 from dualmode.status.metrics import process_page
 from dualmode.status.prometheus_text import Labels
+from dualmode.status.responses import JSON, HttpResponse
 from dualmode.status.routes import PageRoute
 from dualmode.status.rpc_metrics import Bindings
 
@@ -79,10 +79,10 @@ def _states(upstreams: Upstreams) -> dict[Labels, int]:
     return {(str(target),): int(is_up) for target, is_up in upstreams.states().items()}
 
 
-def endpoints(upstreams: Upstreams) -> Answer:
+def endpoints(upstreams: Upstreams) -> HttpResponse:
     """Report in JSON which endpoints are in use, and why the others are not."""
     rows = [
         {"endpoint": str(target), "up": is_up, "reason": "" if is_up else upstreams.reason(target)}
         for target, is_up in upstreams.states().items()
     ]
-    return Answer(200, json.dumps({"endpoints": rows}).encode(), JSON)
+    return HttpResponse(200, json.dumps({"endpoints": rows}).encode(), JSON)

@@ -17,14 +17,14 @@ from typing import Final
 
 from dualmode.http.interface import Pairs, RequestHead
 from dualmode.http.routing import Link, Route, Sink
-from dualmode.status.answers import Answer
+from dualmode.status.responses import HttpResponse
 
 _STYLE: Final = '<link rel="stylesheet" href="page.css">'
 _SCRIPT: Final = re.compile(r'<script src="([\w/]+\.js)"></script>')
 
 
 @cache
-def browser_page(mode: str, may_write: bool) -> Answer:
+def browser_page(mode: str, may_write: bool) -> HttpResponse:
     """Build the page for `mode` ("member" or "proxy"). `may_write` shows the controls that change keys."""
     directory = Path(__file__).with_name("browser")
     page = (directory / "page.html").read_text(encoding="utf-8")
@@ -34,7 +34,7 @@ def browser_page(mode: str, may_write: bool) -> Answer:
     page = _SCRIPT.sub(lambda found: f"<script>{scripts[found[1]]}</script>", page)
     page = page.replace('data-mode=""', f'data-mode="{mode}"')
     page = page.replace('data-writes=""', f'data-writes="{str(may_write).lower()}"')
-    return Answer(200, page.encode(), "text/html; charset=utf-8", _fields(style, scripts.values()))
+    return HttpResponse(200, page.encode(), "text/html; charset=utf-8", _fields(style, scripts.values()))
 
 
 def _fields(style: str, scripts: Iterable[str]) -> Pairs:

@@ -12,13 +12,13 @@ from functools import partial
 from typing import Final
 
 from dualmode.errors import RpcError
-from dualmode.status.answers import TEXT, Answer, Query, http_error
 from dualmode.status.facts import ServerFacts
 from dualmode.status.prometheus_text import Labels
+from dualmode.status.responses import TEXT, HttpResponse, Query, http_error
 
 #: A check returns "" if it passes, or else the reason for the failure.
 Check = Callable[[], Awaitable[str]]
-Page = Callable[[Query], Awaitable[Answer]]
+Page = Callable[[Query], Awaitable[HttpResponse]]
 
 _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
@@ -41,7 +41,7 @@ class HealthPage:
         self.successes = 0
         self.failures = 0
 
-    async def answer(self, query: Query) -> Answer:
+    async def respond(self, query: Query) -> HttpResponse:
         """Check health. `exclude=ALARM` ignores an alarm, and `serializable=true` checks only the local server."""
         is_serializable = query.get("serializable", [""])[0] == "true"
         reason = unhealthy_reason(self._facts, query.get("exclude", ()), is_serializable)
@@ -55,16 +55,16 @@ class HealthPage:
         else:
             self.successes += 1
         body = {"health": "false" if reason else "true", "reason": reason}
-        return Answer(503 if reason else 200, json.dumps(body, separators=(",", ":")).encode(), TEXT)
+        return HttpResponse(503 if reason else 200, json.dumps(body, separators=(",", ":")).encode(), TEXT)
 
 
-def render_checks(results: dict[str, str], is_verbose: bool) -> Answer:
+def render_checks(results: dict[str, str], is_verbose: bool) -> HttpResponse:
     """Format the results of checks, by name. Each check is listed if any failed or `is_verbose` is true."""
     lines = [f"[-]{name} failed: {reason}\n" if reason else f"[+]{name} ok\n" for name, reason in results.items()]
     if any(results.values()):
         return http_error(503, "".join(lines))
     body = "".join(lines) + "ok\n" if is_verbose else "ok\n"
-    return Answer(200, body.encode(), TEXT, (_NO_SNIFFING,))
+    return HttpResponse(200, body.encode(), TEXT, (_NO_SNIFFING,))
 
 
 class HealthChecks:
@@ -72,12 +72,12 @@ class HealthChecks:
 
     def __init__(self, facts: ServerFacts) -> None:
         self._facts = facts
-        read_here: Check = partial(_read, facts.serializable_read)
+        read_locally: Check = partial(_read, facts.serializable_read)
         self._checks: dict[str, dict[str, Check]] = {
-            "livez": {"serializable_read": read_here},
+            "livez": {"serializable_read": read_locally},
             "readyz": {
                 "data_corruption": self._data_corruption,
-                "serializable_read": read_here,
+                "serializable_read": read_locally,
                 "linearizable_read": partial(_read, facts.linearizable_read),
                 "non_learner": self._non_learner,
             },
@@ -95,17 +95,17 @@ class HealthChecks:
         """Return the handler of each path."""
         pages: dict[str, Page] = {}
         for kind, checks in self._checks.items():
-            pages[f"/{kind}"] = partial(self._all, kind)
+            pages[f"/{kind}"] = partial(self._respond_all, kind)
             for name in checks:
-                pages[f"/{kind}/{name}"] = partial(self._one, kind, name)
+                pages[f"/{kind}/{name}"] = partial(self._respond_one, kind, name)
         return pages
 
-    async def _all(self, kind: str, query: Query) -> Answer:
+    async def _respond_all(self, kind: str, query: Query) -> HttpResponse:
         """Run all checks of `kind` except those named by `exclude` parameters. `verbose` lists the results."""
         names = [name for name in self._checks[kind] if name not in query.get("exclude", ())]
         return render_checks({name: await self._run(kind, name) for name in names}, "verbose" in query)
 
-    async def _one(self, kind: str, name: str, query: Query) -> Answer:
+    async def _respond_one(self, kind: str, name: str, query: Query) -> HttpResponse:
         return render_checks({name: await self._run(kind, name)}, "verbose" in query)
 
     async def _run(self, kind: str, name: str) -> str:

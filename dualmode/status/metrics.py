@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Final
 
 from dualmode.runtime import platform
 from dualmode.runtime.lazy_imports import import_in_thread
-from dualmode.status.answers import Answer, Query
 from dualmode.status.catalogue import FAMILIES
 from dualmode.status.prometheus_text import render
+from dualmode.status.responses import HttpResponse, Query
 from dualmode.status.rpc_metrics import Bindings
 
 if TYPE_CHECKING:
@@ -23,11 +23,11 @@ CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 class MetricsPage:
     """A server's metrics. Components bind value functions at start-up, and each scrape calls them."""
 
-    def __init__(self, *more: Callable[[], str]) -> None:
-        """Create an empty page. Each function in `more` returns additional text in Prometheus' format."""
+    def __init__(self, *extra_sources: Callable[[], str]) -> None:
+        """Create an empty page. Each function in `extra_sources` returns additional text in Prometheus' format."""
         self._bindings: Bindings = {}
-        self._more = more
-        self._looks: list[Callable[[], Awaitable[None]]] = []
+        self._extra_sources = extra_sources
+        self._refreshers: list[Callable[[], Awaitable[None]]] = []
 
     def bind(self, bindings: Bindings) -> None:
         """Register metrics. Each name must be in the catalogue and may be bound only once."""
@@ -36,27 +36,27 @@ class MetricsPage:
             assert name not in self._bindings, f"{name} is bound twice"
             self._bindings[name] = read
 
-    def look_first(self, look: Callable[[], Awaitable[None]]) -> None:
+    def before_scrape(self, refresh: Callable[[], Awaitable[None]]) -> None:
         """Register a short asynchronous step to run before each scrape, for values that cannot be read immediately."""
-        self._looks.append(look)
+        self._refreshers.append(refresh)
 
-    async def awaited_answer(self, query: Query) -> Answer:
-        """Run the steps registered with `look_first`, then render the metrics."""
-        for look in self._looks:
-            await look()
-        return self.answer()
+    async def scrape(self, query: Query) -> HttpResponse:
+        """Run the steps registered with `before_scrape`, then render the metrics."""
+        for refresh in self._refreshers:
+            await refresh()
+        return self.response()
 
-    def answer(self) -> Answer:
+    def response(self) -> HttpResponse:
         """Render all bound metrics, in the catalogue's order."""
         parts = [render(family, self._bindings[name]()) for name, family in FAMILIES.items() if name in self._bindings]
-        parts += [text() for text in self._more]
-        return Answer(200, "".join(parts).encode(), CONTENT_TYPE)
+        parts += [text() for text in self._extra_sources]
+        return HttpResponse(200, "".join(parts).encode(), CONTENT_TYPE)
 
 
 def process_page() -> MetricsPage:
     """Return a metrics endpoint with the process metrics bound. The server binds the others."""
     metrics = MetricsPage(ProcessPage().render)
-    metrics.look_first(partial(import_in_thread, "prometheus_client"))
+    metrics.before_scrape(partial(import_in_thread, "prometheus_client"))
     metrics.bind(process_bindings())
     return metrics
 

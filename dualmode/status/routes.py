@@ -17,10 +17,10 @@ from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.gateway.responses import refuse
-from dualmode.status.answers import JSON, Answer, Query, not_allowed, query_of
 from dualmode.status.facts import ServerFacts, Versions
 from dualmode.status.health import HealthChecks, HealthPage
 from dualmode.status.metrics import MetricsPage
+from dualmode.status.responses import JSON, HttpResponse, Query, not_allowed, query_of
 
 _GET = (b"GET",)
 _ANY_READ = (b"GET", b"HEAD")
@@ -31,13 +31,13 @@ class PageRoute:
 
     body_limit = 0
 
-    def __init__(self, page: Callable[[], Answer], methods: tuple[bytes, ...] = _GET) -> None:
+    def __init__(self, page: Callable[[], HttpResponse], methods: tuple[bytes, ...] = _GET) -> None:
         self._page = page
         self._methods = methods
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
-        answer = self._page() if head.method in self._methods else not_allowed(*self._methods)
-        link.respond(stream_id, answer.head, answer.body)  # the engine omits the body for HEAD
+        response = self._page() if head.method in self._methods else not_allowed(*self._methods)
+        link.respond(stream_id, response.head, response.body)  # the engine omits the body for HEAD
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
@@ -50,18 +50,18 @@ class AwaitedPageRoute:
 
     body_limit = 0
 
-    def __init__(self, page: Callable[[Query], Awaitable[Answer]], methods: tuple[bytes, ...] = _GET) -> None:
+    def __init__(self, page: Callable[[Query], Awaitable[HttpResponse]], methods: tuple[bytes, ...] = _GET) -> None:
         self._page = page
         self._methods = methods
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
 
-        async def answer() -> None:
+        async def respond() -> None:
             page = await self._page(query_of(head))
             link.respond(stream_id, page.head, page.body)
 
         if head.method in self._methods:
-            link.spawn(answer)
+            link.spawn(respond)
         else:
             refused = not_allowed(*self._methods)
             link.respond(stream_id, refused.head, refused.body)
@@ -102,15 +102,15 @@ class StatusRoutes:
     def monitoring(self) -> dict[bytes, Route]:
         """Return the routes for `--listen-metrics-urls` listeners, by exact path."""
         routes: dict[bytes, Route] = {
-            b"/metrics": AwaitedPageRoute(self._metrics.awaited_answer, _ANY_READ),
-            b"/health": AwaitedPageRoute(self.health.answer),
+            b"/metrics": AwaitedPageRoute(self._metrics.scrape, _ANY_READ),
+            b"/health": AwaitedPageRoute(self.health.respond),
         }
         for path, page in self.checks.pages().items():
             routes[path.encode()] = AwaitedPageRoute(page)
         return routes
 
 
-def _version(versions: Versions) -> Answer:
+def _version(versions: Versions) -> HttpResponse:
     """Return the /version response: etcd's three fields, which clients use to detect features, and dualmode's own."""
     body = {
         "etcdserver": versions.server,
@@ -118,10 +118,10 @@ def _version(versions: Versions) -> Answer:
         "storage": versions.storage or "unknown",
         "dualmode": versions.own,
     }
-    return Answer(200, json.dumps(body, separators=(",", ":")).encode(), JSON)
+    return HttpResponse(200, json.dumps(body, separators=(",", ":")).encode(), JSON)
 
 
-def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> Answer:
+def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> HttpResponse:
     """Return the /debug/vars response, a subset of Go's expvar: command line, descriptor limit, memory, Raft status."""
     usage = resource.getrusage(resource.RUSAGE_SELF)
     body = {
@@ -130,7 +130,7 @@ def _debug_vars(command_line: Sequence[str], raft_status: Mapping[str, Any]) -> 
         "memstats": {"MaxResidentKiB": usage.ru_maxrss},
         "raft.status": dict(raft_status),
     }
-    return Answer(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")
+    return HttpResponse(200, json.dumps(body).encode() + b"\n", JSON + "; charset=utf-8")
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,8 +152,8 @@ class CallerPageRoute:
 
     def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink | None:
 
-        async def answer() -> None:
-            page = Answer(200, json.dumps(await self._page()).encode(), JSON)
+        async def respond() -> None:
+            page = HttpResponse(200, json.dumps(await self._page()).encode(), JSON)
             link.respond(stream_id, page.head, page.body)
 
         if head.method != b"GET":
@@ -165,7 +165,7 @@ class CallerPageRoute:
         except RpcError as error:
             refuse(link, stream_id, error.forget_raising())
         else:
-            link.spawn(answer)
+            link.spawn(respond)
         return None
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

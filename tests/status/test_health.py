@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from dualmode import errors
-from dualmode.status.answers import Answer, query_of
 from dualmode.status.health import HealthChecks, HealthPage
+from dualmode.status.responses import HttpResponse, query_of
 from tests.rpc.fake_link import grpc_head
 from tests.status.fake_facts import FakeFacts
 
@@ -56,14 +56,14 @@ def ill(reason: str) -> tuple[int, bytes]:
 async def test_health(changes: dict[str, Any], query: str, answer: tuple[int, bytes], reads: list[str]) -> None:
     facts = facts_with(**changes)
     page = HealthPage(facts)
-    given = await page.answer(query_of(grpc_head(b"/health?" + query.encode())))
+    given = await page.respond(query_of(grpc_head(b"/health?" + query.encode())))
     assert (given.status, given.body) == answer
     assert given.content_type == "text/plain; charset=utf-8"
     assert facts.reads == reads
     assert (page.successes, page.failures) == ((1, 0) if given.status == 200 else (0, 1))
 
 
-async def ask(facts: FakeFacts, path: str, query: str = "") -> Answer:
+async def ask(facts: FakeFacts, path: str, query: str = "") -> HttpResponse:
     return await HealthChecks(facts).pages()[path](query_of(grpc_head(b"/x?" + query.encode())))
 
 

@@ -105,7 +105,7 @@ def test_the_counters_of_methods_are_there_from_the_start() -> None:
     page = MetricsPage()
     page.bind(rpc_bindings(table))
     labels = (("grpc_method", "Put"), ("grpc_service", "etcdserverpb.KV"), ("grpc_type", "unary"))
-    read = samples(page.answer().body.decode())
+    read = samples(page.response().body.decode())
     assert len(read) == 5 + len(Code)
     assert set(read.values()) == {0}
     counters = next(iter(table.entries.values())).counters
@@ -115,7 +115,7 @@ def test_the_counters_of_methods_are_there_from_the_start() -> None:
     counters.ended(Code.OK)
     counters.received_bytes = 12
     counters.sent_bytes = 34
-    read = samples(page.answer().body.decode())
+    read = samples(page.response().body.decode())
     assert read["grpc_server_started_total", labels] == 5
     assert read["grpc_server_msg_sent_total", labels] == 4
     assert read["etcd_network_client_grpc_received_bytes_total", ()] == 12
@@ -135,12 +135,12 @@ def test_names_are_known_and_bound_once() -> None:
 
 def test_what_is_not_bound_is_not_shown() -> None:
     page = MetricsPage()
-    assert page.answer().body == b""
-    assert page.answer().content_type == "text/plain; version=0.0.4; charset=utf-8"
+    assert page.response().body == b""
+    assert page.response().content_type == "text/plain; version=0.0.4; charset=utf-8"
 
 
 async def test_the_process_is_on_the_page() -> None:
-    read = samples((await process_page().awaited_answer({})).body.decode())
+    read = samples((await process_page().scrape({})).body.decode())
     assert read["os_fd_used", ()] > 2
     assert read["os_fd_limit", ()] >= read["os_fd_used", ()]
     assert read["process_resident_memory_bytes", ()] > 1e6

@@ -20,7 +20,7 @@ from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.status.answers import TEXT, Answer
+from dualmode.status.responses import TEXT, HttpResponse
 
 #: The interval between health checks.
 PROXY_HEALTH_SECONDS: Final = 2.0
@@ -31,14 +31,14 @@ SILENCE_SECONDS: Final = 10.0
 Ask = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
 
 
-def health(upstreams: Upstreams) -> Answer:
+def health(upstreams: Upstreams) -> HttpResponse:
     """Report, in the format of etcd's /health, whether the current endpoint passed its last health check."""
     if upstreams.ready is None:
         reason = "no endpoint is connected"
     else:
         reason = upstreams.degradation and f"endpoint {upstreams.ready.target} cannot serve: {upstreams.degradation}"
     body = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
-    return Answer(503 if reason else 200, body.encode(), TEXT)
+    return HttpResponse(503 if reason else 200, body.encode(), TEXT)
 
 
 class HealthChecker:

@@ -22,7 +22,7 @@ from dualmode.rpc.gateway.responses import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal
-from dualmode.status.answers import Answer
+from dualmode.status.responses import HttpResponse
 from dualmode.urls import Url
 
 _log = log.get("proxy")
@@ -158,9 +158,9 @@ class Exchange:
         async for data in self.body():
             await stream.write(data, write_timeout_seconds)
 
-    def respond(self, answer: Answer) -> None:
+    def respond(self, response: HttpResponse) -> None:
         """Send a response that the proxy produced itself."""
-        self.link.respond(self.stream_id, answer.head, answer.body)
+        self.link.respond(self.stream_id, response.head, response.body)
 
     def refuse(self, status: int, message: str, code: Code = Code.UNAVAILABLE) -> None:
         """Respond with an error in the JSON gateway's format, or reset the stream if a response has begun."""

@@ -26,8 +26,8 @@ from dualmode.proxy.tcp.remotes import Remotes
 from dualmode.proxy.workers.worker import Worker, metrics_route
 from dualmode.runtime import log
 from dualmode.serving import until_cancelled
-from dualmode.status.answers import TEXT, Answer
 from dualmode.status.metrics import process_page
+from dualmode.status.responses import TEXT, HttpResponse
 from dualmode.status.routes import PageRoute
 from dualmode.urls import Url, parse_address
 
@@ -114,8 +114,8 @@ def pages(gateway: Gateway, worker: Worker | None = None) -> Mux:
     return builder.path(b"/health", PageRoute(lambda: health(gateway))).build()
 
 
-def health(gateway: Gateway) -> Answer:
+def health(gateway: Gateway) -> HttpResponse:
     """Report, in the format of etcd's /health, whether any remote is active."""
     if gateway.remotes.active:
-        return Answer(200, b'{"health":"true","reason":""}', TEXT)
-    return Answer(503, b'{"health":"false","reason":"no endpoint can be connected"}', TEXT)
+        return HttpResponse(200, b'{"health":"true","reason":""}', TEXT)
+    return HttpResponse(503, b'{"health":"false","reason":"no endpoint can be connected"}', TEXT)

@@ -11,8 +11,8 @@ import trio
 
 from dualmode.http.routing import Route
 from dualmode.proxy.workers.shared_metrics import SharedMetrics, combine
-from dualmode.status.answers import Answer, Query
 from dualmode.status.metrics import CONTENT_TYPE, MetricsPage
+from dualmode.status.responses import HttpResponse, Query
 from dualmode.status.routes import AwaitedPageRoute
 
 _PUBLISH_INTERVAL_SECONDS: Final = 1.0
@@ -53,7 +53,7 @@ class Worker:
             await serve(ready=report_ready)
             nursery.cancel_scope.cancel()
 
-    def share(self, page: MetricsPage) -> Callable[[Query], Awaitable[Answer]]:
+    def share(self, page: MetricsPage) -> Callable[[Query], Awaitable[HttpResponse]]:
         """Publish `page` to the other workers, and return a function that renders the metrics of all workers."""
         self._page = page
         return self._combined_page
@@ -72,9 +72,9 @@ class Worker:
 
     async def _publish(self) -> None:
         if self._page is not None:
-            self._shared_metrics.write(self.index, (await self._page.awaited_answer({})).body)
+            self._shared_metrics.write(self.index, (await self._page.scrape({})).body)
 
-    async def _combined_page(self, query: Query) -> Answer:
+    async def _combined_page(self, query: Query) -> HttpResponse:
         # Publishing first keeps counters from going backwards when the next scrape reaches another worker.
         await self._publish()
         pages: dict[int, bytes] = {}
@@ -83,9 +83,9 @@ class Worker:
                 while (page := self._shared_metrics.read(index)) is None:  # noqa: ASYNC110 - another process writes it
                     await trio.sleep(_READ_RETRY_SECONDS)
                 pages[index] = page
-        return Answer(200, combine(pages), CONTENT_TYPE)
+        return HttpResponse(200, combine(pages), CONTENT_TYPE)
 
 
 def metrics_route(page: MetricsPage, worker: Worker | None) -> Route:
     """Return the route that serves `page`, combined with the pages of the other workers if there are any."""
-    return AwaitedPageRoute(page.awaited_answer if worker is None else worker.share(page), (b"GET", b"HEAD"))
+    return AwaitedPageRoute(page.scrape if worker is None else worker.share(page), (b"GET", b"HEAD"))

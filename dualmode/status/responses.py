@@ -18,27 +18,27 @@ _NO_SNIFFING: Final = (b"x-content-type-options", b"nosniff")
 
 
 @dataclass(frozen=True, slots=True)
-class Answer:
+class HttpResponse:
     """A complete HTTP response. The HTTP engine adds content-length where required."""
 
     status: int
     body: bytes
     content_type: str = TEXT
-    more: Pairs = ()
+    extra_headers: Pairs = ()
 
     @property
     def head(self) -> Fields:
         return Fields(
-            (b":status", str(self.status).encode()), (b"content-type", self.content_type.encode()), *self.more
+            (b":status", str(self.status).encode()), (b"content-type", self.content_type.encode()), *self.extra_headers
         )
 
 
-def http_error(status: int, text: str, *more: tuple[bytes, bytes]) -> Answer:
-    """Return a plain-text error response like Go's `http.Error`, with `more` as additional headers."""
-    return Answer(status, text.encode() + b"\n", TEXT, (_NO_SNIFFING, *more))
+def http_error(status: int, text: str, *extra_headers: tuple[bytes, bytes]) -> HttpResponse:
+    """Return a plain-text error response like Go's `http.Error`, with `extra_headers` as additional headers."""
+    return HttpResponse(status, text.encode() + b"\n", TEXT, (_NO_SNIFFING, *extra_headers))
 
 
-def not_allowed(*methods: bytes) -> Answer:
+def not_allowed(*methods: bytes) -> HttpResponse:
     """Return a 405 response that lists the allowed methods."""
     return http_error(405, "Method Not Allowed", (b"allow", b", ".join(methods)))
 
