@@ -3,7 +3,7 @@
 
 // `fields` are {name, label, value, isLong, choices}. `act(values, report)` performs the action, and any error it
 // throws is shown. `report` displays progress, and throws if the dialog has been closed.
-function ask({ title, text = "", fields = [], action, isDangerous = false, act, describeError = describeWriteError }) {
+function showDialog({ title, text = "", fields = [], action, isDangerous = false, act, describeError = describeWriteError }) {
   const alert = element("p", { role: "alert", className: "bad" }), progress = element("p", { role: "status", className: "quiet" });
   const inputs = fields.map(inputOf);
   const submit = element("button", { className: isDangerous ? "dangerous" : "main" }, action);

@@ -15,9 +15,9 @@ async function showAccounts() {
   } catch (error) { place.replaceChildren(quiet(capital(error.message) + ".")); }
 }
 
-async function sequentially(names, ask) {
+async function sequentially(names, request) {
   const rows = [];
-  for (const name of names) rows.push(await ask(name));
+  for (const name of names) rows.push(await request(name));
   return rows;
 }
 

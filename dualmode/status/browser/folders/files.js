@@ -7,7 +7,7 @@ const field = (name, bytes) => asText(bytes) === null ? { [name + "_base64"]: en
 // All keys are read at one revision, so that the export is consistent.
 async function exportFolder(prefix) {
   const parts = [];
-  ask({
+  showDialog({
     title: `Export ${keyText(prefix) || "all keys"}`, action: "Export", text: "Keys and values are saved to one JSON file. Leases are not exported.", describeError: error => `${capital(error.message)}.`,
     async act(_, report) {
       const revision = await revisionNow();
@@ -36,7 +36,7 @@ function pairsOf(text) {
 
 function askToImport(prefix) {
   const KEEP = "skip", WRITE = "overwrite";
-  ask({
+  showDialog({
     title: `Import into ${keyText(prefix) || "all keys"}`, action: "Import",
     text: "Choose a file exported from this page, or the output of etcdctl get --prefix -w json. Only keys in this folder are imported.",
     fields: [{ name: "file", label: "File", type: "file" }, { name: "existing", label: "Existing keys", choices: [KEEP, WRITE] }],

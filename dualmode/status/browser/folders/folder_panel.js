@@ -39,7 +39,7 @@ const typedFolder = (typed, like) => typedKey(typed.endsWith("/") ? typed : type
 
 async function askToMove(prefix, isMove) {
   const count = await countKeys(prefix), inSteps = count > STEP_KEYS ? ` Keys are processed ${STEP_KEYS} at a time, so other clients may see a partial result.` : "";
-  ask({
+  showDialog({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(prefix)}`, action: isMove ? "Rename" : "Copy",
     text: `${counted(count, "key")}.${inSteps} Existing keys are not overwritten.`,
     fields: [{ name: "folder", label: "New name of the folder", value: keyText(prefix) }],
@@ -64,7 +64,7 @@ async function askToDeleteFolder(prefix) {
   const more = count > SAMPLE ? [element("li", { className: "quiet" }, `and ${counted(count - SAMPLE, "more", "more")}`)] : [];
   const interval = { key: encoded(prefix), range_end: rangeOf(prefix, endOf(prefix)).range_end };
   const unseen = { ...interval, target: "MOD", result: "LESS", mod_revision: String(BigInt(sample.revision) + 1n) };
-  ask({
+  showDialog({
     title: `Delete ${counted(count, "key")} in ${keyText(prefix)}?`, text: element("ul", {}, ...names, ...more),
     action: `Delete ${counted(count, "key")}`, isDangerous: true,
     async act() {

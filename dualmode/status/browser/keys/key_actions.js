@@ -9,7 +9,7 @@ const typedKey = (typed, like = "") => asText(like) === null
 
 function askForKey(folder) {
   const fields = [{ name: "key", label: "Name", value: keyText(folder) }, { name: "value", label: "Value", isLong: true }];
-  ask({
+  showDialog({
     title: "New key", fields, action: "Create",
     async act({ key, value }) {
       const name = typedKey(key, folder);
@@ -21,7 +21,7 @@ function askForKey(folder) {
 
 function askForName(kv, isMove) {
   const fields = [{ name: "key", label: "New name", value: keyText(kv.key) }];
-  ask({
+  showDialog({
     title: `${isMove ? "Rename" : "Copy"} ${keyText(kv.key)}`, fields, action: isMove ? "Rename" : "Copy",
     text: kv.lease ? (isMove ? "The key stays attached to its lease." : "The copy will not be attached to a lease.") : "",
     async act({ key }) {
@@ -33,7 +33,7 @@ function askForName(kv, isMove) {
 }
 
 function askToDelete(kv) {
-  ask({
+  showDialog({
     title: `Delete ${keyText(kv.key)}?`, action: "Delete", isDangerous: true,
     async act() {
       await commit(asSeen(kv.key, kv), [deleting(kv.key)], "Not deleted: another client has changed this key.");

@@ -37,43 +37,43 @@ async function listRows(prefix, from, to, limit) {
 // The rows of one folder, kept in sync with the store.
 class FolderRows {
   constructor(prefix, end) {
-    Object.assign(this, { prefix, end, rows: [], next: "", isKnown: false, asked: null });
+    Object.assign(this, { prefix, end, rows: [], next: "", isKnown: false, pendingLoad: null });
   }
 
   // Load the next rows. Concurrent calls share one request.
   more() {
-    this.asked ??= listRows(this.prefix, this.next || this.prefix, this.end, ROWS)
+    this.pendingLoad ??= listRows(this.prefix, this.next || this.prefix, this.end, ROWS)
       .then(({ rows, next }) => Object.assign(this, { rows: this.rows.concat(rows), next, isKnown: true }))
-      .finally(() => { this.asked = null; });
-    return this.asked;
+      .finally(() => { this.pendingLoad = null; });
+    return this.pendingLoad;
   }
 
   // Return one query per subfolder, to check that it still has a key, and one for the keys between subfolders.
   queries(onChange) {
-    const asked = [], shownEnd = this.next || this.end;
+    const queries = [], shownEnd = this.next || this.end;
     let from = this.prefix, between = [];
     for (const row of this.rows) {
       if (!row.isFolder) { between.push(row); continue; }
-      this.queryBetween(asked, from, row.key, between, onChange);
-      this.queryRange(asked, row.key, row.end, 1, ({ kvs }) => kvs.length || this.replace(row.key, row.end, onChange));
+      this.queryBetween(queries, from, row.key, between, onChange);
+      this.queryRange(queries, row.key, row.end, 1, ({ kvs }) => kvs.length || this.replace(row.key, row.end, onChange));
       from = row.end;
       between = [];
     }
-    this.queryBetween(asked, from, shownEnd, between, onChange);
-    return asked;
+    this.queryBetween(queries, from, shownEnd, between, onChange);
+    return queries;
   }
 
-  queryBetween(asked, from, to, rows, onChange) {
-    this.queryRange(asked, from, to, rows.length + 1, ({ kvs }, low, high) => {
+  queryBetween(queries, from, to, rows, onChange) {
+    this.queryRange(queries, from, to, rows.length + 1, ({ kvs }, low, high) => {
       const expected = rows.filter(row => row.key >= low && row.key < high);
       const isSame = kvs.length === expected.length && kvs.every((kv, index) => kv.key === expected[index].key);
       return isSame || this.replace(low, high, onChange);
     });
   }
 
-  queryRange(asked, from, to, limit, onResult) {
+  queryRange(queries, from, to, limit, onResult) {
     for (const [low, high] of readable(from, to)) {
-      asked.push({ range: rangeOf(low, high, { limit, keys_only: true }), onResult: result => onResult(result, low, high) });
+      queries.push({ range: rangeOf(low, high, { limit, keys_only: true }), onResult: result => onResult(result, low, high) });
     }
   }
 

@@ -74,8 +74,8 @@ function excerptOf(kv, text) {
   if (keyText(kv.key).toLowerCase().includes(text)) return "";
   const value = asText(kv.value) ?? kv.value, at = value.toLowerCase().indexOf(text);
   if (at < 0) return null;
-  const piece = value.slice(Math.max(0, at - EXCERPT), at + text.length + EXCERPT).replace(/[^ -~\u00a0-\uffff]+/g, " ");
-  return (at > EXCERPT ? "…" : "") + piece;
+  const snippet = value.slice(Math.max(0, at - EXCERPT), at + text.length + EXCERPT).replace(/[^ -~\u00a0-\uffff]+/g, " ");
+  return (at > EXCERPT ? "…" : "") + snippet;
 }
 
 search.form.onsubmit = event => {
