@@ -1,4 +1,4 @@
-"""What goes with --mode tcp, what is refused there, and what is only told of."""
+"""The options that --mode tcp accepts, refuses, or ignores with a warning."""
 
 from __future__ import annotations
 

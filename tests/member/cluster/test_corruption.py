@@ -11,13 +11,15 @@ from typing import cast
 
 import pytest
 import trio
+from hypothesis import given
+from hypothesis import strategies as st
 from structlog.testing import capture_logs
 
 from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import PeerError, RpcError, StartError
 from dualmode.member.cluster import corruption
-from dualmode.member.cluster.corruption import CorruptionChecks
+from dualmode.member.cluster.corruption import UNKNOWN_MEMBER, CorruptionChecks, differing_members, members_ahead
 from dualmode.member.cluster.peer_service import MemberPeerService
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
@@ -219,3 +221,40 @@ async def test_metrics_of_another_server_are_not_compared(cluster: Cluster) -> N
     assert [one["error"] for one in lines if "error" in one] == [
         "http://localhost:2379/metrics belongs to another server"
     ]
+
+
+def hashed(value: int, compacted: int = 5) -> KvHash:
+    return KvHash(10, value, compacted)
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "count", "expected"),
+    [
+        (hashed(1), {2: hashed(1), 3: hashed(1)}, 3, []),
+        (hashed(1), {2: hashed(1), 3: hashed(9)}, 3, [3]),
+        (hashed(9), {2: hashed(1), 3: hashed(1)}, 3, [1]),
+        (hashed(1), {2: hashed(9)}, 2, [UNKNOWN_MEMBER]),
+        (hashed(1), {2: hashed(9)}, 3, [UNKNOWN_MEMBER]),
+        (hashed(1), {2: hashed(8), 3: hashed(9)}, 3, [UNKNOWN_MEMBER]),
+        (hashed(1), {2: hashed(9, compacted=4), 3: hashed(1)}, 3, []),
+        (hashed(1), {}, 3, []),
+        (hashed(1), {2: hashed(1), 3: hashed(8), 4: hashed(9), 5: hashed(1)}, 5, [3, 4]),
+    ],
+)
+def test_whose_data_is_wrong(own: KvHash, others: dict[int, KvHash], count: int, expected: list[int]) -> None:
+    assert differing_members(1, own, others, count) == expected
+
+
+@given(st.integers(0, 4), st.integers(0, 4))
+def test_the_majority_is_never_wrong(same: int, other: int) -> None:
+    others = {number: hashed(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
+    wrong = differing_members(1, hashed(1), others, 1 + same + other)
+    if 1 + same > other:
+        assert wrong == [number for number, answer in others.items() if answer.hash == 9]
+    else:
+        assert 1 in wrong or wrong == [UNKNOWN_MEMBER]
+
+
+def test_who_is_ahead_of_a_leader_that_leads() -> None:
+    others = {2: KvHash(11, 0, 5), 3: KvHash(10, 0, 6), 4: KvHash(10, 0, 5), 5: KvHash(3, 0, -1)}
+    assert members_ahead(others, 10, 5) == [2, 3]

@@ -173,3 +173,23 @@ async def test_a_member_that_lost_its_data_is_not_new(end: End, monkeypatch: pyt
     with pytest.raises(StartError, match="has already been bootstrapped"):
         await check_is_new("new", initial, "token", PeerClient(None))
     await check_is_new("new", {"old": (NOBODY,), "new": urls}, "token", PeerClient(None))
+
+
+def test_joining_finds_everybody_by_their_urls() -> None:
+    listed = [Member(7, ("http://a:1", "http://a:2"), "old-name"), Member(8, ("http://b:1",))]
+    joined = match_members("b", {"a": ("http://a:2", "http://a:1"), "b": ("http://b:1",)}, listed, 99)
+    assert (joined.member_id, joined.cluster_id, joined.members) == (8, 99, tuple(listed))
+
+
+@pytest.mark.parametrize(
+    ("initial", "told"),
+    [
+        ({"a": ("http://a:1",)}, 'couldn\'t find local name "b" in the initial cluster configuration'),
+        ({"b": ("http://b:1",)}, "member count is unequal"),
+        ({"a": ("http://x:1",), "b": ("http://b:1",)}, "unmatched member while checking PeerURLs"),
+    ],
+)
+def test_joining_what_does_not_fit(initial: dict[str, tuple[str, ...]], told: str) -> None:
+    listed = [Member(7, ("http://a:1",)), Member(8, ("http://b:1",))]
+    with pytest.raises(StartError, match=told):
+        match_members("b", initial, listed, 99)

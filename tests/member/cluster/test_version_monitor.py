@@ -1,0 +1,67 @@
+"""The rules for the cluster version and for the release that a member reports."""
+
+import pytest
+
+import dualmode
+from dualmode.member.cluster.version_monitor import (
+    cluster_version_of,
+    is_downgrade_complete,
+    next_version,
+    reported_release,
+)
+
+
+@pytest.mark.parametrize(
+    ("versions", "expected"),
+    [
+        ({1: "3.7.1", 2: "3.5.1", 3: "3.6.9"}, "3.5.0"),
+        ({1: "3.6.0", 2: None}, None),
+        ({1: "3.7.1"}, "3.7.0"),
+        ({}, None),
+        ({1: "3.6.0", 2: "nonsense"}, "2.0.0"),
+    ],
+)
+def test_the_version_of_a_cluster(versions: dict[int, str | None], expected: str | None) -> None:
+    assert cluster_version_of(versions) == expected
+
+
+@pytest.mark.parametrize(
+    ("highest", "cluster_version", "expected"),
+    [
+        ("3.6", None, "3.6.0"),
+        ("3.6", "3.5.0", "3.6.0"),
+        ("3.6", "3.7.0", dualmode.ETCD_VERSION),
+        ("3.5", "3.6.0", "3.6.0"),
+        ("3.7", "3.6.0", dualmode.ETCD_VERSION),
+    ],
+)
+def test_as_which_release_a_member_counts(highest: str, cluster_version: str | None, expected: str) -> None:
+    """The option says so, and a cluster that is above that already: etcd lowers none below its members."""
+    assert reported_release(highest, cluster_version) == expected
+
+
+def test_a_downgrade_is_over_when_all_have_arrived() -> None:
+    assert is_downgrade_complete({1: "3.6.0", 2: "3.6.14"}, "3.6.0")
+    assert not is_downgrade_complete({1: "3.6.0", 2: "3.7.1"}, "3.6.0")
+    assert not is_downgrade_complete({1: "3.6.0", 2: None}, "3.6.0")
+
+
+@pytest.mark.parametrize(
+    ("current", "decided", "downgrade", "expected"),
+    [
+        (None, "3.5.0", "", "3.5.0"),
+        (None, None, "", "3.0.0"),
+        ("3.5.0", "3.6.0", "", "3.6.0"),
+        ("3.6.0", "3.6.0", "", None),
+        ("3.6.0", "3.5.0", "", None),
+        ("3.5.0", None, "", None),
+        ("3.6.0", "3.6.0", "3.5.0", "3.5.0"),
+        ("3.5.0", "3.6.0", "3.5.0", None),
+        ("3.5.0", "3.5.0", "3.5.0", None),
+        ("3.6.0", None, "3.5.0", "3.5.0"),  # one that is added, and can join only then
+        ("3.6.0", "3.5.0", "3.5.0", "3.5.0"),  # one that has joined already
+        ("3.5.0", None, "3.5.0", None),
+    ],
+)
+def test_what_is_agreed_on_next(current: str | None, decided: str | None, downgrade: str, expected: str | None) -> None:
+    assert next_version(current, decided, downgrade) == expected
