@@ -1,1 +1,1 @@
-"""The same random work on two servers, answers compared field by field: `python -m tests.differential A_URL B_URL`."""
+"""Differential tests, which send the same random operations to two servers and compare the responses by field."""

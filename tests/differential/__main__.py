@@ -1,4 +1,4 @@
-"""Does: the command `python -m tests.differential A_URL B_URL`: the first difference, and how to replay it."""
+"""`python -m tests.differential A_URL B_URL`: report the first difference between two servers and how to replay it."""
 
 from __future__ import annotations
 
@@ -19,19 +19,19 @@ from tests.differential.transport import GrpcTransport
 from tests.interop.servers import start_etcd
 from tests.interop.tested import start_tested
 
-#: Cheap passwords, since a run logs in often; durability is not what is compared.
+#: Cheap password hashes, because a run authenticates often, and no fsync, because durability is not compared.
 FLAGS = ("--bcrypt-cost=4", "--unsafe-no-fsync")
 
 
 @click.command()
 @click.argument("a_url", required=False)
 @click.argument("b_url", required=False)
-@click.option("--seed", default=1, show_default=True, help="Of the first run.")
-@click.option("--operations", default=20_000, show_default=True, help="Of each run.")
-@click.option("--runs", default=1, show_default=True, help="With seeds that follow each other.")
-@click.option("--json", "as_json", is_flag=True, help="Through the JSON gateways instead of gRPC.")
+@click.option("--seed", default=1, show_default=True, help="Seed of the first run.")
+@click.option("--operations", default=20_000, show_default=True, help="Number of operations in each run.")
+@click.option("--runs", default=1, show_default=True, help="Number of runs, with consecutive seeds.")
+@click.option("--json", "as_json", is_flag=True, help="Use the JSON gateways instead of gRPC.")
 @click.option(
-    "--replay", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Play this history instead."
+    "--replay", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay this history file."
 )
 @click.option("--history", type=click.Path(path_type=Path), default=Path("difference.history"), show_default=True)
 def main(
@@ -44,14 +44,14 @@ def main(
     replay: Path | None,
     history: Path,
 ) -> None:
-    """Sends the same random work to two servers and compares what they answer. BOTH STORES ARE EMPTIED FIRST.
+    """Send the same random operations to two servers and compare their responses. BOTH STORES ARE EMPTIED FIRST.
 
-    Without URLs: an etcd 3.5.1 and a `dualmode member` of its own. Start yours with --bcrypt-cost=4.
+    Without URLs, this starts an etcd 3.5.1 and a `dualmode member`. Start your own servers with --bcrypt-cost=4.
     """
     for number in range(seed, seed + runs):
         with ExitStack() as stack:
             if a_url is None or b_url is None:
-                # New ones for each run: its history names revisions, and is to be played again on new ones.
+                # Each run gets new servers, because its history names revisions and must replay on new ones.
                 directory = Path(stack.enter_context(TemporaryDirectory()))
                 urls = [stack.enter_context(start(directory, flags=FLAGS)).url for start in (start_etcd, start_tested)]
             else:
@@ -63,7 +63,7 @@ def main(
 def compare(
     a_url: str, b_url: str, seed: int, operations: int, as_json: bool, replay: Path | None, history: Path
 ) -> bool:
-    """One run; tells what it was, and whether both were equal."""
+    """Do one run, print its summary, and return whether the servers agreed."""
     started = time.monotonic()
     transport = JsonTransport if as_json else GrpcTransport
     a, b = (transport(urlsplit(url).netloc or url) for url in (a_url, b_url))

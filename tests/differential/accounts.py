@@ -1,6 +1,6 @@
-"""Decides: random work on users, roles and permissions, and as whom the rest of the work is done.
+"""Random operations on users, roles and permissions, and the choice of user for all other operations.
 
-Root always has a password and gets its role before auth is turned on, so a run never locks itself out.
+root always has a password and gets its role before authentication is enabled, so a run never locks itself out.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ ROOT: Final = "root"
 USERS: Final = (ROOT, "alice", "bob", "\u00e9\u20ac", "cert")
 ROLES: Final = ("root", "r1", "r2", "r3")
 PASSWORDS: Final = ("p1", "p2", "\u00e9", "")
-#: Keys and ends of permissions. Empty and upside-down ranges are refused by later releases only (known.py).
+#: Keys and range ends of permissions. Empty and reversed ranges are left out; see `known.py`.
 KEYS: Final = (b"a", b"aa", b"ab", b"b", b"k" * 600, b"n/", b"n/03", b"z", b"\xff", b"\x00")
-#: Every Go sorts so many without changing the order of equal ones; what etcd does with more depends on its Go.
+#: Every Go version sorts this many elements stably. With more, etcd's behaviour depends on its Go version.
 MAX_PERMISSIONS: Final = 6
 KINDS: Final = (authpb.Permission.READ, authpb.Permission.WRITE, authpb.Permission.READWRITE)
 
@@ -28,17 +28,17 @@ Requests = list[tuple[str, Any]]
 
 @dataclass
 class Accounts:
-    """What earlier answers told about users."""
+    """The state of users and roles, as learned from earlier responses."""
 
     enabled: bool = False
-    passwords: dict[str, str] = field(default_factory=dict)  #: of users that exist; "" for none
-    tokens: set[str] = field(default_factory=set)  #: users whose token is good
-    stale: set[str] = field(default_factory=set)  #: users with a token that is good no longer
-    permissions: dict[str, int] = field(default_factory=dict)  #: how many each role has at most
-    logins: dict[str, int] = field(default_factory=dict)  #: how often each has logged in
+    passwords: dict[str, str] = field(default_factory=dict)  # by existing user; "" for no password
+    tokens: set[str] = field(default_factory=set)  # users with a valid token
+    stale: set[str] = field(default_factory=set)  # users whose token has become invalid
+    permissions: dict[str, int] = field(default_factory=dict)  # an upper bound on each role's permission count
+    logins: dict[str, int] = field(default_factory=dict)  # the number of times each user has authenticated
 
     def learn(self, operation: Operation) -> None:
-        """A call that succeeded."""
+        """Update the state after a successful call."""
         request = operation.request
         match operation.method:
             case "AuthEnable":
@@ -72,7 +72,7 @@ class Accounts:
 
 
 class DrawAccounts:
-    """Draws calls of the Auth service; each goes out as `caller()`."""
+    """A generator of Auth service calls, each made as the user that `caller` picks."""
 
     def __init__(self, random: Random, accounts: Accounts) -> None:
         self._random = random
@@ -103,7 +103,7 @@ class DrawAccounts:
         return [Operation(method, request, user=caller) for method, request in kind()]
 
     def caller(self) -> str:
-        """Mostly one who may, often one who may not, sometimes one without a token or with an old one."""
+        """Pick a caller: usually root, often another user, and sometimes none or one with an invalid token."""
         draw, accounts = self._random.randrange(100), self._accounts
         if not accounts.enabled:
             return ""
@@ -126,7 +126,7 @@ class DrawAccounts:
         return "" if self._random.randrange(50) == 0 else self._random.choice(ROLES)
 
     def _enable(self) -> Requests:
-        """All it needs, then logins."""
+        """Return AuthEnable, usually preceded by the calls that create the root user."""
         if self._accounts.enabled:
             return [("AuthEnable", etcdserverpb.AuthEnableRequest())]
         wanted: Requests = [

@@ -1,5 +1,4 @@
-"""Does: brings two servers, shared between runs, to the same empty state: no keys, leases, users, alarms; equal
-revisions of the store and of auth."""
+"""Reset servers that several runs share: no keys, leases, users or alarms, and equal store and auth revisions."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ _LEVEL_ROLE: Final = "level"
 
 
 def ask(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
-    """The answer of a unary call of any service; raises grpc.RpcError."""
+    """Make a unary call to any service and return the response. Raises `grpc.RpcError`."""
     it = METHODS[method]
     call = client.channel.unary_unary(
         it.grpc_path, request_serializer=it.request.SerializeToString, response_deserializer=it.response.FromString
@@ -27,7 +26,7 @@ def ask(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
 
 
 def start_afresh(*clients: Client) -> int:
-    """Returns the revision at which all stores stand, compacted there."""
+    """Reset the servers and return their common revision, at which they are also compacted."""
     newer = [client for client in clients if has_auth_status(client)]
     for client in newer:
         turn_auth_off(client)
@@ -48,7 +47,7 @@ def start_afresh(*clients: Client) -> int:
 
 
 def has_auth_status(client: Client) -> bool:
-    """Whether a server is newer than 3.4."""
+    """Return whether the server is newer than etcd 3.4."""
     try:
         ask(client, "AuthStatus")
     except grpc.RpcError as error:
@@ -57,7 +56,7 @@ def has_auth_status(client: Client) -> bool:
 
 
 def turn_auth_off(client: Client) -> None:
-    """A run may have left it on; root's password is one of a few."""
+    """Disable authentication if an earlier run left it enabled, trying each password that root may have."""
     with contextlib.suppress(grpc.RpcError):
         ask(client, "AuthDisable")
         return
@@ -65,11 +64,11 @@ def turn_auth_off(client: Client) -> None:
         with contextlib.suppress(grpc.RpcError):
             ask(client, "AuthDisable", ask(client, "Authenticate", name=ROOT, password=password).token)
             return
-    raise AssertionError("auth is on, and none of root's passwords opens it")
+    raise AssertionError("authentication is enabled and root has none of the known passwords")
 
 
 def level_auth(*clients: Client) -> None:
-    """Changes a role where the auth revision lags, until all are equal."""
+    """Change a role on the servers whose auth revision lags, until all revisions are equal."""
     revisions = [ask(client, "AuthStatus").authRevision for client in clients]
     goal = max(revisions) + 2
     for client, revision in zip(clients, revisions, strict=True):
@@ -80,12 +79,12 @@ def level_auth(*clients: Client) -> None:
 
 
 def can_change_members(client: Client) -> bool:
-    """Whether a server has the calls of the Cluster service that change it."""
+    """Return whether the server implements membership changes."""
     try:
         ask(client, "MemberPromote", ID=1)
     except grpc.RpcError as error:
         return bool(error.code() is not grpc.StatusCode.UNIMPLEMENTED)
-    raise AssertionError("member 1 cannot be promoted: there is none")
+    raise AssertionError("the promotion of a nonexistent member succeeded")
 
 
 def member_ids(*clients: Client) -> list[int]:

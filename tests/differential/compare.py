@@ -1,8 +1,7 @@
-"""Decides: what differs between two answers to the same request, field by field.
+"""Compare two responses to the same request, field by field.
 
-Not compared: ids of cluster and member, terms (every server has its own). Compared with care: lease ids that the server
-chose (mapped), records that a sort leaves in no particular order (etcd's sort is unstable: equal sort keys are compared
-as a multiset), the remaining time of a lease (the calls are not made in the same instant).
+Cluster IDs, member IDs and terms are ignored. Lease IDs that the servers chose are mapped to each other. Records with
+equal sort keys are compared as a multiset, because etcd's sort is unstable. Remaining lease TTLs have a tolerance.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from typing import Any, Final
 
 from tests.differential.operation import Operation
 
-#: Calls to the two servers lie a little apart, and a busy machine stretches that.
+#: The two servers are called at slightly different times, and a busy machine widens the gap.
 REMAINING_TTL_TOLERANCE_SECONDS: Final = 30
 MAX_SHOWN_CHARACTERS: Final = 200
 _LEASE_FIELDS: Final = frozenset(("lease", "ID"))
@@ -23,7 +22,7 @@ _LEASE_FIELDS: Final = frozenset(("lease", "ID"))
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """A response, or a status code with its text."""
+    """A response, or a status code and its message."""
 
     response: Any = None
     code: int = 0
@@ -34,13 +33,13 @@ class Outcome:
 
 
 def shown(value: Any) -> str:
-    """One line, shortened."""
+    """Format a value as one line of limited length."""
     text = " ".join(str(value).split()) if hasattr(value, "DESCRIPTOR") else repr(value)
     return text if len(text) <= MAX_SHOWN_CHARACTERS else f"{text[:MAX_SHOWN_CHARACTERS]}... ({len(text)} characters)"
 
 
 def differences(operation: Operation, a: Outcome, b: Outcome, lease_ids: Mapping[int, int]) -> list[str]:
-    """Each entry names a field and both values; none means equal. `lease_ids`: A's chosen ids -> B's."""
+    """Return one line for each field that differs. `lease_ids` maps the lease IDs that A chose to those of B."""
     if a.response is None or b.response is None:
         if (a.code, a.text) == (b.code, b.text) and (a.response is None) == (b.response is None):
             return []
@@ -55,26 +54,26 @@ def differences(operation: Operation, a: Outcome, b: Outcome, lease_ids: Mapping
 
 
 def _without_identity(response: Any) -> Any:
-    """Blanks what is every server's own, in place: nobody looks at it afterwards."""
+    """Clear the cluster ID, member ID and term in place, and return the response."""
     for name in ("cluster_id", "member_id", "raft_term"):
         response.header.ClearField(name)
     return response
 
 
 def _without_own(method: str, response: Any) -> None:
-    """Blanks the fields of one method that only say what that server is: its files, its log, its members' names."""
+    """Clear the fields of a response that describe the server itself, such as its files, log and member names."""
     match method:
         case "Status":
             kept = type(response)(errors=response.errors, isLearner=response.isLearner)
             kept.header.CopyFrom(response.header)
             kept.leader = int(response.leader == response.header.member_id)
             response.CopyFrom(kept)
-        case "RoleGet":  # sorted by key, and that sort is unstable
+        case "RoleGet":  # etcd sorts them by key with an unstable sort
             kept = sorted(response.perm, key=lambda it: (it.key, it.range_end))
             del response.perm[:]
             response.perm.extend(kept)
         case "Hash":
-            response.ClearField("hash")  # of the file, whose layout differs between two etcds as well
+            response.ClearField("hash")  # it hashes the file, which differs even between two etcds
         case "Snapshot":
             response.ClearField("blob")
             response.ClearField("remaining_bytes")
@@ -82,7 +81,7 @@ def _without_own(method: str, response: Any) -> None:
         case "MemberList" | "MemberAdd" | "MemberRemove" | "MemberUpdate" | "MemberPromote":
             if method == "MemberAdd":
                 response.member.ClearField("ID")
-            # Itself, and learners that the work has added: a tested cluster may have more voters.
+            # Keep only the server itself and the run's learners, because a tested cluster may have more voters.
             own = [one for one in response.members if one.isLearner or response.header.member_id == one.ID]
             kept = sorted((member.isLearner, member.isLearner and member.peerURLs[0]) for member in own)
             del response.members[:]
@@ -91,7 +90,7 @@ def _without_own(method: str, response: Any) -> None:
 
 
 class Comparison:
-    """Collects `faults` along a walk over two messages."""
+    """A walk over two messages that collects their differences in `faults`."""
 
     def __init__(self, lease_ids: Mapping[int, int]) -> None:
         self.faults: list[str] = []
@@ -112,7 +111,7 @@ class Comparison:
                 self.message("", a, b)
 
     def message(self, path: str, a: Any, b: Any, skip: frozenset[str] = frozenset()) -> None:
-        """All fields that are set on either side."""
+        """Compare all fields that are set in either message."""
         names = {descriptor.name for descriptor, _ in (*a.ListFields(), *b.ListFields())}
         for descriptor in a.DESCRIPTOR.fields:
             name = descriptor.name
@@ -135,12 +134,13 @@ class Comparison:
     def range(self, path: str, request: Any, a: Any, b: Any) -> None:
         self.message(path, a, b, skip=frozenset(("kvs",)))
         here = f"{path}.kvs" if path else "kvs"
-        if request.sort_order not in (0, 1, 2) or request.sort_target not in (1, 2, 3, 4):  # no sort, or by unique keys
+        # unsorted, or by unique keys
+        if request.sort_order not in (0, 1, 2) or request.sort_target not in (1, 2, 3, 4):
             self._sequence(here, a.kvs, b.kvs)
             return
         if not self._value(f"{here} count", len(a.kvs), len(b.kvs)):
             return
-        hidden = request.keys_only and request.sort_target == 4  # sorted by what is blanked in the answer
+        hidden = request.keys_only and request.sort_target == 4  # sorted by values that the response omits
 
         def sort_key(kv: Any) -> Any:
             if hidden:
@@ -152,7 +152,7 @@ class Comparison:
         start = 0
         for _, group in groupby(a.kvs, sort_key):
             size = sum(1 for _ in group)
-            is_cut = a.more and start + size == len(a.kvs)  # which of equal ones were kept is anyone's choice
+            is_cut = a.more and start + size == len(a.kvs)  # a limit may keep any of the tied records
             if not is_cut:
                 self._same_records(
                     f"{here}[{start}:{start + size}]", a.kvs[start : start + size], b.kvs[start : start + size]
@@ -160,7 +160,7 @@ class Comparison:
             start += size
 
     def _same_records(self, path: str, a: Any, b: Any) -> None:
-        """Equal up to order."""
+        """Compare two lists of records, ignoring their order."""
         for index, (left, right) in enumerate(zip(sorted(a, key=_key_of), sorted(b, key=_key_of), strict=True)):
             self.message(f"{path}(sorted)[{index}]", left, right)
 
@@ -185,7 +185,7 @@ class Comparison:
 
     def time_to_live(self, a: Any, b: Any) -> None:
         self.message("", a, b, skip=frozenset(("TTL", "keys")))
-        self._multiset("keys", a.keys, b.keys)  # etcd lists them in the order of a Go map, that is in none
+        self._multiset("keys", a.keys, b.keys)  # etcd lists them in the random order of a Go map
         if a.TTL < 0 or b.TTL < 0 or abs(a.TTL - b.TTL) > REMAINING_TTL_TOLERANCE_SECONDS:
             self._value("TTL", a.TTL, b.TTL)
 

@@ -1,4 +1,4 @@
-"""Does: the servers of the differential tests, started once for each module."""
+"""The servers of the differential tests, started once per module."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.interop.servers import DEBIAN_ETCD, Server, start_etcd, start_member
 from tests.interop.tested import start_tested
 
-#: What is compared is answers; tests/interop/crash.py looks after durability.
+#: Only responses are compared here. tests/interop/crash.py tests durability.
 FAST = ("--unsafe-no-fsync", "--bcrypt-cost=4")
 
 

@@ -1,10 +1,10 @@
-"""Decides: how operations are written down, one a line, so that a difference can be played again.
+"""The text format of operation histories, with which a difference can be replayed.
 
     Put key: "a" value: "1"
     WatchCreate@2 key: "a" watch_id: 7
     Range!alice key: "a"
 
-The number is that of a watch stream, the name that of the user whose token goes along. The message is in protobuf's
+Each line has the method, the number of the watch stream after `@`, the user after `!`, and the request in protobuf's
 text format.
 """
 
@@ -34,7 +34,7 @@ def line_of(operation: Operation) -> str:
 
 
 def operation_of(line: str) -> Operation:
-    """Raises ValueError for a line that `line_of` does not write."""
+    """Parse one line of a history. Raises ValueError if it is malformed."""
     head, _, text = line.strip().partition(" ")
     place, _, user = head.partition("!")
     method, _, stream = place.partition("@")
@@ -50,5 +50,5 @@ def operation_of(line: str) -> Operation:
 
 
 def parse(lines: Iterable[str]) -> Iterator[Operation]:
-    """Empty lines and those that begin with # say nothing."""
+    """Parse a history, skipping empty lines and comments."""
     return (operation_of(line) for line in lines if line.strip() and not line.startswith("#"))

@@ -1,5 +1,7 @@
-"""Does: carries operations to one server as JSON over HTTP/1.1, through its gateway. Every watch is a request of its
-own, whose answer does not end; a gateway has no way to cancel a watch but to hang up."""
+"""A transport that sends operations to a server's JSON gateway over HTTP/1.1.
+
+Each watch is a separate request with an endless response. The only way to cancel it is to close the connection.
+"""
 
 from __future__ import annotations
 
@@ -29,8 +31,10 @@ def body_of(message: Any) -> str:
 
 
 def parsed(answer: dict[str, Any], message: Any) -> Outcome:
-    """The message of an answer; an answer that is not written as etcd writes JSON (numbers of 64 bits as strings,
-    names of enums, no defaults, the proto's field names) is none."""
+    """Parse a JSON response into `message`, or return an error outcome if it is not in etcd's canonical form.
+
+    That form has 64-bit numbers as strings, enums by name, the proto's field names and no default values.
+    """
     json_format.ParseDict(answer, message)
     canonical = json_format.MessageToDict(message, preserving_proto_field_name=True)
     if canonical != answer:
@@ -39,8 +43,7 @@ def parsed(answer: dict[str, Any], message: Any) -> Outcome:
 
 
 def refused(error: dict[str, Any]) -> Outcome:
-    """An error in any shape: of a unary call or of a stream, whose code etcd names `grpc_code` in 3.5.1 and `code`
-    in later releases."""
+    """Convert a JSON error. etcd 3.5.1 names a stream's status code `grpc_code`, and later releases `code`."""
     inner = error.get("error")
     if not isinstance(inner, dict):
         inner = error
@@ -48,7 +51,7 @@ def refused(error: dict[str, Any]) -> Outcome:
 
 
 class JsonTransport:
-    """One HTTP/1.1 connection for calls. `client` (gRPC) empties the store before a run."""
+    """One HTTP/1.1 connection for calls, and a gRPC `client` that resets the store before a run."""
 
     with_hash_kv = False
     are_watches_apart = True
@@ -83,7 +86,7 @@ class JsonTransport:
         text = response.readline() if is_stream else response.read()
         if is_stream and not response.isclosed():
             if operation.method in SERVER_STREAMS:
-                self._connection.close()  # the rest is not wanted
+                self._connection.close()  # only the first message is compared
             else:
                 response.read()
         answer = json.loads(text)
@@ -102,7 +105,7 @@ class JsonTransport:
 
 
 class JsonWatches(HistoryKeeper):
-    """Watches of one user, a connection each."""
+    """The watches of one user, each on its own connection."""
 
     def __init__(self, target: str, headers: dict[str, str]) -> None:
         super().__init__()
@@ -119,7 +122,7 @@ class JsonWatches(HistoryKeeper):
         threading.Thread(target=self._collect, args=(connection,), daemon=True).start()
         if self.wait(lambda: len(self.created) > seen):
             return Outcome(self.created[seen])
-        return Outcome(code=-1, text=f"no created response: {self.end or 'time is up'}")
+        return Outcome(code=-1, text=f"no created response: {self.end or 'timed out'}")
 
     def _collect(self, connection: http.client.HTTPConnection) -> None:
         try:
@@ -134,11 +137,11 @@ class JsonWatches(HistoryKeeper):
                     self.ended(outcome.text)
                     return
                 self.take(outcome.response)
-        except (OSError, AttributeError, ValueError, http.client.HTTPException):  # hung up under the reader
+        except (OSError, AttributeError, ValueError, http.client.HTTPException):  # closed while being read
             pass
 
     def cancel(self, watch_id: int) -> Outcome:
-        """Hangs up: nothing is answered."""
+        """Cancel a watch by closing its connection. The server sends no response."""
         connection = self._connections.pop(watch_id)
         hang_up(connection)
         return Outcome(etcdserverpb.WatchResponse())
@@ -152,7 +155,7 @@ class JsonWatches(HistoryKeeper):
 
 
 def hang_up(connection: http.client.HTTPConnection) -> None:
-    """Ends a connection that another thread reads from."""
+    """Close a connection that another thread is reading from."""
     sock = connection.sock
     if sock is not None:
         with contextlib.suppress(OSError):

@@ -1,7 +1,7 @@
-"""Decides: which differences are meant, and why. The one place for them.
+"""The intended differences between the compared servers, with their reasons.
 
-We answer as etcd 3.6 where its releases differ. A row says when it applies as narrowly as it can; a run counts how
-often each row was needed. What cannot be compared at all is not generated, and stands in NOT_GENERATED with its reason.
+Where etcd's releases differ, dualmode follows 3.6. Each rule matches as narrowly as possible, and a run counts how
+often it was needed. Operations that cannot be compared at all are never generated; `NOT_GENERATED` lists them.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ Applies = Callable[[Operation, Outcome, Outcome], bool]
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """`applies` is asked with (older, newer) and, by `explanation`, also the other way round."""
+    """An intended difference. `applies` takes the operation, the older server's outcome and the newer one's."""
 
     name: str
     reason: str
@@ -49,8 +49,8 @@ def _hash_revision(operation: Operation, older: Outcome, newer: Outcome) -> bool
     return bool(newer.response.hash_revision) and was.SerializeToString() == told.SerializeToString()
 
 
-#: What 3.5.1 answers to everybody and later releases only to a user, or to one with the right to it. Only calls that
-#: change nothing are drawn for those who may not (operations.py).
+#: Methods that 3.5.1 serves to anyone and later releases only to an authenticated or authorized user. `operations.py`
+#: sends only read-only calls as other users.
 _CLOSED_LATER: Final = frozenset(
     ("Status", "MemberList", "Alarm", "MoveLeader", "Downgrade", "LeaseTimeToLive", "LeaseLeases")
 )
@@ -113,63 +113,67 @@ def _forgotten_promotion(operation: Operation, older: Outcome, newer: Outcome) -
 
 KNOWN: Final = (
     Known(
-        "forgotten promotion",
-        "etcd never answers for a change of members that comes before the last one is applied",
+        "unanswered promotion",
+        "etcd never responds to a membership change that arrives before the previous one is applied",
         _forgotten_promotion,
     ),
     Known(
-        "closed since",
-        "3.5.1 asks less of who calls these; CVE-2026-33413 and what followed closed them, as we do",
+        "authorization added later",
+        "3.5.1 does not authorize these calls; releases since CVE-2026-33413 and dualmode do",
         _closed_later,
     ),
-    Known("who adds a member", "etcd looks at the URLs before it looks at who asks; we do not", _asks_first),
-    Known("AuthStatus for everyone", "3.7 answers whether to log in before the login", _opened_later),
-    Known("role root", "3.6 says that the role root may do everything, 3.5.1 what was granted to it", _root_role),
-    Known("cancelled downgrade", "3.6 only logs that there was none to cancel", _cancelled_downgrade),
+    Known(
+        "order of MemberAdd checks",
+        "etcd validates the URLs before it authorizes; dualmode does the reverse",
+        _asks_first,
+    ),
+    Known("AuthStatus for everyone", "3.7 serves AuthStatus without a token", _opened_later),
+    Known("role root", "3.6 reports full access for the root role, 3.5.1 its granted permissions", _root_role),
+    Known("cancelled downgrade", "3.6 only logs that no downgrade was in progress", _cancelled_downgrade),
     Known(
         "unmapped refusal",
-        "3.5 gives these of Maintenance as Unknown 'auth: ...', 3.6 maps them",
+        "3.5 returns Maintenance auth errors as Unknown 'auth: ...'; 3.6 maps them",
         _auth_prefix,
     ),
     Known(
         "refused watch",
-        "3.5.1 always says permission denied, under the first free id; later -1 and why",
+        "3.5.1 always reports permission denied with the next watch ID; later releases use -1 and the real cause",
         _watch_refusal,
     ),
-    Known("two faults in a Txn", "3.6 names the first one, 3.5 one of a put before one of a range", _first_fault),
-    Known("hash_revision", "3.6 tells which revision HashKV hashed; 3.5 has no such field", _hash_revision),
+    Known("two errors in a Txn", "3.6 reports the first error; 3.5 reports a put's before a range's", _first_fault),
+    Known("hash_revision", "3.6 reports which revision HashKV hashed; 3.5 has no such field", _hash_revision),
     Known(
         "unknown sort option", "3.6 refuses unknown sort_order and sort_target; 3.4 and 3.5 ignore them", _sort_option
     ),
 )
 
 NOT_GENERATED: Final = {
-    "an unknown sort_target with a known sort_order": "one such request ends an etcd 3.4 or 3.5 (nil sorter)",
-    "ignore_value or ignore_lease in a Txn that also deletes": "when the key goes first, etcd ends with a panic",
-    "unknown sort options inside Txn": "3.6 refuses the whole Txn, so the stores would drift apart",
+    "an unknown sort_target with a known sort_order": "one such request crashes etcd 3.4 or 3.5 (nil sorter)",
+    "ignore_value or ignore_lease in a Txn that also deletes": "etcd panics if the key is deleted first",
+    "unknown sort options inside Txn": "3.6 refuses the whole Txn, so the stores would diverge",
     "watch from a negative revision": "3.5.24 and 3.6.6 cancel it, older ones replay what is left",
     "watch from exactly the compacted revision": "3.5.16 and 3.6 keep a tombstone there, older ones dropped it",
-    "progress requests while events are under way": "before 3.5.8 they are answered at once, whatever was delivered",
-    "progress requests where nothing is watched, or from a revision to come": "3.6 waits with the answer",
-    "nested Txns, and prev_kv or leases in a Txn's puts, for other users than root": "3.5.1 does not check them",
-    "watches from a key on for other users than root": "3.5.1 asks for the key alone",
-    "a watch id that is taken, where the permission is missing too": "the refusal silences a 3.5.1's older watch",
-    "ranges without keys (upside down) for other users than root": "the shape of etcd's interval tree decides",
+    "progress requests while events are in flight": "before 3.5.8, the response may overtake the events",
+    "progress requests without watches, or with one at a future revision": "3.6 delays the response",
+    "nested Txns, and prev_kv or leases in a Txn's puts, for users other than root": "3.5.1 does not check them",
+    "open-ended watches for users other than root": "3.5.1 checks only the first key",
+    "a duplicate watch ID without permission": "the refusal silences a 3.5.1's older watch",
+    "reversed ranges for users other than root": "the result depends on the shape of etcd's interval tree",
     "more than 6 permissions in a role": "which of those with equal keys is replaced depends on etcd's unstable sort",
-    "keeping leases alive as others than root": "3.5.1 renews what we refuse, and what is left of it differs then",
-    "Compact, LeaseLeases, lease changes without a token": "3.5.1 lets others than root do that; we do not",
-    "empty and upside-down permission ranges": "3.5.8 and later refuse them",
-    "tokens while auth is off": "3.5.1 still looks at them and refuses old ones; later releases and we do not look",
-    "alarms of an unknown type": "one ends an etcd 3.5.1",
-    "alarms while auth is on": "raising one takes the auth checks of an etcd 3.5 away",
+    "lease renewals for users other than root": "3.5.1 accepts them and dualmode does not, so the TTLs would differ",
+    "Compact, LeaseLeases, lease changes without a token": "3.5.1 allows them; dualmode does not",
+    "empty and reversed permission ranges": "3.5.8 and later refuse them",
+    "tokens while auth is off": "3.5.1 still refuses old ones; later releases and dualmode ignore them",
+    "alarms of an unknown type": "they crash etcd 3.5.1",
+    "alarms while auth is on": "raising one disables the auth checks of etcd 3.5",
     "a transaction in a Txn while there is an alarm": "3.5.1 does not count nested puts against the quota",
-    "locks and elections that wait, or with a lease of 0": "tests/interop/test_concurrency.py has them",
-    "downgrades to what is possible": "the versions of both sides differ",
-    "a member that is added twice": "its id has the second in it, so either the id is taken or the URL",
-    "other URLs for a learner": "makes a voter of it before 3.5.31",
+    "locks and elections that wait, or with a lease of 0": "tests/interop/test_concurrency.py covers them",
+    "valid downgrades": "the two servers have different versions",
+    "a member that is added twice": "its ID depends on the time, so either the ID or the URL conflicts",
+    "new URLs for a learner": "before 3.5.31, this makes it a voter",
     "a voter that is added": "the only member would lose its quorum",
-    "HashKV of a revision in the past": "3.5.5 and later answer from hashes that compactions left",
-    "leases that expire": "at their own time on each server; tests of leases look at that",
+    "HashKV at an old revision": "3.5.5 and later return hashes stored by compactions",
+    "leases that expire": "the timing differs between servers; the lease tests cover expiry",
 }
 
 

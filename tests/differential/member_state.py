@@ -1,4 +1,4 @@
-"""Does: asks one member of a cluster for all that its log has made of it, in a form that is equal on equal members."""
+"""Read a member's replicated state in a form that is equal on all consistent members."""
 
 from __future__ import annotations
 
@@ -11,16 +11,16 @@ from dualmode.api import authpb, etcdserverpb
 from dualmode.storage.bbolt.reader import BboltFile
 from tests.interop.grpc_client import Client
 
-#: Of the snapshot. Keys are compared by HashKV, since one member may have deleted more of a compaction than another.
+#: The snapshot buckets to compare. Keys are compared by HashKV instead, because compaction progress can differ.
 BUCKETS: Final = (b"lease", b"alarm", b"auth", b"authUsers", b"authRoles")
-#: What holds while nobody has written it: etcd writes it when it starts, we with the first change.
+#: Rows with default values, which etcd writes at start-up and dualmode only with the first change.
 UNSAID: Final = ((b"authEnabled", b"\0"), (b"authRevision", (1).to_bytes(8, "big")))
 TIMEOUT_SECONDS: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True)
 class KeyState:
-    """`revision` is the newest, `checksum` HashKV's of all that is not compacted."""
+    """The current revision, the compacted revision, and the HashKV checksum of the history between them."""
 
     revision: int
     compact_revision: int
@@ -28,7 +28,7 @@ class KeyState:
 
 
 def key_state(client: Client, token: str) -> KeyState:
-    """Raises `grpc.RpcError`."""
+    """Return a member's revisions and hash. Raises `grpc.RpcError`."""
     call = client.channel.unary_unary(
         "/etcdserverpb.Maintenance/HashKV",
         request_serializer=etcdserverpb.HashKVRequest.SerializeToString,
@@ -39,7 +39,7 @@ def key_state(client: Client, token: str) -> KeyState:
 
 
 def buckets(client: Client, token: str) -> dict[bytes, list[tuple[bytes, bytes]]]:
-    """What is no key: leases, alarms, users, roles, by bucket. Raises `grpc.RpcError`."""
+    """Return the rows of a member's leases, alarms, users and roles by bucket. Raises `grpc.RpcError`."""
     call = client.channel.unary_stream(
         "/etcdserverpb.Maintenance/Snapshot",
         request_serializer=etcdserverpb.SnapshotRequest.SerializeToString,
@@ -52,7 +52,7 @@ def buckets(client: Client, token: str) -> dict[bytes, list[tuple[bytes, bytes]]
 
 
 def without_password(user: bytes) -> bytes:
-    """An `authpb.User`; each member of etcd 3.4 makes a hash of its own."""
+    """Remove the password hash from an `authpb.User`, because each etcd 3.4 member computes its own."""
     message = authpb.User.FromString(user)
     message.password = b""
     return bytes(message.SerializeToString())
@@ -63,7 +63,7 @@ def metadata_of(token: str) -> Any:
 
 
 def is_passing(error: grpc.RpcError) -> bool:
-    """Whether a member may say this while its cluster elects a leader or authentication changes."""
+    """Return whether an error is expected during a leader election or a change of authentication."""
     return error.code() in (
         grpc.StatusCode.UNAVAILABLE,
         grpc.StatusCode.DEADLINE_EXCEEDED,

@@ -1,4 +1,4 @@
-"""Decides: every RPC that a run knows: where it is in gRPC and in JSON, and its messages."""
+"""The RPCs that a run can call, with their gRPC and JSON paths and their message classes."""
 
 from __future__ import annotations
 
@@ -61,13 +61,13 @@ _ELECTION: Final = {
 _LOCK: Final = {"Lock": "lock", "Unlock": "unlock"}
 #: Messages that are not named after their method.
 _MESSAGE_NAMES: Final = {"Compact": ("Compaction", "Compaction"), "Observe": ("Leader", "Leader")}
-#: One request, many answers; a run takes the first.
+#: Methods with a stream of responses, of which a run takes only the first.
 SERVER_STREAMS: Final = frozenset(("Snapshot", "Observe"))
 
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """`grpc_path` and `json_path` are whole paths; the classes make messages."""
+    """The full paths and the message classes of one RPC."""
 
     grpc_path: str
     json_path: str

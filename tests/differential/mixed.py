@@ -1,5 +1,4 @@
-"""Does: the command `python -m tests.differential.mixed`: random requests at the edges, sent to every member of
-clusters of etcd's members and ours in turn, must leave all of them with the same data."""
+"""`python -m tests.differential.mixed`: check that the members of mixed etcd and dualmode clusters never diverge."""
 
 from __future__ import annotations
 
@@ -16,28 +15,30 @@ from tests.differential.mixed_run import MixedRun, Report, lines_of, sent_of
 from tests.interop import forked, processes
 from tests.interop.clusters.cluster import Cluster
 
-#: Cheap passwords, since a run logs in often; durability is not what is compared.
+#: Cheap password hashes, because a run authenticates often, and no fsync, because durability is not compared.
 FLAGS: Final = ("--bcrypt-cost=4", "--unsafe-no-fsync")
 
-#: A long run stands back behind everything else on its machine, also when a cluster starts.
+#: Generous, because long runs usually have a low scheduling priority.
 START_SECONDS: Final = 300.0
 
 
 def members_of(theirs: str, etcds: int, ours: int) -> dict[str, str]:
-    """Name -> program."""
+    """Return the program of each member by name."""
     members = {f"e{number}": theirs for number in range(1, etcds + 1)}
     return members | {f"d{number}": "dualmode" for number in range(1, ours + 1)}
 
 
 @click.command()
-@click.option("--seed", default=1, show_default=True, help="Of the first cluster; the next ones follow.")
-@click.option("--seconds", default=60.0, show_default=True, help="How long clusters are worked on in all.")
-@click.option("--seconds-each", default=300.0, show_default=True, help="After so long a new cluster takes over.")
+@click.option("--seed", default=1, show_default=True, help="Seed of the first cluster.")
+@click.option("--seconds", default=60.0, show_default=True, help="Total duration of the run.")
+@click.option("--seconds-each", default=300.0, show_default=True, help="Time spent on each cluster.")
 @click.option("--theirs", default="etcd", show_default=True, help="etcd, etcd-3.4, or the path of an etcd.")
-@click.option("--etcds", default=1, show_default=True, help="How many of the members are etcd's.")
-@click.option("--ours", default=2, show_default=True, help="How many are ours.")
-@click.option("--odd", default=0.0, show_default=True, help="Percent of requests with each oddity of odd clients.")
-@click.option("--replay", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Play this history.")
+@click.option("--etcds", default=1, show_default=True, help="Number of etcd members.")
+@click.option("--ours", default=2, show_default=True, help="Number of dualmode members.")
+@click.option("--odd", default=0.0, show_default=True, help="Probability in percent of each unusual encoding.")
+@click.option(
+    "--replay", type=click.Path(exists=True, dir_okay=False, path_type=Path), help="Replay this history file."
+)
 @click.option("--history", type=click.Path(path_type=Path), default=Path("mixed.history"), show_default=True)
 def main(
     seed: int,
@@ -50,7 +51,7 @@ def main(
     replay: Path | None,
     history: Path,
 ) -> None:
-    """Works on clusters of etcd's members and ours until they differ, or time is up."""
+    """Send random edge-case requests to mixed clusters until their members differ or the time is up."""
     processes.ServerProcess.start_child = staticmethod(forked.start_child)
     processes.READY_TIMEOUT_SECONDS = START_SECONDS
     end = time.monotonic() + seconds
@@ -68,7 +69,7 @@ def main(
         show(report, time.monotonic() - began)
         if report.fault:
             history.write_text("\n".join(lines_of(report)) + "\n")
-            click.echo(f"\nplay it again: python -m tests.differential.mixed --replay {history}")
+            click.echo(f"\nto replay: python -m tests.differential.mixed --replay {history}")
             sys.exit(1)
         if replay is not None:
             return
@@ -76,11 +77,11 @@ def main(
 
 
 def show(report: Report, seconds: float) -> None:
-    click.echo(f"seed {report.seed}: {len(report.history)} operations, {report.looks} looks, {seconds:.0f} s")
+    click.echo(f"seed {report.seed}: {len(report.history)} operations, {report.looks} comparisons, {seconds:.0f} s")
     for name, count in sorted(report.answers.items()):
         click.echo(f"{count:8d}  {name}")
     if report.fault:
-        click.echo(f"\nDIFFERENCE: {report.fault}\n\nsince the last look:")
+        click.echo(f"\nDIFFERENCE: {report.fault}\n\nsince the last successful comparison:")
         for name, operation in report.history[report.since :]:
             click.echo(f"  {name} {line_of(operation)[:300]}")
 

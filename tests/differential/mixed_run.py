@@ -1,8 +1,7 @@
-"""Does: one run on one cluster of etcd's members and ours: sends what is drawn to every member in turn, and looks
-whether all hold the same.
+"""One run on a mixed cluster: send random operations to random members and check that all have the same state.
 
-Compared after every few operations: HashKV; now and then all leases, alarms, users and roles too, byte for byte. What
-ends etcd's members, or leads them apart from each other, is not sent to them (`may_go_to_etcd`).
+HashKV is compared every few operations. Less often, all leases, alarms, users and roles are compared byte for byte.
+Requests that crash etcd members or make them diverge go only to dualmode members; see `may_go_to_etcd`.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ from tests.interop.clusters.cluster import Cluster
 OPERATIONS_BETWEEN_LOOKS: Final = 25
 LOOKS_BETWEEN_SNAPSHOTS: Final = 20
 SETTLE_SECONDS: Final = 15.0
-#: Sent at once, each to any member.
+#: The largest number of operations that are sent concurrently.
 MOST_AT_ONCE: Final = 4
 NOSPACE, CORRUPT = 1, 2
 
@@ -44,7 +43,7 @@ Sent = tuple[str, Operation]
 
 @dataclass
 class Report:
-    """What a run did. `history` is all of it, `since` what came after the last look that found all members equal."""
+    """The result of a run. `since` is the length that `history` had when all members were last found equal."""
 
     seed: int
     fault: str = ""
@@ -55,7 +54,7 @@ class Report:
 
 
 class DrawMixed:
-    """What `Draw` draws, and alarms that stay for a while."""
+    """A generator of the operations of `Draw`, plus alarms that stay raised for a while."""
 
     def __init__(self, random: Random, world: World, members: list[int]) -> None:
         self._random = random
@@ -80,10 +79,10 @@ class DrawMixed:
 
 
 class MixedRun:
-    """One run of one cluster, which holds nothing yet."""
+    """One run on an empty cluster."""
 
     def __init__(self, cluster: Cluster, seed: int, odd_percent: float = 0.0) -> None:
-        """`odd_percent` is how often requests have each oddity of `odd_bytes.py`."""
+        """`odd_percent` is the probability of each unusual encoding of `odd_bytes.py`."""
         self._cluster = cluster
         self._random = Random(seed)
         odd = OddBytes(Random(seed), odd_percent).serialised if odd_percent else None
@@ -92,7 +91,7 @@ class MixedRun:
             name: GrpcTransport(member.target, serialised=odd) for name, member in cluster.members.items()
         }
         for transport in self._transports.values():
-            transport.tokens = self.tokens  # a token is good at every member
+            transport.tokens = self.tokens  # a token is valid on every member
         self._ids = [member.id for member in cluster.members.values()]
         self._is_etcd_alone = sum(member.program != "dualmode" for member in cluster.members.values()) == 1
         self.world = World(attach_assigned_leases=True, with_member_changes=False, is_one_cluster=True)
@@ -108,7 +107,7 @@ class MixedRun:
             transport.close()
 
     def draw(self, is_over: Callable[[Report], bool]) -> Report:
-        """Until it is over, or members differ."""
+        """Send random operations until `is_over` returns True or the members differ."""
         while not is_over(self.report) and not self.report.fault:
             operations = [one for one in self._draw.operations() if self._may_be_sent(one)]
             if len(operations) == 1 and self._random.random() < 0.2:
@@ -122,7 +121,7 @@ class MixedRun:
         return self.finish()
 
     def replay(self, sent: Iterator[Sent]) -> Report:
-        """One at a time, looking after each."""
+        """Send recorded operations one at a time, comparing the members after each."""
         for one in sent:
             self.send([one])
             self.look()
@@ -152,7 +151,7 @@ class MixedRun:
         pending = []
         for name, operation in sent:
             if operation.method == "Observe" and not self.world.has_leader:
-                continue  # it would wait for one
+                continue  # it would block until there is a leader
             pending.append((operation, self._transports[name].begin(self._with_ids(operation))))
         for operation, outcome_of in pending:
             self._learn(operation, outcome_of())
@@ -189,16 +188,16 @@ class MixedRun:
             case "Alarm" if request.action == 2:
                 self._draw.alarm = 0
 
-    # --- Whether all are equal ----------------------------------------------------------------------------------
+    # --- Comparing the members ----------------------------------------------------------------------------------
 
     def look(self, whole: bool = False) -> None:
-        """Waits until all members have the same; after a while that is a fault."""
+        """Wait until all members have the same state, and report a difference that outlasts `SETTLE_SECONDS`."""
         self._unseen = 0
         deadline = time.monotonic() + SETTLE_SECONDS
         while True:
             for name, member in self._cluster.members.items():
                 if not member.running.is_alive:
-                    self.report.fault = f"{name} has ended\n{member.running.describe()}"
+                    self.report.fault = f"{name} has exited\n{member.running.describe()}"
                     return
             difference = self._difference(whole)
             if not difference:
@@ -208,10 +207,10 @@ class MixedRun:
             if time.monotonic() > deadline:
                 self.report.fault = difference
                 return
-            time.sleep(0.05)  # between two looks; the loop is bounded by the deadline above
+            time.sleep(0.05)
 
     def _difference(self, whole: bool) -> str:
-        """What differs now, empty for nothing."""
+        """Describe how the members differ, or return an empty string if they do not."""
         try:
             token = self._root_token()
             keys = {name: key_state(it.client, token) for name, it in self._transports.items()}
@@ -224,7 +223,7 @@ class MixedRun:
                 for one in found.values():
                     one[b"authUsers"] = [(name, without_password(user)) for name, user in one[b"authUsers"]]
         except grpc.RpcError as error:
-            return f"a member does not answer: {error.code()} {error.details()}"
+            return f"a member does not respond: {error.code()} {error.details()}"
         first, *others = found
         for other in others:
             for bucket, rows in found[first].items():
@@ -234,7 +233,7 @@ class MixedRun:
 
     def _root_token(self) -> str:
         ours = next(name for name, member in self._cluster.members.items() if member.program == "dualmode")
-        client = self._transports[ours].client  # it tells everybody whether there is a login
+        client = self._transports[ours].client  # dualmode serves AuthStatus without a token
         if not ask(client, "AuthStatus").enabled:
             return ""
         for password in (self.world.accounts.passwords.get(ROOT, ""), *PASSWORDS):
@@ -246,14 +245,14 @@ class MixedRun:
 
 
 def may_be_sent(operation: Operation) -> bool:
-    """Watches change nothing. After a compaction at 0 an etcd answers HashKV with what it hashed then."""
+    """Return False for watches, which change nothing, and for compaction at 0, after which etcd's HashKV is stale."""
     if operation.method == "Compact":
         return bool(operation.request.revision)
     return not operation.method.startswith("Watch")
 
 
 def may_put_again(operation: Operation) -> bool:
-    """Whether a transaction may put a key that it has deleted: HashKV of that revision is another one since 3.5.16."""
+    """Return whether a transaction may put a key that it has deleted. etcd 3.5.16 changed HashKV for that case."""
     if operation.method != "Txn":
         return False
     kinds = [one.WhichOneof("request") for one in flattened(operation.request)]
@@ -262,11 +261,14 @@ def may_put_again(operation: Operation) -> bool:
 
 
 def may_go_to_etcd(operation: Operation, is_alone: bool) -> bool:
-    """Whether etcd's members outlive this request when one of them takes it from a client, and do the same with it.
-    `is_alone`: there is no other one. Before 3.7 only the first one looks whether ranges can be read."""
+    """Return whether an etcd member can accept this request from a client without a crash or a divergence.
+
+    `is_alone` means that the cluster has only one etcd member. Before 3.7, only the member that received a transaction
+    checks whether its ranges can be read.
+    """
     request = operation.request
     if operation.method == "RoleGrantPermission":
-        return bool(request.HasField("perm"))  # or 3.4 ends
+        return bool(request.HasField("perm"))  # etcd 3.4 crashes without one
     if operation.method != "Txn":
         return True
     if not is_alone and may_fail(parse_transaction(request), operation.user not in ("", ROOT)):

@@ -1,6 +1,6 @@
-"""Decides: what a run does not draw when one side is a namespace, seen through `dualmode proxy --namespace`.
+"""Runs in which one server is a namespace behind `dualmode proxy --namespace`.
 
-All else must be answered as by a server of one's own, whatever other keys there are.
+Apart from the operations in `NOT_GENERATED`, a namespace must behave like a separate server, whatever other keys exist.
 """
 
 from __future__ import annotations
@@ -11,17 +11,17 @@ from tests.differential.operation import Operation
 from tests.differential.run import Run
 
 NOT_GENERATED: Final = {
-    "Snapshot": "refused: it would hold all keys",
-    "Hash": "of all keys",
-    "HashKV": "of all keys",
-    "the empty key with all that follow": "means all of the namespace, and nothing to a server",
-    "deletes of all that follow in a Txn": "etcd does not see what of the puts they delete; in a namespace it does",
+    "Snapshot": "refused: it would contain all keys",
+    "Hash": "covers all keys",
+    "HashKV": "covers all keys",
+    "an open-ended range from the empty key": "selects the whole namespace, but is invalid on a server",
+    "open-ended deletes in a Txn": "etcd misses their overlap with puts, unless a namespace bounds them",
 }
 _METHODS: Final = ("Snapshot", "Hash", "HashKV")
 
 
 class NamespacedRun(Run):
-    """A `Run` without them."""
+    """A `Run` without the operations in `NOT_GENERATED`."""
 
     def step(self, operation: Operation) -> None:
         if operation.method not in _METHODS:
@@ -30,7 +30,7 @@ class NamespacedRun(Run):
 
 
 def _tame(message: Any, is_in_txn: bool) -> None:
-    """In place."""
+    """Remove, in place, the open-ended ranges that mean something else in a namespace."""
     fields = message.DESCRIPTOR.fields_by_name
     if "range_end" in fields and message.range_end == b"\0":
         is_delete = message.DESCRIPTOR.name == "DeleteRangeRequest"

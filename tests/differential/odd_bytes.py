@@ -1,8 +1,7 @@
-"""Decides: the bytes of a message as an odd but valid client writes them.
+"""Unusual but valid protobuf encodings of a message.
 
-Defaults are written out, fields come in any order and more than once, numbers take more bytes than they need, and there
-are fields that nobody knows. What the message says stays the same, but for a oneof that is set twice: there releases of
-etcd differ in what they make of the first one.
+Default values are written out, fields are reordered and repeated, varints are padded, and unknown fields are added. The
+meaning stays the same, except that etcd releases disagree about a oneof that is set twice.
 """
 
 from __future__ import annotations
@@ -13,12 +12,12 @@ from typing import Any, Final
 _VARINT, _FIXED64, _WITH_LENGTH, _GROUP, _GROUP_END, _FIXED32 = range(6)
 _UNKNOWN_NUMBERS: Final = (17, 99, 777, 50_001, (1 << 29) - 1)
 _UINT64: Final = (1 << 64) - 1
-#: Bytes of a length, or of a tag: protobuf's own parsers read no longer ones.
+#: The longest varint that protobuf's parsers accept for a length or a tag.
 _LONGEST_LENGTH: Final = 5
 
 
 class OddBytes:
-    """Draws them; `percent` is how often each oddity is there."""
+    """A random encoder that applies each variation with a probability of `percent`."""
 
     def __init__(self, random: Random, percent: float) -> None:
         self._random = random
@@ -28,9 +27,9 @@ class OddBytes:
         return self._random.random() * 100 < self._percent
 
     def serialised(self, message: Any) -> bytes:
-        """The whole message, those in it too."""
+        """Encode a message and its nested messages."""
         present = {field.number for field, _ in message.ListFields()}
-        #: What has to keep its order, by field or oneof.
+        #: The encoded parts of each field or oneof, whose order must be preserved.
         rows: list[list[bytes]] = []
         for field in message.DESCRIPTOR.fields:
             if field.containing_oneof is not None:
@@ -44,7 +43,7 @@ class OddBytes:
                 rows.append([*([self._decoy(field)] if is_twice else []), self._field(field, value)])
             elif field.message_type is None and self._chance():
                 rows.append([self._field(field, field.default_value)])
-        # What nobody knows of a user or a role is kept by some releases of etcd, and not by others.
+        # Only some etcd releases preserve the unknown fields of a user or a role.
         if self._chance() and message.DESCRIPTOR.file.package != "authpb":
             rows.append([self._unknown()])
         return self._in_any_order([row for row in rows if row])
@@ -67,7 +66,7 @@ class OddBytes:
         return [self._decoy(other)] if other.message_type is None or other.number != field.number else []
 
     def _decoy(self, field: Any) -> bytes:
-        """The field with something that does not count, since it comes again."""
+        """Encode the field with a value that a later occurrence overrides."""
         if field.message_type is not None:
             return self._tag(field.number, _WITH_LENGTH) + self._varint(0, _LONGEST_LENGTH)
         value = {field.TYPE_BYTES: b"decoy", field.TYPE_STRING: "decoy"}.get(field.type, 1)

@@ -1,4 +1,4 @@
-"""Decides: nothing; what one operation of a run is."""
+"""The record of one operation in a run."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """`method` is an RPC, or "WatchCreate", "WatchCancel", "WatchProgress"; `stream` says on which watch stream, `user`
-    whose token goes with it ("" for none)."""
+    """One request, with the number of its watch stream and the user whose token it carries ("" for none).
+
+    `method` is the name of an RPC, or "WatchCreate", "WatchCancel" or "WatchProgress".
+    """
 
     method: str
     request: Any

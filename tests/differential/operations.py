@@ -1,8 +1,8 @@
-"""Decides: one random operation after another, from a seeded Random and what is known of the store so far.
+"""Generate random operations from a seed and the known state of the store.
 
-Edge values are common here and ordinary ones rare: a small pool of keys makes operations meet, and every number field
-is drawn from a list of the places where servers differ (zero, negative, just beside the current and the compacted
-revision, the ends of int64). Nothing is drawn whose answer is up to time or chance; known.py lists what is left out.
+The generator favours edge cases. A small pool of keys makes operations collide, and numbers come from values at which
+servers tend to differ: zero, negative numbers, the neighbours of the current and compacted revisions, and the limits of
+int64. Operations whose results depend on timing or chance are left out; `known.py` lists them.
 """
 
 from __future__ import annotations
@@ -25,44 +25,44 @@ KEYS: Final = (
     *(b"\x00", b"\x00\x00", b"\x01", b"\xfe", b"\xff", b"\xff\xff", b"z", b"k" * 600, b"k" * 600 + b"1"),
     *(b"n/%02d" % number for number in range(12)),
 )
-#: Some equal, some that sort between others: value compares and sorts by value meet ties.
+#: Few values, so that comparisons and sorts by value meet ties.
 VALUES: Final = (b"", b"1", b"2", b"10", b"\x00", b"\xff\xfe", b"a", b"v" * 300, b"w" * 5000)
-#: Leases that the client names; a few stay unknown most of the time.
+#: Lease IDs that the client chooses. Some of them do not exist most of the time.
 LEASE_IDS: Final = (1, 2, 3, 7, 100, MAX_INT64, -5)
-#: Never expires in a run. Shorter ones are granted and revoked at once (`lease_edge`).
+#: A TTL that outlasts a run. `lease_edge` revokes leases with shorter ones immediately.
 LONG_TTL_SECONDS: Final = 100_000
 EDGE_TTL_SECONDS: Final = (0, -1, 1, 2, 3, 60, 9_000_000_000, 9_000_000_001, MAX_INT64, MIN_INT64)
 MAX_WATCH_STREAMS: Final = 3
 MAX_WATCHES: Final = 12
-#: Ranges that are asked for more than once.
+#: The number of ranges that are read repeatedly.
 POLLED_RANGES: Final = 6
 
 
 @dataclass
 class World:
-    """What earlier answers told: enough to aim at the edges."""
+    """The state of the store as learned from earlier responses, which the generator needs to aim at edge cases."""
 
     revision: int = 1
     compacted: int = 0
-    leases: set[int] = field(default_factory=set)  #: alive and named by us
-    assigned_leases: list[int] = field(default_factory=list)  #: alive and named by the server
-    #: (stream, watch id) -> the revision it was asked to start from; -1 when that was compacted, and it has ended
+    leases: set[int] = field(default_factory=set)  # live leases with client-chosen IDs
+    assigned_leases: list[int] = field(default_factory=list)  # live leases with server-assigned IDs
+    #: The start revision of each (stream, watch ID), or -1 if it was compacted and the watch was cancelled.
     watches: dict[tuple[int, int], int] = field(default_factory=dict)
     next_watch_id: int = 1
-    #: Ids that servers choose differ between the two and so do hashes of records with them: a run has one or the other.
+    #: Server-assigned lease IDs differ, and so do the hashes of keys that use them. A run tests only one of the two.
     attach_assigned_leases: bool = False
-    with_hash_kv: bool = True  #: the transport carries HashKV (JSON has it since 3.5.10 only)
-    are_watches_apart: bool = False  #: every watch has a stream of its own (JSON), so ids do not meet
-    is_basic: bool = False  #: one server is older than 3.5: only keys, leases and watches are compared
-    with_member_changes: bool = True  #: both servers have the calls
-    #: One cluster of several releases: what they judge differently is drawn too, and alarms come and go apart.
+    with_hash_kv: bool = True  # JSON has HashKV only since etcd 3.5.10
+    are_watches_apart: bool = False  # each watch has its own stream, as with JSON
+    is_basic: bool = False  # one server is older than 3.5, so only keys, leases and watches are compared
+    with_member_changes: bool = True  # both servers implement membership changes
+    #: Whether this is one mixed cluster, which also gets the requests that releases handle differently.
     is_one_cluster: bool = False
     accounts: Accounts = field(default_factory=Accounts)
-    has_leader: bool = False  #: the last campaign was won: Observe has something to tell
+    has_leader: bool = False  # the last campaign succeeded, so Observe does not block
 
 
 class Draw:
-    """Draws operations; the same Random and the same answers give the same operations."""
+    """A generator of operations. The same seed and the same responses produce the same sequence."""
 
     def __init__(self, random: Random, world: World) -> None:
         self.random = random
@@ -85,7 +85,7 @@ class Draw:
         )
         self._accounts = DrawAccounts(random, world.accounts)
         self._services = DrawServices(random, LEASE_IDS, world.with_member_changes)
-        #: Work that says by itself who does it.
+        #: Generators that choose their own user.
         self._named_kinds: tuple[tuple[int, Callable[[], list[Operation]]], ...] = (
             (957, self.as_callers),
             (0 if world.is_basic else 40, self._accounts.operations),
@@ -97,7 +97,7 @@ class Draw:
         )
 
     def operations(self) -> list[Operation]:
-        """One operation, or a few that belong together."""
+        """Return one operation, or a few that belong together."""
         accounts = self.world.accounts
         if accounts.enabled and ROOT not in accounts.tokens:
             return [self._accounts.log_in(ROOT)]
@@ -117,8 +117,7 @@ class Draw:
         return ROOT if self.world.accounts.enabled else ""
 
     def _as(self, caller: str, operation: Operation) -> Operation:
-        """Root takes over what 3.5 lets everybody do and later releases do not, and what depends on the shape of a tree
-        in etcd (known.py)."""
+        """Return the operation as `caller`, or as root if etcd releases authorize it differently (see `known.py`)."""
         request = operation.request
         if self.world.accounts.enabled and caller != ROOT and not self.world.is_one_cluster:
             named = caller in self.world.accounts.tokens
@@ -151,7 +150,7 @@ class Draw:
         ]
         return self._services.alarm_group([it for it in between if self.chance(60)])
 
-    # --- fields ----------------------------------------------------------------------------------------------
+    # --- Fields ----------------------------------------------------------------------------------------------
 
     def chance(self, percent: float) -> bool:
         return self.random.random() * 100 < percent
@@ -163,7 +162,7 @@ class Draw:
         return self.random.choice(VALUES)
 
     def interval(self) -> tuple[bytes, bytes]:
-        """(key, range_end) in every form that etcd knows, and upside down."""
+        """Return a key and a range end in any of etcd's forms, including reversed ranges."""
         key = self.key()
         form = self.random.randrange(10)
         if form < 4:
@@ -177,7 +176,7 @@ class Draw:
         return key, self.random.choice((*KEYS, b"\x00", key))
 
     def revision(self) -> int:
-        """For reads: mostly the newest, often an old one, sometimes nonsense."""
+        """Return a revision to read at: usually the latest, often an old one, and sometimes an invalid one."""
         if self.chance(60):
             return 0
         now, compacted = self.world.revision, self.world.compacted
@@ -187,7 +186,7 @@ class Draw:
         return self.random.randint(max(1, now - 200), now)
 
     def bound(self) -> int:
-        """For minimum and maximum revision filters: mostly off."""
+        """Return a value for a minimum or maximum revision filter, usually 0 for no filter."""
         if self.chance(88):
             return 0
         return self.random.choice((-1, 1, self.random.randint(1, self.world.revision + 1), MAX_INT64))
@@ -218,7 +217,7 @@ class Draw:
         return request
 
     def polls(self) -> list[Operation]:
-        """One of a few ranges that are asked for again and again, as programs do, whatever is written in between."""
+        """Return one of a few ranges that are read repeatedly between writes, as by a polling client."""
         if len(self._polled) < POLLED_RANGES or self.chance(2):
             self._polled = [*self._polled[1 - POLLED_RANGES :], self.range()]
         return [Operation("Range", self.random.choice(self._polled))] * self.random.randint(1, 3)
@@ -236,7 +235,7 @@ class Draw:
     def delete_range(self) -> Any:
         key, range_end = self.interval()
         if range_end and self.chance(50):
-            range_end = b""  # or the store would be empty most of the time
+            range_end = b""  # otherwise the store would be empty most of the time
         return etcdserverpb.DeleteRangeRequest(key=key, range_end=range_end, prev_kv=self.chance(40))
 
     def compare(self) -> Any:
@@ -248,7 +247,7 @@ class Draw:
             compare.result = self.random.choice((4, -1))
         if self.chance(1):
             compare.target = self.random.choice((5, -1))
-        target = compare.target if self.chance(95) else self.random.randrange(6)  # also none, and one of another kind
+        target = compare.target if self.chance(95) else self.random.randrange(6)  # sometimes a mismatched value or none
         revision = self.random.choice((0, 1, self.world.revision, self.random.randint(0, self.world.revision), -1))
         match target:
             case 0:
@@ -279,11 +278,11 @@ class Draw:
         return request
 
     def request_op(self, depth: int, put_keys: set[bytes]) -> Any:
-        """`put_keys`: keys put by this branch so far. Most duplicates are avoided, or few transactions would pass."""
+        """Return one operation of a branch. It usually avoids `put_keys`, because a duplicate put fails the Txn."""
         operation = etcdserverpb.RequestOp()
         kind = self.random.randrange(100)
         if kind < 1:
-            return operation  # no request in it
+            return operation  # an empty operation
         if kind < 40:
             operation.request_range.CopyFrom(self.range())
         elif kind < 75:
@@ -305,7 +304,7 @@ class Draw:
         return operation
 
     def crowded_txn(self) -> Any:
-        """At, and just above, the limit of 128 operations; also when a nested one crosses it."""
+        """Return a transaction near the limit of 128 operations, possibly reached through a nested one."""
         request = etcdserverpb.TxnRequest()
         branch = self.random.choice((request.success, request.failure))
         for number in range(self.random.choice((127, 128, 129))):
@@ -326,12 +325,12 @@ class Draw:
         return etcdserverpb.CompactionRequest(revision=revision, physical=self.chance(50))
 
     def hash_kv(self) -> list[Operation]:
-        """Everything stored, in one number."""
+        """Return a HashKV request, if the hashes of the two servers can be equal."""
         if self.world.attach_assigned_leases or not self.world.with_hash_kv:
             return []
         return [Operation("HashKV", etcdserverpb.HashKVRequest(revision=0))]
 
-    # --- leases ----------------------------------------------------------------------------------------------
+    # --- Leases ----------------------------------------------------------------------------------------------
 
     def lease_grant(self) -> list[Operation]:
         lease_id = 0 if self.chance(30) else self.random.choice(LEASE_IDS)
@@ -352,7 +351,7 @@ class Draw:
         return [Operation("LeaseTimeToLive", request)]
 
     def lease_edge(self) -> list[Operation]:
-        """A lease of an odd TTL, looked at and revoked before it could expire."""
+        """Grant a lease with an edge-case TTL, query it, and revoke it before it can expire."""
         lease_id = 5_000 + self.random.randrange(1000)
         ttl = self.random.choice(EDGE_TTL_SECONDS)
         return [
@@ -363,7 +362,7 @@ class Draw:
             Operation("LeaseRevoke", etcdserverpb.LeaseRevokeRequest(ID=lease_id)),
         ]
 
-    # --- watch -----------------------------------------------------------------------------------------------
+    # --- Watches ---------------------------------------------------------------------------------------------
 
     def watch_create(self) -> list[Operation]:
         if len(self.world.watches) >= MAX_WATCHES:
@@ -393,14 +392,13 @@ class Draw:
         return [Operation("WatchCreate", request, stream, caller)]
 
     def _stream_of(self, caller: str) -> int:
-        """A stream carries the token that it was opened with: every user has streams of their own, and new ones after
-        each login."""
+        """Pick a watch stream for `caller`. A stream keeps its token, so each user and login has separate streams."""
         logins = self.world.accounts.logins.get(caller, 0)
         number = (*USERS, "").index(caller) + logins * (len(USERS) + 1)
         return number * MAX_WATCH_STREAMS + self.random.randrange(MAX_WATCH_STREAMS)
 
     def watch_progress(self) -> list[Operation]:
-        """Asked on a stream where something is watched, and nothing from a revision to come: 3.6 waits for it."""
+        """Request progress on a stream that has watches, none at a future revision, for which etcd 3.6 would wait."""
         alive = [(stream, start) for (stream, _), start in self.world.watches.items() if start >= 0]
         waiting = {stream for stream, start in alive if start > self.world.revision}
         streams = sorted({stream for stream, _ in alive} - waiting)
@@ -417,8 +415,10 @@ class Draw:
 
 
 def without_late_faults(txn: Any) -> Any:
-    """Takes ignore_value and ignore_lease from the puts of a transaction that also deletes: a put that keeps the value
-    of a key deleted earlier in the same transaction passes etcd's check and then ends the server."""
+    """Clear ignore_value and ignore_lease in a transaction that also deletes.
+
+    Such a put of a key that the transaction has deleted passes etcd's validation and then crashes the server.
+    """
     operations = list(flattened(txn))
     if any(operation.HasField("request_delete_range") for operation in operations):
         for operation in operations:
@@ -428,8 +428,7 @@ def without_late_faults(txn: Any) -> Any:
 
 
 def without_late_checks(txn: Any) -> None:
-    """Takes from a transaction what 3.5.1 does not check permissions for: nested ones, and, in puts, previous records
-    and leases."""
+    """Remove what etcd 3.5.1 does not check permissions for: nested transactions, and prev_kv and leases in puts."""
     for branch in (txn.success, txn.failure):
         for index in reversed(range(len(branch))):
             if branch[index].HasField("request_txn"):
@@ -442,7 +441,7 @@ def without_late_checks(txn: Any) -> None:
 
 
 def has_upside_down(message: Any) -> bool:
-    """Whether a range that holds no key is anywhere in a request."""
+    """Return whether a request contains a reversed or empty range."""
     if {"key", "range_end"} <= set(message.DESCRIPTOR.fields_by_name.keys()):
         return bool(b"\x00" != message.range_end != b"" and message.range_end <= message.key)
     return any(

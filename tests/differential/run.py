@@ -1,4 +1,4 @@
-"""Does: one run: draws or replays operations, sends each to both servers, stops at the first difference."""
+"""One differential run: send generated or replayed operations to both servers, and stop at the first difference."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from tests.differential.operations import Draw, World
 from tests.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.differential.transport import Transport, Watches, wait_until
 
-#: Watches are compared at every so many operations, and at the end.
+#: Watches are compared after this many operations, and at the end.
 CHECKPOINT_OPERATIONS: Final = 1000
 WATCH_SETTLE_SECONDS: Final = 10.0
-#: etcd replays history to a watch in rounds of 100 ms; nothing new for longer than that means it has caught up.
+#: etcd sends history to a watch every 100 ms, so a watch that is silent for this long has caught up.
 QUIET_SECONDS: Final = 0.25
 
 
 @dataclass(frozen=True, slots=True)
 class Difference:
-    """`index` counts operations from 0; `faults` names what differs."""
+    """The operation at which two servers differed, its zero-based index, and the differing fields."""
 
     index: int
     operation: Operation
@@ -40,12 +40,12 @@ class Difference:
 
 @dataclass
 class Report:
-    """What a run did. `history` replays it."""
+    """The result of a run, with the `history` that replays it."""
 
     seed: int | None
     difference: Difference | None = None
     history: list[Operation] = field(default_factory=list)
-    answers: Counter[str] = field(default_factory=Counter)  #: "Put", "Put: etcdserver: key is not provided" ...
+    answers: Counter[str] = field(default_factory=Counter)  # counts by method and error message
     known: Counter[str] = field(default_factory=Counter)
     events: int = 0
 
@@ -55,13 +55,13 @@ class Report:
 
 
 class Run:
-    """One run of two servers that hold nothing and stand at the same revision, compacted there (`start_afresh`)."""
+    """One run on two empty servers that are compacted at the same revision, as `start_afresh` leaves them."""
 
     def __init__(self, a: Transport, b: Transport, seed: int | None, revision: int) -> None:
         self._transports = (a, b)
         self._streams: dict[int, tuple[Watches, Watches]] = {}
         self._lease_ids: dict[int, int] = {}
-        #: Placeholders -> what each side has in their place.
+        #: Each server's values for the placeholders.
         self._own_ids: tuple[dict[int, int], dict[int, int]] = ({}, {})
         for own, member in zip(self._own_ids, member_ids(a.client, b.client), strict=True):
             own[SELF_ID] = member
@@ -77,7 +77,7 @@ class Run:
         self.report = Report(seed)
 
     def draw(self, count: int) -> Report:
-        """`count` operations from the seed."""
+        """Run `count` operations generated from the seed."""
         draw = Draw(Random(self.report.seed), self.world)
         while len(self.report.history) < count and self.report.difference is None:
             for operation in draw.operations():
@@ -102,18 +102,18 @@ class Run:
 
     def step(self, operation: Operation) -> None:
         if operation.method == "Observe" and not self.world.has_leader:
-            return  # it would wait for one
+            return  # it would block until there is a leader
         index = len(self.report.history)
         self.report.history.append(operation)
         if operation.method.startswith("Watch"):
             a, b = self._watch(operation)
         else:
             if operation.method == "Compact":
-                # A server looks a previous record up when it sends an event: a compaction in between takes it away.
+                # A server reads an event's previous value when it sends the event, and a compaction could delete it.
                 self._let_arrive()
             a, b = self._ask(operation)
             if operation.method == "HashKV" and _hash(a) != _hash(b):
-                # etcd 3.5.1 counts records that a compaction under way has yet to delete; it agrees when that is done.
+                # etcd 3.5.1 hashes records that a running compaction has not deleted yet, so wait for it to finish.
                 wait_until(lambda: _hash_pair_agrees(self._ask(operation)), WATCH_SETTLE_SECONDS)
                 a, b = self._ask(operation)
         self.report.answers[operation.method + (f": {a.text}" if a.response is None else "")] += 1
@@ -129,19 +129,19 @@ class Run:
             self.compare_watches()
 
     def _ask(self, operation: Operation) -> tuple[Outcome, Outcome]:
-        """Both at once."""
+        """Send an operation to both servers concurrently."""
         pending = tuple(it.begin(self._for_side(side, operation)) for side, it in enumerate(self._transports))
         a, b = (outcome() for outcome in pending)
         return a, b
 
     def _note_learner(self, operation: Operation, a: Outcome, b: Outcome) -> None:
-        """Before the comparison, which leaves ids out."""
+        """Record the IDs of an added learner before the comparison clears them."""
         if operation.method == "MemberAdd":
             for own, outcome in zip(self._own_ids, (a, b), strict=True):
                 if outcome.response is not None:
                     own[LEARNER_ID] = outcome.response.member.ID
 
-    # --- leases whose ids the servers chose --------------------------------------------------------------------
+    # --- Server-assigned lease IDs -----------------------------------------------------------------------------
 
     @staticmethod
     def _granted(operation: Operation, a: Outcome, b: Outcome) -> dict[int, int]:
@@ -150,14 +150,14 @@ class Run:
         return {a.response.ID: b.response.ID}
 
     def _for_side(self, side: int, operation: Operation) -> Operation:
-        """The same request with the ids that one side has: placeholders, and B's leases in place of A's."""
+        """Return the operation with one server's IDs in place of the placeholders and, for B, of A's lease IDs."""
         names = self._own_ids[side] | (self._lease_ids if side else {})
         request = type(operation.request)()
         request.CopyFrom(operation.request)
         _translate(request, names)
         return replace(operation, request=request)
 
-    # --- what the answers tell ---------------------------------------------------------------------------------
+    # --- Tracking the servers' state ---------------------------------------------------------------------------
 
     def _learn(self, operation: Operation, a: Outcome, b: Outcome) -> None:
         world, request = self.world, operation.request
@@ -193,7 +193,7 @@ class Run:
             case "WatchCancel":
                 world.watches.pop((operation.stream, request.watch_id), None)
 
-    # --- watches -------------------------------------------------------------------------------------------------
+    # --- Watches -------------------------------------------------------------------------------------------------
 
     def _watch(self, operation: Operation) -> tuple[Outcome, Outcome]:
         if operation.stream not in self._streams:
@@ -214,7 +214,7 @@ class Run:
         return a, b
 
     def _let_catch_up(self, pair: tuple[Watches, Watches], watch_id: int) -> None:
-        """History is replayed in the background; a compaction meanwhile would cut it at a place of chance."""
+        """Wait until a new watch has received its history, which a compaction would otherwise cut at a random point."""
         self._wait_quiet(
             lambda: [
                 (len(history.events), history.closing is not None)
@@ -225,7 +225,7 @@ class Run:
 
     @staticmethod
     def _wait_quiet(state: Callable[[], list[Any]]) -> None:
-        """Until `state` stays the same for `QUIET_SECONDS`, or it takes too long."""
+        """Wait until `state` has not changed for `QUIET_SECONDS`, or for `WATCH_SETTLE_SECONDS` at most."""
         seen: list[Any] = [None]
 
         def is_quiet() -> bool:
@@ -235,26 +235,26 @@ class Run:
         wait_until(is_quiet, WATCH_SETTLE_SECONDS, interval_seconds=QUIET_SECONDS)
 
     def _let_arrive(self) -> None:
-        """Until both sides have delivered the same number of events, and events have stopped to arrive."""
+        """Wait until both servers have delivered the same number of events and no more arrive."""
         wait_until(self._are_level, WATCH_SETTLE_SECONDS)
         streams = [side for pair in self._streams.values() for side in pair]
         self._wait_quiet(lambda: [[len(it.events) for it in list(side.histories.values())] for side in streams])
 
     def _are_level(self) -> bool:
-        """Of those that are open: one that was cancelled may have heard of more on one side."""
+        """Return whether each open watch has as many events from A as from B. Cancelled watches may differ."""
         pairs = (
             [side.histories[watch_id] for side in self._streams[stream]] for stream, watch_id in self.world.watches
         )
         return all(len(a.events) == len(b.events) for a, b in pairs)
 
     def compare_watches(self) -> None:
-        """All open watches, once events have stopped to arrive."""
+        """Compare all open watches once no more events arrive."""
         self._let_arrive()
         for stream, watch_id in list(self.world.watches):
             self.compare_watch(stream, watch_id)
 
     def compare_watch(self, stream: int, watch_id: int) -> None:
-        """Waits until both sides delivered the same number of events (bounded), then compares all of them."""
+        """Compare the events of one watch, after a limited wait for both servers to deliver the same number."""
         a, b = (side.histories[watch_id] for side in self._streams[stream])
         wait_until(lambda: len(a.events) == len(b.events), WATCH_SETTLE_SECONDS)
         comparison = Comparison(self._lease_ids)
@@ -299,5 +299,5 @@ def _hash_pair_agrees(pair: tuple[Outcome, Outcome]) -> bool:
 
 
 def compare_servers(a: Transport, b: Transport, seed: int, count: int) -> Report:
-    """Empties both servers, then runs."""
+    """Reset both servers and run `count` random operations."""
     return Run(a, b, seed, start_afresh(a.client, b.client)).draw(count)

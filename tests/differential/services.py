@@ -1,7 +1,7 @@
-"""Decides: random work for Maintenance, Cluster, Election and Lock.
+"""Random operations for the Maintenance, Cluster, Election and Lock services.
 
-Ids that every server has for itself are drawn as placeholders, which a run replaces for each side. Locks and elections
-come as a group that ends with nobody holding anything, so no call ever waits.
+IDs that differ between servers are generated as placeholders, which a run replaces for each server. Lock and election
+calls come in groups that release everything at the end, so no call ever blocks.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from typing import Any, Final
 from dualmode.api import etcdserverpb, v3electionpb, v3lockpb
 from tests.differential.operation import Operation
 
-#: Placeholders for the id of the only member, and of the learner that was added last.
+#: Placeholders for the IDs of the only member and of the most recently added learner.
 SELF_ID: Final = 0x5E1F
 LEARNER_ID: Final = 0x1EA8
 PLACEHOLDERS: Final = (SELF_ID, LEARNER_ID)
 ALARM_MEMBERS: Final = (0, 7, 2**64 - 1)
-#: Nobody listens there.
+#: Nothing listens at this address.
 LEARNER_URL: Final = "http://127.0.0.1:9"
 BAD_PEER_URLS: Final = ((), ("",), ("nonsense",), ("http://127.0.0.1",), ("http://127.0.0.1:9/path",), ("ftp://a:1",))
 NAMES: Final = (b"lock", b"election", b"n/", b"")
@@ -27,13 +27,15 @@ Requests = list[tuple[str, Any]]
 
 
 class DrawServices:
-    """Gives methods and requests; who calls is decided elsewhere. `lease_ids` are named by the client, since keys of
-    locks and elections contain them."""
+    """A generator of requests for these services.
+
+    `lease_ids` must be chosen by the client, because the keys of locks and elections contain them.
+    """
 
     def __init__(self, random: Random, lease_ids: Sequence[int], with_member_changes: bool) -> None:
         self._random = random
         self._lease_ids = lease_ids
-        #: Weight, who may be drawn for it ("any" or "root"), what.
+        #: The weight, the permitted caller ("any" or "root") and the generator of each kind of request.
         self.kinds: tuple[tuple[int, str, Callable[[], Requests]], ...] = (
             (3, "any", lambda: [("Status", etcdserverpb.StatusRequest())]),
             (2, "any", lambda: [("Alarm", self._ask_alarms())]),
@@ -56,8 +58,10 @@ class DrawServices:
         return [Operation(method, request, user=user) for method, request in draw()]
 
     def alarm_group(self, between: list[Operation]) -> list[Operation]:
-        """An alarm is raised, work goes on, the alarm is put down. Only while auth is off: an alarm takes the auth
-        checks away in 3.5."""
+        """Return operations that raise an alarm, run `between` and disarm it.
+
+        Use this only while authentication is disabled, because an alarm disables the auth checks of etcd 3.5.
+        """
         kind = self._random.choice((0, 1, 1, 1, 2, 2, 2))
         member = self._random.choice(ALARM_MEMBERS)
 
@@ -77,7 +81,7 @@ class DrawServices:
         return self._random.choice((0, 1, SELF_ID, 2**64 - 1))
 
     def _downgrade(self) -> Any:
-        """Targets that are wrong for a cluster of either version."""
+        """Return a downgrade request whose target is invalid for both servers."""
         version = self._random.choice(("", "x", "3", "3.a", "1.2.3.4", "2.0", "2.0.0", "4.1", "9.9.9"))
         return etcdserverpb.DowngradeRequest(action=self._random.choice((0, 0, 1, 1, 2, 3)), version=version)
 
@@ -98,7 +102,7 @@ class DrawServices:
         ]
 
     def _learner(self) -> Requests:
-        """One joins in name, and leaves: a learner has no vote, so the only member goes on alone."""
+        """Add and remove a learner that never starts. It has no vote, so the cluster keeps its quorum."""
         add = etcdserverpb.MemberAddRequest(peerURLs=[LEARNER_URL], isLearner=True)
         return [
             ("MemberAdd", add),
@@ -149,5 +153,5 @@ class DrawServices:
         ]
 
 
-#: Placeholder for the revision at which the last campaign made its key.
+#: A placeholder for the creation revision of the last campaign's key.
 LEADER_REVISION: Final = 0x1EADE4

@@ -1,4 +1,4 @@
-"""Does: carries operations to one server and brings outcomes back; gRPC (grpcio) here, JSON may stand beside it."""
+"""The interface through which a run calls a server, and its implementation with grpcio."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ Metadata = tuple[tuple[str, str], ...]
 
 
 class WatchHistory:
-    """What one watch delivered: `events` in order; `closing` is the response that ended it."""
+    """The events of one watch in order, and the `closing` response that cancelled it."""
 
     def __init__(self) -> None:
         self.events: list[Any] = []
@@ -49,7 +49,7 @@ class WatchHistory:
 
 
 class Tokens:
-    """The tokens that one server has given, by user."""
+    """The tokens that one server has issued, by user."""
 
     def __init__(self) -> None:
         self._tokens: dict[str, str] = {}
@@ -58,7 +58,7 @@ class Tokens:
         return self._tokens.get(user, "")
 
     def learn(self, operation: Operation, outcome: Outcome) -> Outcome:
-        """Takes the token out of an answer to Authenticate: it is different everywhere."""
+        """Store the token of an Authenticate response and replace it with its shape, since tokens are random."""
         if operation.method == "Authenticate" and outcome.response is not None:
             self._tokens[operation.request.name] = outcome.response.token
             shape = outcome.response.token.partition(".")
@@ -67,7 +67,7 @@ class Tokens:
 
 
 class HistoryKeeper:
-    """What watches deliver, sorted by watch; `take` is called by threads that read."""
+    """The responses of a group of watches, by watch ID. Reader threads call `take`."""
 
     def __init__(self) -> None:
         self._changed = threading.Condition()
@@ -99,7 +99,7 @@ class HistoryKeeper:
 
 
 class WatchStream(HistoryKeeper):
-    """One bidirectional Watch call; a thread of its own collects what arrives."""
+    """One bidirectional Watch call, with a thread that collects its responses."""
 
     def __init__(self, call: Any, metadata: Metadata = ()) -> None:
         super().__init__()
@@ -120,7 +120,7 @@ class WatchStream(HistoryKeeper):
         self._feed.send(request)
         if self.wait(lambda: len(answers) > seen):
             return Outcome(answers[seen])
-        return Outcome(code=-1, text=f"no {what} response: {self.end or 'time is up'}")
+        return Outcome(code=-1, text=f"no {what} response: {self.end or 'timed out'}")
 
     def create(self, request: Any) -> Outcome:
         return self._answered(self.created, etcdserverpb.WatchRequest(create_request=request), "created")
@@ -137,7 +137,7 @@ class WatchStream(HistoryKeeper):
             )
         if self.wait(lambda: history.closing is not None):
             return Outcome(history.closing)
-        return Outcome(code=-1, text=f"no canceled response: {self.end or 'time is up'}")
+        return Outcome(code=-1, text=f"no canceled response: {self.end or 'timed out'}")
 
     def close(self) -> None:
         self._feed.close()
@@ -145,7 +145,7 @@ class WatchStream(HistoryKeeper):
 
 
 class Watches(Protocol):
-    """Watches of one user on one server."""
+    """The watches of one user on one server."""
 
     histories: dict[int, WatchHistory]
 
@@ -159,14 +159,17 @@ class Watches(Protocol):
 
 
 class Transport(Protocol):
-    """What a run needs of a server. `with_hash_kv`: it carries HashKV; `are_watches_apart`: each watch has a stream."""
+    """A run's access to one server.
+
+    `with_hash_kv` is true if it supports HashKV, and `are_watches_apart` if each watch has its own stream.
+    """
 
     with_hash_kv: bool
     are_watches_apart: bool
     client: Client
 
     def begin(self, operation: Operation) -> Callable[[], Outcome]:
-        """Sends a unary operation, or one that gives its first answer; the result waits for the outcome."""
+        """Send an operation, and return a function that waits for its response, or for the first one of a stream."""
 
     def open_watch(self, user: str) -> Watches: ...
 
@@ -180,7 +183,7 @@ class GrpcTransport:
     def __init__(
         self, target: str, tls: Certificates | None = None, serialised: Callable[[Any], bytes] | None = None
     ) -> None:
-        """`serialised` makes the bytes of requests in another way than protobuf."""
+        """`serialised` replaces protobuf's encoder for requests."""
         self.client = Client(target, tls)
         self._serialised = serialised
         self.tokens = Tokens()
@@ -219,13 +222,13 @@ class GrpcTransport:
 
     @staticmethod
     def _first(call: Any, operation: Operation, metadata: Metadata) -> Outcome:
-        """The first answer of a stream."""
+        """Return the first response of a stream."""
         request = once(operation.request) if operation.method == "LeaseKeepAlive" else operation.request
         answers = call(request, timeout=CALL_TIMEOUT_SECONDS, metadata=metadata)
         try:
             return Outcome(next(answers))
         except StopIteration:
-            return Outcome(code=-1, text="the stream ended without an answer")
+            return Outcome(code=-1, text="the stream ended without a response")
         except grpc.RpcError as error:
             return failed(error)
         finally:
@@ -247,5 +250,5 @@ def wait_until(condition: Callable[[], bool], timeout_seconds: float, interval_s
     while not condition():
         if time.monotonic() > deadline:
             return False
-        time.sleep(interval_seconds)  # a poll between two streams, bounded by the deadline
+        time.sleep(interval_seconds)
     return True

@@ -1,1 +1,1 @@
-"""Real etcd, etcdctl, curl and grpcio against a running server, with etcd beside it as the oracle."""
+"""Tests that drive running servers with real etcdctl, curl and grpcio, and compare the results with etcd's."""

@@ -1,13 +1,11 @@
-"""Does: kills members of clusters that grow from one to three, under load, and looks for all that was acknowledged.
+"""Kill members under load while a cluster grows from one member to three, and check that no write is lost.
 
-`python -m tests.interop.cluster_crash --kills 1000`. Each cluster begins with one member; others are added to it while
-it is killed again and again. Every start draws another `--snapshot-count` between 50 and 5,000. After each round of
-`kill -9` (of one member, of some, of all):
+Run it with `python -m tests.interop.cluster_crash --kills 1000`. Every start uses a random `--snapshot-count` between
+50 and 5,000. Each round sends SIGKILL to one member or to all, and then checks that:
 
-- every member starts again;
-- one that is started alone does not lead;
-- what was acknowledged is there, on every member, at the revision that was acknowledged; what was deleted is not;
-- what was sent and not acknowledged is there or not, alike on all members; their hashes are equal.
+    - every member starts again, and one that starts without the others does not become the leader;
+    - every member has each acknowledged put at its acknowledged revision, and no deleted key;
+    - all members agree on the unacknowledged writes and have the same hash.
 """
 
 from __future__ import annotations
@@ -34,22 +32,22 @@ from tests.interop.processes import answers_http, free_port
 WRITERS: Final = 3
 SNAPSHOT_COUNTS: Final = (50, 5000)
 LOAD_SECONDS: Final = (0.02, 0.4)
-#: Between two writes of one client: the members are to be busy, the machine need not be.
+#: The pause between a client's writes, which keeps the members busy without saturating the machine.
 PAUSE_SECONDS: Final = 0.002
-#: For a start, an election, a change of members: far more than they take on a machine with time.
+#: The timeout is far longer than a start, an election or a membership change takes on an idle machine.
 eventually = partial(clusters.eventually, timeout_seconds=120.0)
 NAMES: Final = ("m0", "m1", "m2")
 
 
 @dataclass
 class Ledger:
-    """What one client has written. Owned by its thread while that runs."""
+    """The record of one client's writes. The client's thread owns it while it runs."""
 
     prefix: bytes
     next_number: int = 1
-    #: Number of a key -> its revision; acknowledged.
+    #: The revisions of acknowledged puts, by key number.
     kept: dict[int, int] = field(default_factory=dict)
-    #: Sent, with no answer: such a request may be done much later, so nobody knows about these keys any more.
+    #: Keys with a request that got no response. It may still be applied much later, so their state is unknown.
     unsure: set[int] = field(default_factory=set)
     acknowledged: int = 0
 
@@ -58,7 +56,7 @@ class Ledger:
 
 
 class Member:
-    """One, over all its lives."""
+    """One member, across its restarts."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self.name = name
@@ -74,7 +72,7 @@ class Member:
         return f"127.0.0.1:{self.port}"
 
     def start(self, snapshot_count: int, initial_cluster: str = "") -> None:
-        """Does not wait until it serves."""
+        """Start the member without waiting until it serves."""
         self._log_began = self.log.stat().st_size if self.log.exists() else 0
         url = f"http://{self.target}"
         arguments = ["member", f"--name={self.name}", f"--data-dir={self.data_dir}", f"--listen-client-urls={url}"]
@@ -90,27 +88,27 @@ class Member:
         return self._process is not None and self._process.poll() is None
 
     def text(self) -> str:
-        """What it has logged in this life."""
+        """Return what the member has logged since its last start."""
         with self.log.open("rb") as file:
             file.seek(self._log_began)
             return file.read().decode(errors="replace")
 
     def serves(self) -> bool:
-        """Raises AssertionError when it has ended."""
+        """Return whether the member serves clients. Raises AssertionError if it has exited."""
         if answers_http("127.0.0.1", self.port, "/version"):
             return True
         assert self.is_alive, f"{self.name} does not start: ...{self.text()[-1500:]}"
         return False
 
     def kill(self) -> None:
-        """Returns when it is gone."""
+        """Kill the member and wait until it has exited."""
         assert self._process is not None
         self._process.kill()
         self._process.wait()
 
 
 class Client(threading.Thread):
-    """Writes to one member after the other until told to stop."""
+    """A thread that writes to randomly chosen members until it is stopped."""
 
     def __init__(self, targets: list[str], ledger: Ledger, seed: int) -> None:
         super().__init__(daemon=True)
@@ -146,7 +144,7 @@ class Client(threading.Thread):
 
 
 class Crashes:
-    """One cluster, from its first member on. `counts` has what was done."""
+    """One cluster under test, starting with a single member. `counts` tallies what was done to it."""
 
     def __init__(self, directory: Path, seed: int, counts: Counter[str]) -> None:
         self._draw = random.Random(seed)
@@ -165,12 +163,12 @@ class Crashes:
             eventually(member.serves, f"{member.name} serves")
 
     def round(self) -> None:
-        """Load, kills, starts, and the check."""
+        """Apply load, kill members, restart them and check the data."""
         targets = [member.target for member in self.members]
         clients = [Client(targets, ledger, self._draw.getrandbits(32)) for ledger in self._ledgers]
         for client in clients:
             client.start()
-        time.sleep(self._draw.uniform(*LOAD_SECONDS))  # how long the load lasts; nothing is waited for
+        time.sleep(self._draw.uniform(*LOAD_SECONDS))  # the duration of the load, not a wait for a condition
         victims = self._draw.sample(self.members, self._draw.choice((1, 1, 1, len(self.members))))
         for victim in victims:
             victim.kill()
@@ -187,19 +185,19 @@ class Crashes:
         self.check()
 
     def _start_alone(self, member: Member) -> None:
-        """It asks for votes, again and again, and nobody answers."""
+        """Start `member` while the others are down, and check that it campaigns but never becomes the leader."""
         member.start(self._snapshot_count())
 
         def has_tried() -> bool:
             text = member.text()
-            assert "became leader" not in text, f"{member.name} leads alone"
+            assert "became leader" not in text, f"{member.name} became the leader without a quorum"
             return text.count("is starting a new election") > 1 or not member.is_alive
 
-        eventually(has_tried, f"{member.name} asks for votes")
-        self.counts["starts alone"] += 1
+        eventually(has_tried, f"{member.name} starts an election")
+        self.counts["starts without a quorum"] += 1
 
     def grow(self) -> None:
-        """One more member: a learner first, then a voter."""
+        """Add a member as a learner and promote it."""
         member = self._made[len(self.members)]
         with Asker(self.members[0].target) as asker:
             added = partial(_done, asker, "MemberAdd", "already exists", peerURLs=[member.peer_url], isLearner=True)
@@ -214,12 +212,12 @@ class Crashes:
         self.members.append(member)
         self.counts["members added"] += 1
 
-    # --- What must hold ------------------------------------------------------------------------------------------
+    # --- Checks --------------------------------------------------------------------------------------------------
 
     def check(self) -> None:
-        """Raises AssertionError with the first broken promise."""
+        """Raise AssertionError if the members differ or an acknowledged write is missing."""
         with Asker(self.members[0].target) as asker:
-            revision = eventually(lambda: _revision(asker), "the cluster answers")
+            revision = eventually(lambda: _revision(asker), "the cluster responds")
         found: dict[str, Any] = {}
         for member in self.members:
             with Asker(member.target) as asker:
@@ -235,7 +233,7 @@ class Crashes:
         lost = {number: at for number, at in ledger.kept.items() if there.get(number) != at}
         assert not lost, f"acknowledged and lost, or at another revision: {dict(sorted(lost.items())[:5])}"
         risen = there.keys() - ledger.kept.keys() - ledger.unsure
-        assert not risen, f"deleted keys are back: {sorted(risen)[:5]}"
+        assert not risen, f"deleted keys have reappeared: {sorted(risen)[:5]}"
         self.counts["writes acknowledged"] += ledger.acknowledged
         ledger.acknowledged = 0
 
@@ -246,7 +244,10 @@ class Crashes:
 
 
 def _done(asker: Asker, change: str, done_before: str, **fields: Any) -> bool:
-    """Whether the cluster has taken a change of its members, now or (it says `done_before`) when no answer came."""
+    """Request a membership change and return whether it has been made.
+
+    The error `done_before` means that an earlier attempt succeeded but its response was lost.
+    """
     try:
         asker.ask("Cluster", change, **fields)
     except grpc.RpcError as error:
@@ -255,7 +256,7 @@ def _done(asker: Asker, change: str, done_before: str, **fields: Any) -> bool:
 
 
 def _revision(asker: Asker) -> int:
-    """By a linearizable read; 0 when there is no answer."""
+    """Return the revision from a linearizable read, or 0 if the read fails."""
     try:
         return int(asker.ask("KV", "Range", key=b"x").header.revision)
     except grpc.RpcError:
@@ -263,7 +264,7 @@ def _revision(asker: Asker) -> int:
 
 
 def _state(asker: Asker, revision: int) -> tuple[int, dict[bytes, int]] | None:
-    """(hash, key -> revision) as this member has it at a revision; None while it is behind."""
+    """Return the member's hash and its keys' mod revisions at `revision`, or None if it has not caught up."""
     try:
         rows = asker.ask(
             "KV", "Range", key=b"\0", range_end=b"\0", revision=revision, serializable=True, keys_only=True
@@ -275,7 +276,7 @@ def _state(asker: Asker, revision: int) -> tuple[int, dict[bytes, int]] | None:
 
 
 def run(kills: int, seed: int, kills_per_cluster: int = 60, say: Any = lambda text: None) -> Counter[str]:
-    """At least so many kills, in one cluster after the other. Raises AssertionError."""
+    """Run one cluster after another until at least `kills` members were killed. Raises AssertionError."""
     counts: Counter[str] = Counter()
     while counts["kills"] < kills:
         with tempfile.TemporaryDirectory(prefix="crashes-") as directory:
@@ -298,12 +299,12 @@ def run(kills: int, seed: int, kills_per_cluster: int = 60, say: Any = lambda te
 @click.option("--kills", default=100, show_default=True)
 @click.option("--seed", default=1, show_default=True)
 def main(kills: int, seed: int) -> None:
-    """kill -9 of members under load, again and again; ends with 1 at the first promise that was not kept."""
+    """Kill members under load repeatedly. Exit with status 1 at the first failed check."""
     began = time.monotonic()
     try:
         run(kills, seed, say=lambda text: print(text, flush=True))
     except AssertionError as broken:
-        print(f"BROKEN: {broken}")
+        print(f"FAILED: {broken}")
         sys.exit(1)
     print(f"nothing lost in {time.monotonic() - began:.0f} s")
 

@@ -1,6 +1,6 @@
-"""Does: the servers of the interop tests: started when first asked for, shared by a worker's tests, always stopped.
+"""Servers for the interoperability tests, started on first use and shared by the tests of one worker.
 
-`INTEROP_TARGET` says what is under test (`tested.py`).
+`INTEROP_TARGET` selects the server under test; see `tested.py`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.interop.servers import (
 from tests.interop.shell import Shell
 from tests.interop.tested import start_tested
 
-#: Both sides of a pair have the same member name, since etcdctl prints it.
+#: All compared members have the same name, because etcdctl prints it.
 NAME = "one"
 
 
@@ -38,8 +38,7 @@ Made = TypeVar("Made")
 
 
 def _once(make: Callable[..., Made]) -> Callable[..., Made]:
-    """Like functools.cache, but a failure is remembered too: a server that does not start is not waited for again by
-    every test."""
+    """Cache results like `functools.cache`, and failures too, so that only one test waits for a broken server."""
 
     @cache
     def attempt(*arguments: object, **named: object) -> tuple[Made | None, Exception | None]:
@@ -58,7 +57,7 @@ def _once(make: Callable[..., Made]) -> Callable[..., Made]:
 
 
 class Farm:
-    """Starts servers on demand. `stack` stops them when the session ends."""
+    """Servers that are started on demand. `stack` stops them when the session ends."""
 
     def __init__(self, directory: Callable[[str], Path], stack: contextlib.ExitStack) -> None:
         self._directory = directory
@@ -72,7 +71,7 @@ class Farm:
         return make_certificates(self._directory("certificates"))
 
     def _start_etcd(self, tls: bool = False, purpose: str = "") -> Server:
-        """`purpose` tells two etcds apart that must not share a store."""
+        """Start an etcd. Each `purpose` gets a separate one, with its own store."""
         directory = self._directory(f"etcd{purpose}{tls}")
         return self._stack.enter_context(start_etcd(directory, self.certificates() if tls else None, name=NAME))
 
@@ -93,8 +92,10 @@ def farm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
 
 @contextlib.contextmanager
 def open_pair(farm: Farm, way: str) -> Iterator[Company]:
-    """etcd and the tested server, closed at the end. `way` says which etcdctl asks: `plain` or `etcdctl-3.4`. Skips the
-    test where that is not installed."""
+    """Yield etcd and the server under test, with the etcdctl that `way` selects: `plain` or `etcdctl-3.4`.
+
+    Skips the test if that etcdctl is not installed.
+    """
     if way == "etcdctl-3.4" and not DEBIAN_ETCDCTL.exists():
         pytest.skip(f"no {DEBIAN_ETCDCTL}: Debian's etcd-client is not installed")
     program = DEBIAN_ETCDCTL if way == "etcdctl-3.4" else ETCDCTL
@@ -105,7 +106,7 @@ def open_pair(farm: Farm, way: str) -> Iterator[Company]:
 
 @pytest.fixture(scope="session")
 def ours(farm: Farm, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Side]:
-    """`dualmode ctl`, under the name etcdctl, on an etcd."""
+    """`dualmode ctl`, installed under the name etcdctl and connected to an etcd."""
     program = tmp_path_factory.mktemp("program") / "etcdctl"
     program.write_text(f"#!{sys.executable}\nfrom dualmode.main import console\nconsole()\n")
     program.chmod(0o755)
@@ -129,8 +130,10 @@ def shared_company(request: pytest.FixtureRequest, farm: Farm) -> Iterator[Compa
 
 @pytest.fixture
 def company(shared_company: Company) -> Company:
-    """etcd, the tested server, the same with TLS, our proxy, and an etcd that `dualmode ctl` asks: all empty. With an
-    older etcdctl the first two."""
+    """Empty servers to compare: etcd, the server under test with and without TLS, a proxy, and etcd via `dualmode ctl`.
+
+    With etcdctl 3.4, there are only the first two.
+    """
     shared_company.reset()
     return shared_company
 
@@ -143,14 +146,14 @@ def tested(farm: Farm) -> Server:
 
 @pytest.fixture(scope="module")
 def member() -> Iterator[dualmode.Member]:
-    """One of ours, for what is no comparison."""
+    """A dualmode member for tests that do not compare with etcd."""
     with dualmode.Member() as member:
         yield member
 
 
 @pytest.fixture
 def shell(member: dualmode.Member, tmp_path: Path) -> Iterator[Shell]:
-    """At that member, which is empty."""
+    """A shell whose etcdctl connects to `member`, with all keys deleted."""
     with member.client() as etcd:
         etcd.delete_prefix("")
     with Shell(tmp_path, member.url) as shell:

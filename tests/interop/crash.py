@@ -1,14 +1,14 @@
-"""Does: kills a server in the middle of work, starts it again and compares with what it had acknowledged.
+"""Kill a server under load, restart it, and compare its data with what it had acknowledged.
 
-`python -m tests.interop.crash --rounds 100`. Several connections write at once: pairs of keys in one transaction, a log
-of keys that are never written twice, deletes, leases. After kill -9 and a restart:
+Run it with `python -m tests.interop.crash --rounds 100`. Several connections concurrently write pairs of keys in one
+transaction, put unique keys, delete them and grant leases. After SIGKILL and a restart:
 
-- everything acknowledged is there, at the revision that was acknowledged;
-- what was sent but not acknowledged is there whole or not at all (both keys of a pair are equal);
-- no revision was given twice, and the store's revision never went back.
+    - every acknowledged write is present at its acknowledged revision;
+    - an unacknowledged transaction is applied completely or not at all;
+    - no revision was assigned twice, and the store's revision has not decreased.
 
-kill -9 leaves the page cache in place, so this proves the order of write and answer and the recovery, not the disk's
-own promises; tests/storage cuts the log at every byte for those.
+SIGKILL leaves the page cache intact, so this tests recovery and that writes precede responses, but not the disk's
+durability. tests/storage covers that by truncating the log at every byte.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from tests.interop.grpc_client import Client, connect, request_class
 from tests.interop.servers import Server, start_dualmode, start_etcd
 
 WRITERS: Final = 4
-#: Load before the kill, drawn anew each round: early kills meet a server that is still recovering its caches.
+#: The range of random load durations before a kill. A short one kills a server that is still warming its caches.
 LOAD_SECONDS: Final = (0.05, 0.6)
 CALL_TIMEOUT_SECONDS: Final = 10.0
 LEASE_TTL_SECONDS: Final = 100_000
@@ -38,16 +38,16 @@ LEASE_TTL_SECONDS: Final = 100_000
 
 @dataclass
 class Ledger:
-    """What one writer sent and what was acknowledged. Owned by its thread while it runs, read after it has ended."""
+    """The writes that one writer sent and those that were acknowledged. Read it only after the writer has stopped."""
 
     name: str
-    sent: int = 0  #: number of the last pair sent
-    acknowledged: int = 0  #: number of the last pair acknowledged
-    pair_revision: int = 0  #: and its revision
-    log: dict[int, int] = field(default_factory=dict)  #: log key number -> revision; acknowledged and not deleted
-    unsure_log: set[int] = field(default_factory=set)  #: sent, fate unknown (put or delete)
-    leases: set[int] = field(default_factory=set)  #: granted and acknowledged
-    revisions: list[int] = field(default_factory=list)  #: of every acknowledged write, in order
+    sent: int = 0  # the number of the last pair sent
+    acknowledged: int = 0  # the number of the last pair acknowledged
+    pair_revision: int = 0  # the revision of that pair
+    log: dict[int, int] = field(default_factory=dict)  # the revisions of acknowledged, undeleted keys by number
+    unsure_log: set[int] = field(default_factory=set)  # keys whose put or delete got no response
+    leases: set[int] = field(default_factory=set)  # acknowledged grants
+    revisions: list[int] = field(default_factory=list)  # the revisions of all acknowledged writes, in order
 
     def key(self, part: str) -> bytes:
         return f"{self.name}/{part}".encode()
@@ -57,7 +57,7 @@ class Ledger:
 
 
 class Writer(threading.Thread):
-    """One connection that writes until the server goes away."""
+    """A thread that writes on one connection until the server dies."""
 
     def __init__(self, server: Server, ledger: Ledger, seed: int) -> None:
         super().__init__(daemon=True)
@@ -119,15 +119,15 @@ class Writer(threading.Thread):
 
 
 def check(client: Client, ledgers: list[Ledger], oldest_revision: int) -> int:
-    """Raises AssertionError with the first broken promise; returns the store's revision."""
+    """Check the store against `ledgers` and return its revision. Raises AssertionError."""
     revision = client.Range(key=b"x").header.revision
     given = [number for ledger in ledgers for number in ledger.revisions]
-    assert len(given) == len(set(given)), "a revision was given to two writes"
+    assert len(given) == len(set(given)), "a revision was assigned to two writes"
     newest = max(given, default=oldest_revision)
     assert revision >= newest >= oldest_revision, f"revision {revision} after {newest} was acknowledged"
     leases = {lease.ID for lease in client.LeaseLeases().leases}
     for ledger in ledgers:
-        assert ledger.revisions == sorted(ledger.revisions), f"{ledger.name}: revisions went back"
+        assert ledger.revisions == sorted(ledger.revisions), f"{ledger.name}: revisions decreased"
         check_pair(client, ledger)
         check_log(client, ledger)
         assert ledger.leases <= leases, f"{ledger.name}: leases lost: {sorted(ledger.leases - leases)}"
@@ -158,16 +158,16 @@ def check_log(client: Client, ledger: Ledger) -> None:
     lost = ledger.log.keys() - found.keys()
     assert not lost, f"{ledger.name}: {len(lost)} acknowledged puts are lost: {sorted(lost)[:10]}"
     risen = found.keys() - ledger.log.keys() - ledger.unsure_log
-    assert not risen, f"{ledger.name}: deleted keys are back: {sorted(risen)[:10]}"
+    assert not risen, f"{ledger.name}: deleted keys have reappeared: {sorted(risen)[:10]}"
     moved = [number for number, revision in ledger.log.items() if found[number] != revision]
     assert not moved, f"{ledger.name}: at another revision than acknowledged: {moved[:10]}"
     for number in ledger.unsure_log & found.keys():
-        ledger.log[number] = found[number]  # now known: it is there
+        ledger.log[number] = found[number]  # the key is now known to exist
     ledger.unsure_log.clear()
 
 
 def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text: None) -> int:
-    """Loads, kills, restarts and checks `rounds` times. Returns how many writes were acknowledged."""
+    """Load, kill, restart and check the server `rounds` times. Return the number of acknowledged writes."""
     draw = random.Random(seed)
     ledgers = [Ledger(f"writer{number}") for number in range(WRITERS)]
     revision = 1
@@ -175,7 +175,7 @@ def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text:
         writers = [Writer(server, ledger, draw.getrandbits(32)) for ledger in ledgers]
         for writer in writers:
             writer.start()
-        time.sleep(draw.uniform(*LOAD_SECONDS))  # how long the load lasts is the point, nothing is waited for
+        time.sleep(draw.uniform(*LOAD_SECONDS))  # the duration of the load, not a wait for a condition
         server.kill()
         for writer in writers:
             writer.join(CALL_TIMEOUT_SECONDS + 5)
@@ -185,7 +185,7 @@ def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text:
         with connect(server) as client:
             revision = check(client, ledgers, revision)
         written = sum(len(ledger.revisions) for ledger in ledgers)
-        say(f"round {number}: revision {revision}, {written} writes kept, back in {time.monotonic() - started:.2f} s")
+        say(f"round {number}: revision {revision}, {written} writes intact, up in {time.monotonic() - started:.2f} s")
     return sum(len(ledger.revisions) for ledger in ledgers)
 
 
@@ -194,13 +194,13 @@ def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text:
 @click.option("--seed", default=1, show_default=True)
 @click.option("--server", "kind", type=click.Choice(["dualmode", "etcd"]), default="dualmode", show_default=True)
 def main(rounds: int, seed: int, kind: str) -> None:
-    """kill -9 under load, again and again; ends with 1 at the first promise that was not kept."""
+    """Kill a server under load repeatedly. Exit with status 1 at the first failed check."""
     start = start_dualmode if kind == "dualmode" else start_etcd
     with tempfile.TemporaryDirectory(prefix="crash-") as directory, start(Path(directory)) as server:
         try:
             writes = crash_rounds(server, rounds, seed, say=print)
         except AssertionError as broken:
-            print(f"BROKEN: {broken}\n{server.process.describe()}")
+            print(f"FAILED: {broken}\n{server.process.describe()}")
             sys.exit(1)
     print(f"{rounds} crashes, {writes} acknowledged writes, nothing lost and nothing half-applied")
 

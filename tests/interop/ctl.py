@@ -1,6 +1,6 @@
-"""Does: runs one etcdctl command on several servers at once and brings the outputs to a form that can be compared.
+"""Run one etcdctl command against several servers and normalise the outputs for comparison.
 
-One of the servers is etcd itself: what is right is what etcdctl prints there, never a text kept here.
+One of the servers is etcd. Its output is the expected result, so no expected text is stored here.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from tests.interop.grpc_client import Client, connect, start_afresh
 from tests.interop.processes import environment
 from tests.interop.servers import DEBIAN_ETCDCTL, Server
 
-#: Thousands of etcdctls run: for one command none needs threads for a garbage collector, which take a fifth of it.
+#: Thousands of etcdctl processes run. Disabling Go's garbage collector and threads saves a fifth of their time.
 _ENVIRONMENT: Final = {"ETCDCTL_API": "3", "GOGC": "off", "GOMAXPROCS": "1"}
 COMMAND_TIMEOUT_SECONDS: Final = 20.0
 WATCH_TIMEOUT_SECONDS: Final = 10.0
 
-#: What differs between two servers that behave alike, and what stands in its place.
+#: Values that differ between two correct servers, and their placeholders.
 _EVERY_SERVERS_OWN: Final = (
     (re.compile(r"https?://127\.0\.0\.1:\d+"), "<url>"),
     (re.compile(r"127\.0\.0\.1:\d+"), "<url>"),
@@ -46,16 +46,16 @@ _EVERY_SERVERS_OWN: Final = (
     (re.compile(r" {2,}"), " "),
     (re.compile(r"-{2,}"), "--"),
 )
-#: The client's own log lines on stderr: time stamps, addresses and retries.
+#: The client's own log lines on stderr, which contain timestamps, addresses and retries.
 _CLIENT_LOG: Final = re.compile(r'^(?:\{"level":|\d{4}[/-]\d\d[/-]\d\d).*\n?', re.MULTILINE)
-#: etcd lists the keys of a lease in the order of a Go map: in none.
+#: etcd lists the keys of a lease in the random order of a Go map.
 _KEYS_OF_LEASE: Final = re.compile(r'(attached keys\(\[|"granted-ttl":\d+,"keys":\[)(.*?)\]')
 _GRANTED: Final = re.compile(r"lease ([0-9a-f]+) granted")
 
 
 @dataclass(frozen=True, slots=True)
 class Output:
-    """What a command left: exit code, standard output and error, normalised."""
+    """The exit code and the normalised standard output and error of a command."""
 
     code: int
     out: str
@@ -64,7 +64,7 @@ class Output:
 
 @dataclass
 class Side:
-    """One server as etcdctl sees it. `leases` collects the ids it chose, in the order they were granted."""
+    """One server and the etcdctl that calls it. `leases` collects the IDs of granted leases, in order."""
 
     program: Path
     server: Server
@@ -82,7 +82,7 @@ class Side:
         return [str(self.program), *flags, *shlex.split(self.filled(step))]
 
     def filled(self, text: str) -> str:
-        """`{r0}`, `{r1}` ... become revisions from the one the test began at, `{lease0}` ... leases."""
+        """Replace `{rN}` with the test's initial revision plus N, and `{leaseN}` with the ID of the Nth lease."""
         names = {f"r{number}": str(self.base_revision + number) for number in range(30)}
         names |= {f"lease{number}": lease for number, lease in enumerate(self.leases)}
         return re.sub(r"\{(\w+)\}", lambda match: names.get(match[1], "<none>"), text)
@@ -99,7 +99,7 @@ class Side:
         )
 
     def begin(self, step: str, stdin: str | None = None) -> Callable[[], Output]:
-        """Starts the command; what this gives waits for its end."""
+        """Start a command and return a function that waits for its output."""
         child = self.start(step)
         return lambda: self.finish(child, stdin)
 
@@ -124,11 +124,13 @@ class Side:
 
 
 class InProcess(Side):
-    """Our command within the test's own process: a start of Python for each would take minutes. What goes on until it
-    is interrupted is started as `program`."""
+    """`dualmode ctl` run inside the test process, because starting Python for each command would take minutes.
+
+    Commands that run until they are interrupted still start `program`.
+    """
 
     def begin(self, step: str, stdin: str | None = None) -> Callable[[], Output]:
-        """It runs when it is waited for, while others run by themselves."""
+        """Return a function that runs the command. The other servers' commands run in the background meanwhile."""
         return lambda: self.run(step, stdin)
 
     def run(self, step: str, stdin: str | None = None) -> Output:
@@ -140,8 +142,10 @@ class InProcess(Side):
 
 
 def _text(stream: io.TextIOWrapper) -> str:
-    """As `subprocess` gives the output of others: to it a carriage return ends a line, and protobuf has one wherever a
-    number is 13."""
+    """Return the output with universal newlines, as `subprocess` does.
+
+    Protobuf output can contain a carriage return.
+    """
     stream.flush()
     assert isinstance(stream.buffer, io.BytesIO)
     text = stream.buffer.getvalue().decode(errors="backslashreplace")
@@ -149,7 +153,7 @@ def _text(stream: io.TextIOWrapper) -> str:
 
 
 class Company:
-    """Servers as commands see them, etcd first. Every test gets them empty and at the same revision."""
+    """The servers whose outputs are compared, etcd first. `reset` empties them and aligns their revisions."""
 
     def __init__(self, *sides: Side) -> None:
         self.sides = sides
@@ -168,12 +172,14 @@ class Company:
 
     @property
     def is_older(self) -> bool:
-        """Whether etcdctl is 3.4."""
+        """Whether the etcdctl in use is version 3.4."""
         return self.sides[0].program == DEBIAN_ETCDCTL
 
     def run(self, step: str, stdin: str | None = None) -> tuple[Output, ...]:
-        """The command on all servers at once: etcd's output is the first. etcd 3.5.1 now and then loses the answer to a
-        change of members that it refuses; then all are asked again."""
+        """Run a command against all servers concurrently and return the outputs, etcd's first.
+
+        etcd 3.5.1 occasionally fails to respond to a membership change that it refuses. The command is then repeated.
+        """
         for _ in range(3):
             ends = [side.begin(step, stdin) for side in self.sides]
             outputs = tuple(end() for end in ends)
@@ -182,9 +188,10 @@ class Company:
         return outputs
 
     def watch(self, step: str, steps: Sequence[str], lines: int, stdin: str = "") -> tuple[str, ...]:
-        """Starts a command that does not end by itself, runs `steps` meanwhile, takes its first `lines` lines.
+        """Start a long-running command, run `steps`, and return the command's first `lines` lines for each server.
 
-        When the command starts to listen cannot be seen from outside: watches begin at a revision ("--rev={r1}")."""
+        There is no way to tell when the command starts to listen, so watches must name a revision ("--rev={r1}").
+        """
         children = [(side, side.start(step)) for side in self.sides]
         for side, child in children:
             assert child.stdin is not None
@@ -211,5 +218,5 @@ class Company:
 
 
 def company_of(program: Path, **servers: Server) -> Company:
-    """The servers by name, each of them asked by `program`."""
+    """Return a group of the named servers, all called through `program`."""
     return Company(*(Side(program, server, connect(server), name) for name, server in servers.items()))

@@ -1,4 +1,4 @@
-"""Does: curl as an independent HTTP client: one request, or a stream of JSON lines."""
+"""curl as an independent HTTP client, for single requests and streams of JSON lines."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.interop.servers import Server
 
 PROGRAM: Final = shutil.which("curl")
 TIMEOUT_SECONDS: Final = 10.0
-#: How the request travels -> curl's flags. "h2c" is HTTP/2 without TLS by prior knowledge.
+#: curl's flags for each protocol. "h2c" is HTTP/2 without TLS, with prior knowledge.
 WAYS: Final = {
     "http/1.1": ("--http1.1",),
     "h2c": ("--http2-prior-knowledge",),
@@ -24,7 +24,7 @@ WAYS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """`version` is curl's "1.1" or "2"; header names are in lower case."""
+    """An HTTP response. `version` is "1.1" or "2", and header names are in lower case."""
 
     status: int
     version: str
@@ -58,7 +58,7 @@ def command(server: Server, way: str, path: str, body: str | None, *flags: str) 
 
 
 def curl(server: Server, way: str, path: str, body: Any = None, *flags: str) -> Answer:
-    """`body`: None is a GET, text goes as it is, anything else as JSON."""
+    """Send one request: a GET if `body` is None, otherwise a POST of the string or of `body` encoded as JSON."""
     text = body if body is None or isinstance(body, str) else json.dumps(body)
     limits = ("--max-time", str(TIMEOUT_SECONDS), "--include", "--write-out", "\n%{http_code} %{http_version}")
     run = subprocess.run(command(server, way, path, text, *limits, *flags), capture_output=True, check=False)
@@ -74,7 +74,7 @@ def curl(server: Server, way: str, path: str, body: Any = None, *flags: str) -> 
 
 
 def curl_lines(server: Server, way: str, path: str, body: Any, count: int) -> list[Any]:
-    """The first `count` lines of a streamed answer, as JSON; fewer when they do not come in time."""
+    """Return the first `count` lines of a streamed response as parsed JSON, or fewer after a timeout."""
     child = subprocess.Popen(command(server, way, path, json.dumps(body)), stdout=subprocess.PIPE)
     assert child.stdout is not None
     timer = threading.Timer(TIMEOUT_SECONDS, child.kill)

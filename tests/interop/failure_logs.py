@@ -1,4 +1,4 @@
-"""Does: shows the end of every running server's log beside a test that failed. Import the hook in a conftest."""
+"""A pytest hook that adds the logs of all running servers to the report of a failed test. Import it in a conftest."""
 
 from __future__ import annotations
 

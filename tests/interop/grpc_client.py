@@ -1,6 +1,6 @@
-"""Does: an independent gRPC client for tests (grpcio, bytes in and bytes out), so that not our own client judges us.
+"""A test client built on grpcio, so that dualmode's server is not checked only by dualmode's client.
 
-Messages are built from dualmode.api's protos; what goes over the wire is grpcio's.
+The messages come from `dualmode.api`; the transport is grpcio's.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tests.interop.servers import Certificates, Server
 
 _PUTS_AT_ONCE: Final = 100
 
-#: method -> (service, name of the request message, name of the response message)
+#: The service, request message and response message of each method.
 UNARY: Final[dict[str, tuple[str, str, str]]] = {
     "Range": ("KV", "RangeRequest", "RangeResponse"),
     "Put": ("KV", "PutRequest", "PutResponse"),
@@ -57,7 +57,7 @@ def request_class(method: str) -> Any:
 
 
 def open_channel(target: str, tls: Certificates | None = None) -> grpc.Channel:
-    """A channel of its own connection: grpcio would share one between channels with equal arguments."""
+    """Open a channel with its own connection. By default, grpcio shares one among channels with equal arguments."""
     options = (*CHANNEL_OPTIONS, ("grpc.use_local_subchannel_pool", 1))
     if tls is None:
         return grpc.insecure_channel(target, options)
@@ -68,7 +68,7 @@ def open_channel(target: str, tls: Certificates | None = None) -> grpc.Channel:
 
 
 def stream_call(channel: grpc.Channel, path: str, request: str, response: str) -> Any:
-    """The bidirectional method `path` as grpcio's multi-callable."""
+    """Return grpcio's multi-callable for the bidirectional method `path`."""
     return channel.stream_stream(
         path,
         request_serializer=getattr(etcdserverpb, request).SerializeToString,
@@ -77,7 +77,7 @@ def stream_call(channel: grpc.Channel, path: str, request: str, response: str) -
 
 
 class Client:
-    """One connection. `client.Put(key=b"a", value=b"1")` returns the response message or raises `grpc.RpcError`."""
+    """One connection. `client.Put(key=b"a", value=b"1")` returns the response or raises `grpc.RpcError`."""
 
     def __init__(self, target: str, tls: Certificates | None = None) -> None:
         self.channel = open_channel(target, tls)
@@ -98,7 +98,7 @@ class Client:
         return self._unary[method](request, timeout=timeout_seconds)
 
     def begin(self, method: str, request: Any, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Any:
-        """The call as a future: `.result()` gives the response or raises."""
+        """Start a call and return its future."""
         return self._unary[method].future(request, timeout=timeout_seconds)
 
     def __getattr__(self, method: str) -> Any:
@@ -122,7 +122,7 @@ def connect(server: Server) -> Client:
 
 @contextlib.contextmanager
 def suppress_not_found() -> Iterator[None]:
-    """For leases that may have ended already."""
+    """Suppress the NOT_FOUND error of a lease that has already expired."""
     try:
         yield
     except grpc.RpcError as error:
@@ -131,30 +131,32 @@ def suppress_not_found() -> Iterator[None]:
 
 
 def start_afresh(*clients: Client) -> int:
-    """Empties the stores, revokes the leases, deletes users and roles, brings all to the same revision and compacts
-    there, so that servers that are shared between tests answer alike whatever ran before. Returns that revision."""
+    """Reset shared servers to the same empty state, and return their common revision.
+
+    This deletes all keys, leases, users and roles, aligns the revisions and compacts the history.
+    """
     for client in clients:
         for user in client.UserList().users:
             client.UserDelete(name=user)
         for role in client.RoleList().roles:
             client.RoleDelete(role=role)
         for lease in client.LeaseLeases().leases:
-            with suppress_not_found():  # it may end by itself meanwhile
+            with suppress_not_found():  # it may expire meanwhile
                 client.LeaseRevoke(ID=lease.ID)
         client.DeleteRange(key=b"\0", range_end=b"\0")
     revision = level_revisions(*clients)
     for client in clients:
-        with contextlib.suppress(grpc.RpcError):  # compacted there already: nothing was written since
+        with contextlib.suppress(grpc.RpcError):  # already compacted if nothing was written since
             client.Compact(revision=revision, physical=True)
     return revision
 
 
 def level_revisions(*clients: Client) -> int:
-    """Writes and deletes one key where revisions lag, until all are equal and every store is empty."""
+    """Put and delete a key on the servers that lag until all have the same revision, and return it."""
     revisions = [client.Range(key=b"level").header.revision for client in clients]
     goal = max(revisions)
     if any(revision != goal for revision in revisions):
-        goal += 2  # the lowest that every one can reach with a put and a delete behind at least one put
+        goal += 2  # every server needs at least one put and one delete to reach it
     for client, revision in zip(clients, revisions, strict=True):
         if revision == goal:
             continue
@@ -164,7 +166,7 @@ def level_revisions(*clients: Client) -> int:
 
 
 def _put_often(client: Client, times: int) -> None:
-    """Some at once: after a test with much load there are tens of thousands to be made up for."""
+    """Put one key `times` times, in concurrent batches, because a load test can leave a very large gap."""
     request = etcdserverpb.PutRequest(key=b"level")
     for done in range(0, times, _PUTS_AT_ONCE):
         for answer in [client.begin("Put", request) for _ in range(min(_PUTS_AT_ONCE, times - done))]:
@@ -172,7 +174,7 @@ def _put_often(client: Client, times: int) -> None:
 
 
 class RequestFeed:
-    """An iterator that grpcio's stream calls draw requests from; `send` may be called from any thread."""
+    """The request iterator of a grpcio stream. `send` may be called from any thread."""
 
     def __init__(self) -> None:
         self._queue: queue.SimpleQueue[Any] = queue.SimpleQueue()

@@ -1,4 +1,4 @@
-"""Does: walks through the help of etcdctl or etcdutl: what there is, and what of it ours lacks."""
+"""Read the commands and flags from the help of etcdctl or etcdutl, and find those that dualmode lacks."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ _COMMANDS = re.compile(r"(?:Available Commands|COMMANDS):\n((?:[ \t]+\S.*\n)+)")
 
 
 def commands_and_flags(program: Path, words: Words = ()) -> Iterator[tuple[Words, set[str]]]:
-    """Every command, the program itself first, with its flags and those of all commands."""
+    """Yield the program and then each of its commands, with its own flags and the global ones."""
     asked = [program, *words, "--help"]
     told = subprocess.run(asked, capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"}).stdout
     yield words, set(_FLAG.findall(told)) - {"help"}
     listed = _COMMANDS.search(told)
     for line in listed[1].splitlines() if listed else ():
-        name = re.split(r"\t| {2,}", line.strip())[0]  # "lease grant" at the top of etcdctl's help
+        name = re.split(r"\t| {2,}", line.strip())[0]  # etcdctl's top-level help lists names such as "lease grant"
         if name != "help":
             yield from commands_and_flags(program, (*words, *name.split()))
 
 
 def lacking(root: Command, program: Path, later: Mapping[Words, set[str]] | None = None) -> list[str]:
-    """What `program` offers and `root` does not; `later` is what newer releases have besides."""
+    """Return the commands and flags that `program` has and `root` lacks. `later` adds those of newer releases."""
     offered = {words: set(flags) for words, flags in commands_and_flags(program)}
     for words, flags in (later or {}).items():
         offered.setdefault(words, set()).update(flags)

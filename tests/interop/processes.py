@@ -1,6 +1,6 @@
-"""Does: child processes that serve on loopback; started, waited for, logged, and always stopped by their pid.
+"""Child processes that serve on loopback: starting them, waiting for them, logging their output and stopping them.
 
-Nothing here knows what it starts: servers.py has the command lines.
+The command lines are in `servers.py`.
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from typing import Protocol
 
 READY_TIMEOUT_SECONDS = 30.0
 STOP_TIMEOUT_SECONDS = 15.0
-#: Below Linux' ephemeral range (32768 and up), so that no outgoing connection takes a port before its server does.
+#: Below Linux's ephemeral range (32768 and up), so that no outgoing connection takes a port before its server binds it.
 PORTS = range(12_000, 32_000)
-#: Ports that are held at once: more than the servers of any test, fewer than a process may have files.
+#: The number of reserved ports: more than any test needs, and well below the limit of open files.
 HELD_PORTS = 256
 LOG_TAIL_CHARACTERS = 1500
 
@@ -33,7 +33,7 @@ Probe = Callable[[], bool]
 
 
 class Child(Protocol):
-    """What is asked of a `subprocess.Popen`."""
+    """The part of `subprocess.Popen` that `ServerProcess` uses."""
 
     @property
     def pid(self) -> int: ...
@@ -44,30 +44,30 @@ class Child(Protocol):
 
 
 def start_program(command: list[str], log_path: Path) -> Child:
-    """A process of its own."""
+    """Run `command` with its output appended to `log_path`."""
     with log_path.open("ab") as log:
         return subprocess.Popen(
             command, stdin=subprocess.DEVNULL, stdout=log, stderr=subprocess.STDOUT, env=environment()
         )
 
 
-#: Sockets that keep ports for those who were given them.
+#: The sockets that reserve the ports returned by `free_port`.
 _HELD: deque[socket.socket] = deque()
 
-#: For failure_logs.py.
+#: The running servers, whose logs `failure_logs.py` shows.
 RUNNING: set[ServerProcess] = set()
 
 
 class ServerFailedError(Exception):
-    """The child ended or did not answer in time; the text holds its command line and the end of its log."""
+    """A server exited or was not ready in time. The message includes its command line and the end of its log."""
 
 
 def free_port() -> int:
-    """A port that nobody listens on or was given, in this process or another.
+    """Return a loopback port that no process listens on or has reserved.
 
-    Between here and the moment when a server listens, somebody else could be given the same port, and talk to the
-    wrong server. So a socket stays bound to it. A server binds beside it, since both have SO_REUSEADDR and only one
-    listens; the next draw, which comes without that option, is refused.
+    A socket stays bound to the port, so that no other test gets it before the server listens. The server can bind it
+    too, because both sockets have SO_REUSEADDR and only one listens. Later calls bind without that option and are
+    refused.
     """
     draw = random.SystemRandom()
     while True:
@@ -78,7 +78,7 @@ def free_port() -> int:
         except OSError:
             holder.close()
             continue
-        if sys.platform != "linux":  # others refuse the server too
+        if sys.platform != "linux":  # other systems would refuse the server's bind too
             holder.close()
             return port
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -89,7 +89,7 @@ def free_port() -> int:
 
 
 def answers_http(host: str, port: int, path: str, context: ssl.SSLContext | None = None) -> bool:
-    """Whether GET `path` is answered with 200 now."""
+    """Return whether a GET request for `path` gets status 200."""
     connection: http.client.HTTPConnection
     if context is None:
         connection = http.client.HTTPConnection(host, port, timeout=2.0)
@@ -105,12 +105,12 @@ def answers_http(host: str, port: int, path: str, context: ssl.SSLContext | None
 
 
 class ServerProcess:
-    """One child process: `command` is what runs, `is_ready` tells whether it serves, `directory` takes its log.
+    """A child process that runs `command`, logs to a file in `directory`, and serves once `is_ready` returns True.
 
-    A context manager: leaving it stops the child. A test that fails shows `log_tail()`.
+    As a context manager, it starts the child and stops it on exit.
     """
 
-    #: Replaced by the suite, which starts ours in a quicker way (conftest.py).
+    #: The suite replaces this with a faster way to start dualmode; see `tests/conftest.py`.
     start_child: Callable[[list[str], Path], Child] = staticmethod(start_program)
 
     def __init__(self, name: str, command: list[str], directory: Path, is_ready: Probe) -> None:
@@ -126,13 +126,13 @@ class ServerProcess:
         return self._child.pid
 
     def start(self) -> None:
-        """Returns once the server answers; raises `ServerFailedError` otherwise."""
+        """Start the server and wait until it is ready. Raises `ServerFailedError`."""
         self.launch()
         self.wait_ready()
 
     def launch(self) -> None:
-        """Starts the child without waiting for it."""
-        assert self._child is None, f"{self.name} runs already"
+        """Start the server without waiting for it."""
+        assert self._child is None, f"{self.name} is already running"
         self._child = self.start_child(self.command, self.log_path)
         atexit.register(self.kill)
         RUNNING.add(self)
@@ -144,23 +144,28 @@ class ServerProcess:
             code = self._child.poll()
             if code is not None:
                 self._forget()
-                raise ServerFailedError(f"{self.name} ended with {code} before it served\n{self.describe()}")
+                raise ServerFailedError(f"{self.name} exited with status {code} before it was ready\n{self.describe()}")
             if time.monotonic() > deadline:
                 self.kill()
-                raise ServerFailedError(f"{self.name} did not serve in {READY_TIMEOUT_SECONDS} s\n{self.describe()}")
-            time.sleep(0.02)  # between two probes; the loop is bounded by the deadline above
+                raise ServerFailedError(
+                    f"{self.name} was not ready within {READY_TIMEOUT_SECONDS} s\n{self.describe()}"
+                )
+            time.sleep(0.02)
 
     @property
     def is_alive(self) -> bool:
-        """Whether it was started and has not ended by itself."""
+        """Whether the process was started and has not exited."""
         return self._child is not None and self._child.poll() is None
 
     def stop(self) -> int | None:
-        """SIGTERM, then SIGKILL when that is not obeyed in time; the exit code (negative: a signal)."""
+        """Send SIGTERM, and SIGKILL if the process does not exit in time.
+
+        Return the exit code, negative for a signal.
+        """
         return self._end(signal.SIGTERM)
 
     def kill(self) -> int | None:
-        """SIGKILL: what a crash looks like."""
+        """Send SIGKILL to simulate a crash, and return the exit code."""
         return self._end(signal.SIGKILL)
 
     def _end(self, how: signal.Signals) -> int | None:
@@ -198,16 +203,19 @@ class ServerProcess:
 
 
 def environment() -> dict[str, str]:
-    """Ours without etcd's and dualmode's variables: a developer's ETCD_NAME must not change what is tested. And without
-    the one that keeps Python from writing bytecode, which containers often have: an installed package is compiled once,
-    not at each of the many hundred starts of this suite, nor at a restart whose time is measured."""
+    """Return the environment for child processes.
+
+    It omits etcd's and dualmode's variables, so that a developer's ETCD_NAME cannot change a test. It also omits
+    PYTHONDONTWRITEBYTECODE, which containers often set, so that modules are not compiled again at each of hundreds of
+    starts.
+    """
     ours = ("ETCD_", "ETCDCTL_", "DUALMODE_", "PYTHONDONTWRITEBYTECODE")
     return {name: value for name, value in os.environ.items() if not name.startswith(ours)}
 
 
 @contextlib.contextmanager
 def all_stopped(*servers: ServerProcess) -> Iterator[None]:
-    """Launches all, waits for all, stops all in the opposite order."""
+    """Start `servers` concurrently, wait until all are ready, and stop them in reverse order on exit."""
     with contextlib.ExitStack() as stack:
         for server in servers:
             stack.callback(server.stop)

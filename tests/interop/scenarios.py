@@ -1,4 +1,4 @@
-"""Decides: reads scenarios.txt, which says what the etcdctl tests type."""
+"""The parser of scenarios.txt, which lists the commands of the etcdctl tests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _SINCE_3_5: Final = " [etcdctl 3.5]"
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """One etcdctl command and what is typed into it."""
+    """One etcdctl command and its standard input."""
 
     command: str
     stdin: str | None = None
@@ -29,7 +29,7 @@ class Scenario:
 
 
 def parse(text: str) -> list[Scenario]:
-    """The form is told at the head of scenarios.txt."""
+    """Parse the format that is described at the top of scenarios.txt."""
     scenarios = []
     for block in text.split("\n== ")[1:]:
         name, *lines = block.splitlines()

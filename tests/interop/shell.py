@@ -1,4 +1,4 @@
-"""Does: runs scripts that call `etcdctl`, which leads to ours here, in a folder of their own."""
+"""Run shell scripts in a temporary directory, with `etcdctl` and `etcdutl` resolving to dualmode."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pathlib import Path
 
 import dualmode
 
-#: For what must end by itself; a loaded machine takes its time.
+#: The time limit of a script, generous enough for a busy machine.
 ENOUGH_SECONDS = 60.0
 
 
 class Shell:
-    """Of bash, at one member. A context manager: what still runs ends with it."""
+    """bash with an etcdctl that connects to one member. As a context manager, it kills remaining scripts on exit."""
 
     def __init__(self, folder: Path, url: str) -> None:
         self.folder = folder
@@ -33,10 +33,10 @@ class Shell:
             "ETCDCTL_API": "3",
             "ETCDCTL_ENDPOINTS": url,
         }
-        self.environment.pop("PYTHONDONTWRITEBYTECODE", None)  # half of a command's time would go into compiling
+        self.environment.pop("PYTHONDONTWRITEBYTECODE", None)  # compiling modules would double a command's run time
 
     def start(self, script: str) -> subprocess.Popen[str]:
-        """With signals as at a terminal, in a group of its own."""
+        """Start `script` in its own process group, so that it can be signalled as from a terminal."""
         child = subprocess.Popen(
             ["bash", "-euo", "pipefail", "-c", script],
             env=self.environment,
@@ -55,7 +55,7 @@ class Shell:
 
     def __exit__(self, *_: object) -> None:
         for child in self._started:
-            if child.returncode is None:  # the id of one that was waited for may be somebody else's by now
+            if child.returncode is None:  # the PID of a reaped child may have been reused
                 os.killpg(child.pid, signal.SIGKILL)
                 child.wait()
             for stream in (child.stdin, child.stdout, child.stderr):
@@ -64,7 +64,7 @@ class Shell:
                     stream.close()
 
     def run(self, script: str) -> str:
-        """What it prints. It must succeed."""
+        """Run `script`, assert that it succeeds, and return its output."""
         child = self.start(script)
         out, error = child.communicate(timeout=ENOUGH_SECONDS)
         assert child.returncode == 0, error

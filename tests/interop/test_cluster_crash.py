@@ -14,5 +14,5 @@ def test_what_is_lost_is_seen() -> None:
         cluster._compare(ledger, {b"0/00000002": 6})
     with pytest.raises(AssertionError, match="at another revision"):
         cluster._compare(ledger, {b"0/00000001": 6})
-    with pytest.raises(AssertionError, match="deleted keys are back"):
+    with pytest.raises(AssertionError, match="deleted keys have reappeared"):
         cluster._compare(ledger, {b"0/00000001": 5, b"0/00000003": 7})

@@ -1,12 +1,12 @@
-"""Does: starts what is under test: by `INTEROP_TARGET`, a member, or a proxy in front of what it names.
+"""The server under test, which `INTEROP_TARGET` selects.
 
-    dualmode          our member (the default)
-    etcd              etcd itself: shows that the tests are right
-    proxy-dualmode    our proxy in front of our member
-    proxy-three       ... of three of our members
-    proxy-etcd        ... of etcd
+    dualmode          a dualmode member (the default)
+    etcd              etcd, which validates the tests themselves
+    proxy-dualmode    a proxy in front of a dualmode member
+    proxy-three       a proxy in front of three dualmode members
+    proxy-etcd        a proxy in front of etcd
 
-So every test of a single member can be run through a proxy as it is.
+Every test of a single member can therefore run through a proxy unchanged.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from tests.interop.processes import ServerProcess
 from tests.interop.servers import Certificates, Server, start_dualmode, start_etcd, start_proxy
 
 TARGET: Final = os.environ.get("INTEROP_TARGET", "dualmode")
-#: Of how many members a proxy has behind it.
+#: Whether the server under test is a proxy.
 IS_PROXY: Final = TARGET.startswith("proxy-")
-#: Some answers list every member, and no two clusters of different sizes can say the same there.
+#: Whether the cluster has several members, so that responses that list them differ from those of a single etcd.
 HAS_OTHERS: Final = TARGET == "proxy-three"
 IS_OURS: Final = TARGET in ("dualmode", "proxy-dualmode", "proxy-three")
 
 
 class Proxied(Server):
-    """A proxy that stands for what is behind it: both are stopped and started as one, in order."""
+    """A proxy and its members, started and stopped as one server."""
 
     def __init__(self, proxy: Server, members: list[ServerProcess], data_directory: Path, stack: ExitStack) -> None:
         super().__init__(proxy.name, proxy.url, data_directory, members[0], proxy.tls)
@@ -67,7 +67,7 @@ class Proxied(Server):
 
 @dataclass(frozen=True, slots=True)
 class Behind:
-    """What a proxy stands in front of."""
+    """The members behind a proxy."""
 
     members: list[ServerProcess]
     data_directory: Path
@@ -78,7 +78,7 @@ class Behind:
 def start_tested(
     directory: Path, tls: Certificates | None = None, flags: tuple[str, ...] = (), name: str = "dualmode"
 ) -> Server:
-    """What `INTEROP_TARGET` says. `flags` are the members'; `tls` is what clients meet, and what members do too."""
+    """Start the server that `INTEROP_TARGET` selects. `flags` go to the members; `tls` applies to all client ports."""
     if not IS_PROXY:
         return (start_etcd if TARGET == "etcd" else start_dualmode)(directory, tls, flags, name)
     with ExitStack() as stack:
@@ -108,7 +108,7 @@ def _start_behind(
 
 
 def _have_its_member_lead(proxy: Server, cluster: Cluster) -> None:
-    """As one that is alone does: some calls are answered by a leader only."""
+    """Make the proxy's endpoint the leader, as a single member is, because only a leader serves some calls."""
     with connect(proxy) as client:
         member_id = client.Status().header.member_id
     cluster.move_leader(next(name for name, member in cluster.members.items() if member.id == member_id))

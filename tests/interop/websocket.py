@@ -1,4 +1,4 @@
-"""Does: a WebSocket client over a plain socket, its frames by wsproto: not our code judges us."""
+"""A WebSocket client built on wsproto, so that dualmode's framing is checked by an independent implementation."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ TIMEOUT_SECONDS = 10.0
 
 
 class WebSocketClient:
-    """One WebSocket. `answer` is what the handshake was answered with."""
+    """One WebSocket connection. `answer` is the server's response to the handshake."""
 
     def __init__(
         self,
@@ -49,7 +49,7 @@ class WebSocketClient:
 
     @property
     def status(self) -> int:
-        """Of a handshake that was refused."""
+        """The HTTP status of a rejected handshake."""
         assert isinstance(self.answer, RejectConnection), self.answer
         return self.answer.status_code
 
@@ -63,7 +63,7 @@ class WebSocketClient:
         self.send(Ping(payload=b"are you there"))
 
     def next_event(self) -> Event | None:
-        """The next one; None when the server has ended the connection."""
+        """Return the next event, or None if the server has closed the connection."""
         while not self._events:
             data = self._socket.recv(65536)
             if not data:
@@ -73,7 +73,7 @@ class WebSocketClient:
         return self._events.pop(0)
 
     def next_text(self) -> str | None:
-        """The next whole message; None at the end, by a goodbye or without."""
+        """Return the next complete message, or None if the connection has closed, with or without a close frame."""
         text = ""
         while True:
             event = self.next_event()

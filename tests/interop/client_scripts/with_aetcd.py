@@ -1,4 +1,4 @@
-"""Runs in an environment with aetcd only: everything the client offers, against the server at HOST PORT."""
+"""Exercise the aetcd client against the server at HOST PORT. This runs in an environment that has only aetcd."""
 
 import asyncio
 import sys
@@ -98,7 +98,7 @@ async def maintenance(client: aetcd.Client) -> None:
 
 
 async def as_user(host: str, port: str, name: str, password: str) -> None:
-    """Who may touch what begins with `own/`, and nothing else."""
+    """Check that the user has access to the prefix `own/` and to nothing else."""
     async with aetcd.Client(host=host, port=int(port), username=name, password=password) as client:
         await client.put(b"own/a", b"1")
         assert (await client.get(b"own/a")).value == b"1"

@@ -1,4 +1,4 @@
-"""Runs in an environment with etcd3 (python-etcd3) only: what the client offers, against the server at HOST PORT."""
+"""Exercise python-etcd3 against the server at HOST PORT. This runs in an environment that has only etcd3."""
 
 import queue
 import sys
@@ -96,7 +96,7 @@ def maintenance(client: etcd3.Etcd3Client) -> None:
 
 
 def as_user(host: str, port: str, name: str, password: str, *files: str) -> None:
-    """Who may touch what begins with `own/`, and nothing else. `files`: authority, certificate, key."""
+    """Check that the user has access only to the prefix `own/`. `files` are the CA, certificate and key."""
     tls = dict(zip(("ca_cert", "cert_cert", "cert_key"), files, strict=True))
     client = etcd3.client(host=host, port=int(port), user=name, password=password, timeout=10, **tls)
     client.put("own/a", "1")

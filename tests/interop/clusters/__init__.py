@@ -1,1 +1,1 @@
-"""Clusters of several members, ours and etcd's, as the interop tests run them."""
+"""Multi-member clusters of dualmode and etcd for the interoperability tests."""

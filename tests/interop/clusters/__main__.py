@@ -1,9 +1,9 @@
-"""Does: runs the scenarios at their full size and says what was seen.
+"""Run the cluster scenarios at full size and print their results.
 
-python -m tests.interop.clusters                       all of them
+python -m tests.interop.clusters                                all scenarios
 python -m tests.interop.clusters mixed --theirs etcd-3.4 --scale 4
-python -m tests.interop.clusters tokens --theirs ./etcd     any etcd 3.5, by its path
-python -m tests.interop.clusters upgrade --before ./dualmode    from another release of ours and back
+python -m tests.interop.clusters tokens --theirs ./etcd         any etcd 3.5, by its path
+python -m tests.interop.clusters upgrade --before ./dualmode    upgrade from another release, and back
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tests.interop.clusters.scenarios import SCENARIOS
 @click.command()
 @click.argument("names", nargs=-1, type=click.Choice(list(SCENARIOS)))
 @click.option("--theirs", default="etcd", help=f"{', '.join(PROGRAMS)}, or the path of an etcd.")
-@click.option("--before", default="dualmode", help="The path of another release of ours, for `upgrade`.")
-@click.option("--scale", default=1.0, help="Multiplies the number of operations.")
+@click.option("--before", default="dualmode", help="Path of another dualmode release, for `upgrade`.")
+@click.option("--scale", default=1.0, help="Factor for the number of operations.")
 def main(names: tuple[str, ...], theirs: str, before: str, scale: float) -> None:
-    """Runs scenarios of clusters."""
+    """Run the named cluster scenarios, or all of them."""
     for name in names or SCENARIOS:
         scenario = SCENARIOS[name]
         taken = inspect.signature(scenario).parameters

@@ -1,7 +1,6 @@
-"""Does: a cluster of member processes on loopback, ours or etcd's; members come, go, crash, freeze and are cut off.
+"""A cluster of dualmode or etcd processes on loopback, whose members can be added, removed, killed or partitioned.
 
-What members say to each other goes through a relay in front of each peer port (`relay.py`), so that a test can cut one
-off without any right over the machine's network.
+Peer traffic passes through a relay in front of each peer port, so a test can isolate a member without privileges.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ TIMEOUT_SECONDS = 30.0
 
 
 def eventually(found: Callable[[], Any], what: str, timeout_seconds: float = TIMEOUT_SECONDS) -> Any:
-    """What `found` gives once it is something; asked again and again, and not for ever."""
+    """Poll `found` until its result is true, and return that result. Raises AssertionError after the timeout."""
     deadline = time.monotonic() + timeout_seconds
     while True:
         result = found()
@@ -39,12 +38,12 @@ def eventually(found: Callable[[], Any], what: str, timeout_seconds: float = TIM
             return result
         if time.monotonic() > deadline:
             raise AssertionError(f"not within {timeout_seconds:g} s: {what}")
-        time.sleep(0.05)  # between two looks; the loop is bounded by the deadline above
+        time.sleep(0.05)
 
 
 @dataclass
 class ClusterMember:
-    """One member process. `peer_url` is what the others call: its relay."""
+    """One member process. `peer_url` is the address of its relay, at which the other members reach it."""
 
     name: str
     program: str
@@ -63,7 +62,7 @@ class ClusterMember:
 
     @property
     def running(self) -> ServerProcess:
-        assert self.process is not None, f"{self.name} does not run"
+        assert self.process is not None, f"{self.name} is not running"
         return self.process
 
     def signal(self, number: signal.Signals) -> None:
@@ -72,13 +71,13 @@ class ClusterMember:
 
 @dataclass
 class Cluster:
-    """Use as a context manager: leaving it stops everything."""
+    """A cluster of member processes. Use it as a context manager, which kills them all on exit."""
 
     directory: Path
     flags: tuple[str, ...] = ()
-    #: https between members, with what TLS flags say.
+    #: Whether peers use https. The certificates must be given in the flags.
     is_peer_tls: bool = False
-    #: Who etcdctl logs in as, while users must: "root:pw".
+    #: The NAME:PASSWORD for etcdctl while authentication is enabled.
     user: str = ""
     members: dict[str, ClusterMember] = field(default_factory=dict)
     relays: Relays = field(init=False)
@@ -106,7 +105,7 @@ class Cluster:
     # --- Starting ----------------------------------------------------------------------------------------------
 
     def prepare(self, name: str, program: str, flags: tuple[str, ...]) -> ClusterMember:
-        """A member that does not run yet, with its addresses."""
+        """Choose the addresses of a new member without starting it."""
         listen_port = free_port()
         peer_url = self.relays.open(name, listen_port, self._scheme)
         member = ClusterMember(name, program, self.directory / name, free_port(), listen_port, peer_url, flags)
@@ -114,7 +113,7 @@ class Cluster:
         return member
 
     def start_new(self, programs: dict[str, str], flags: tuple[str, ...] = ()) -> None:
-        """A new cluster of these members (name -> program)."""
+        """Bootstrap a cluster from `programs`, which maps each member's name to the program that it runs."""
         made = [self.prepare(name, program, flags) for name, program in programs.items()]
         initial = ",".join(f"{one.name}={one.peer_url}" for one in made)
         for one in made:
@@ -124,7 +123,7 @@ class Cluster:
         self.learn_ids()
 
     def launch(self, member: ClusterMember, initial_cluster: str = "", state: str = "existing") -> None:
-        """Starts the process; one that has data needs no initial cluster."""
+        """Start a member without waiting for it. One that has data needs no `initial_cluster`."""
         client_url = f"http://{member.target}"
         if not initial_cluster:
             initial_cluster = f"{member.name}={member.peer_url}"
@@ -148,14 +147,14 @@ class Cluster:
         member.process.launch()
 
     def learn_ids(self) -> None:
-        """Who has which id, by peer URL."""
+        """Update each member's ID and learner status from the member list."""
         for one in self.list():
             for member in self.members.values():
                 if member.peer_url in one["peerURLs"]:
                     member.id = one["ID"]
                     member.is_learner = one["isLearner"]
 
-    # --- Changing ----------------------------------------------------------------------------------------------
+    # --- Membership and faults ---------------------------------------------------------------------------------
 
     def add(
         self,
@@ -166,7 +165,7 @@ class Cluster:
         via: str | None = None,
         wait: bool = True,
     ) -> ClusterMember:
-        """Adds a member and starts it; returns when it serves, unless told not to wait."""
+        """Add a member and start it. If `wait` is true, return only once it serves."""
         member = self.prepare(name, program, flags)
         member.is_learner = learner
         arguments = ["member", "add", name, f"--peer-urls={member.peer_url}"]
@@ -186,7 +185,7 @@ class Cluster:
         return str(listed["name"])
 
     def _retried(self, *arguments: str, via: str | None, without: str = "") -> None:
-        """A change of members may find the cluster unhealthy for some seconds after the last one."""
+        """Run an etcdctl membership change, retrying while the cluster is still unhealthy from the previous one."""
 
         def tried() -> bool:
             result = self.ctl(*arguments, via=via, without=without, check=False)
@@ -197,18 +196,18 @@ class Cluster:
         eventually(tried, f"etcdctl {' '.join(arguments)}")
 
     def remove(self, name: str, via: str | None = None) -> None:
-        """Removes a member; its process ends by itself if it runs."""
+        """Remove a member, and wait until its process has exited."""
         member = self.members[name]
         via = via or next(one for one in self.members if one != name and self.members[one].process is not None)
         self._retried("member", "remove", f"{member.id:x}", via=via)
         if member.process is not None:
             child = member.process
-            eventually(lambda: child._child is None or child._child.poll() is not None, f"{name} ends")
+            eventually(lambda: child._child is None or child._child.poll() is not None, f"{name} exits")
             child.kill()
         del self.members[name]
 
     def promote(self, name: str) -> None:
-        """Makes a voter of a learner, once it has caught up."""
+        """Promote a learner, retrying until it has caught up."""
 
         def tried() -> bool:
             result = self.ctl("member", "promote", f"{self.members[name].id:x}", without=name, check=False)
@@ -233,7 +232,7 @@ class Cluster:
 
     @contextlib.contextmanager
     def paused(self, name: str) -> Iterator[None]:
-        """SIGSTOP for a while."""
+        """Suspend a member with SIGSTOP for the duration of the block."""
         self.members[name].signal(signal.SIGSTOP)
         try:
             yield
@@ -242,24 +241,24 @@ class Cluster:
 
     @contextlib.contextmanager
     def cut_off(self, name: str) -> Iterator[None]:
-        """No byte between this member and the others for a while."""
+        """Partition a member from the others for the duration of the block."""
         self.relays.isolate(name)
         try:
             yield
         finally:
             self.relays.heal()
 
-    # --- Asking ------------------------------------------------------------------------------------------------
+    # --- Queries -----------------------------------------------------------------------------------------------
 
     def endpoints(self, without: str = "") -> str:
-        """Of all members that run and answer everything, which learners do not."""
+        """Return the comma-separated addresses of the running voters. Learners refuse most requests."""
         members = (one for one in self.members.values() if one.process is not None and not one.is_learner)
         return ",".join(one.target for one in members if one.name != without)
 
     def ctl(
         self, *arguments: str, via: str | None = None, without: str = "", check: bool = True
     ) -> subprocess.CompletedProcess[str]:
-        """etcdctl 3.5.1 against one member, or all that run."""
+        """Run etcdctl 3.5.1 against the member `via`, or against all running voters."""
         endpoints = self.members[via].target if via else self.endpoints(without)
         login = [f"--user={self.user}"] if self.user else []
         command = [str(ETCDCTL), f"--endpoints={endpoints}", *login, *arguments]
@@ -271,20 +270,22 @@ class Cluster:
         return result
 
     def list(self, via: str | None = None, without: str = "") -> list[dict[str, Any]]:
-        """The members, as etcdctl has them in JSON."""
+        """Return the member list in etcdctl's JSON form."""
         listed: list[dict[str, Any]] = json.loads(
             self.ctl("member", "list", "-w", "json", via=via, without=without).stdout
         )["members"]
         return [{"name": "", "isLearner": False, "clientURLs": []} | one for one in listed]
 
     def statuses(self) -> dict[str, dict[str, Any]]:
-        """Name -> Status of every member that answers."""
+        """Return the Status of every member that responds, by name."""
         asked = {name: self._status(member) for name, member in self.members.items() if member.process is not None}
         return {name: status for name, status in asked.items() if status is not None}
 
     def _status(self, member: ClusterMember) -> dict[str, Any] | None:
-        """As JSON over HTTP: this is asked again and again, and a process for each time would be most of the load.
-        Numbers stand there as texts. Where users must log in etcdctl does it."""
+        """Return a member's Status, or None if it does not respond.
+
+        This is polled, so it uses the JSON gateway instead of starting etcdctl, unless authentication is enabled.
+        """
         if self.user:
             result = self.ctl("endpoint", "status", "-w", "json", "--command-timeout=2s", via=member.name, check=False)
             return json.loads(result.stdout)[0]["Status"] if result.returncode == 0 else None
@@ -302,7 +303,7 @@ class Cluster:
         return {name: int(value) if str(value).isdigit() else value for name, value in fields.items()}
 
     def leader(self, among: set[str] | None = None) -> str | None:
-        """The name of the member that all who answer call leader; None while they do not agree."""
+        """Return the name of the leader on which all responding members agree, or None."""
         leaders = {
             status.get("leader", 0) for name, status in self.statuses().items() if among is None or name in among
         }
@@ -316,7 +317,7 @@ class Cluster:
         return found
 
     def move_leader(self, name: str) -> None:
-        """Has this member lead."""
+        """Transfer the leadership to the member `name`."""
 
         def tried() -> bool:
             leader = self.wait_for_leader()
@@ -328,7 +329,7 @@ class Cluster:
         eventually(tried, f"{name} leads")
 
     def hashes(self) -> dict[str, tuple[int, int]]:
-        """Name -> (revision, HashKV at it), of every member that runs."""
+        """Return the revision and HashKV of every running voter, by name."""
         found = {}
         for name, member in self.members.items():
             if member.process is not None and not member.is_learner:
@@ -338,7 +339,7 @@ class Cluster:
         return found
 
     def wait_until_equal(self) -> tuple[int, int]:
-        """Returns the (revision, hash) that all members that run have come to."""
+        """Wait until all running voters have the same revision and hash, and return them."""
 
         def equal() -> tuple[int, int] | None:
             hashes = set(self.hashes().values())

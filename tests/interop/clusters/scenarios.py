@@ -1,6 +1,7 @@
-"""Does: what a cluster has to stand, as functions: each makes its cluster, works on it and asserts.
+"""Cluster scenarios. Each function starts a cluster, injects faults or changes under load, and checks the result.
 
-`scale` multiplies the operations: the suite runs them small, `python -m tests.interop.clusters` at their full size.
+`scale` multiplies the number of operations. The suite uses a small scale; `python -m tests.interop.clusters` runs the
+full size.
 """
 
 from __future__ import annotations
@@ -21,23 +22,23 @@ from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.clusters.workload import Workload
 from tests.interop.grpc_client import Client, stream_call
 
-#: Snapshots are taken often, so that members that were away need one.
+#: Frequent log compaction, so that a member that was down needs a snapshot to catch up.
 SNAPSHOTS_OFTEN = ("--snapshot-count=50",)
 OURS_OFTEN = ("--snapshot-count=50", "--snapshot-catchup-entries=5")
 
-#: Which version a cluster must keep so that these may join.
+#: The highest cluster version at which each of these programs can join.
 VERSIONS = {"etcd": "3.5", "etcd-3.4": "3.4"}
 
 Tell = Callable[[str], None]
 
 
 def targets(cluster: Cluster) -> list[str]:
-    """Of all members that run."""
+    """Return the client addresses of all running members."""
     return [member.target for member in cluster.members.values() if member.process is not None]
 
 
 def check_all(cluster: Cluster, work: Workload) -> tuple[int, int]:
-    """Everything acknowledged is on every member, and all have the same hash."""
+    """Assert that all members have every acknowledged write and the same hash. Return the revision and the hash."""
     found = cluster.wait_until_equal()
     for target in targets(cluster):
         client = Client(target)
@@ -47,7 +48,7 @@ def check_all(cluster: Cluster, work: Workload) -> tuple[int, int]:
 
 
 def three_members(directory: Path, scale: float, tell: Tell) -> None:
-    """Ours alone: etcdctl against all, members added, promoted, removed."""
+    """Use etcdctl on each member of a dualmode cluster, then add, promote and remove members."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
         tell(f"leader {cluster.wait_for_leader()}")
@@ -76,12 +77,12 @@ def three_members(directory: Path, scale: float, tell: Tell) -> None:
 
 
 class Writers:
-    """Threads that put numbered keys and note what was acknowledged, until told to stop."""
+    """Threads that put numbered keys and record the acknowledged ones for the duration of a `with` block."""
 
     def __init__(self, cluster: Cluster, count: int = 4) -> None:
         self._targets = targets(cluster)
         self.acknowledged: dict[bytes, bytes] = {}
-        #: What failed calls were told, and how often.
+        #: The number of failed calls by error message.
         self.failures: Counter[str] = Counter()
         self.moments: list[float] = []
         self._stop = threading.Event()
@@ -115,17 +116,17 @@ class Writers:
             client.close()
 
     def wait_for(self, more: int) -> None:
-        """Returns when so many more have been acknowledged."""
+        """Wait until `more` further writes have been acknowledged."""
         wanted = len(self.acknowledged) + more
         eventually(lambda: len(self.acknowledged) >= wanted, "writes are acknowledged")
 
     def longest_gap(self) -> float:
-        """Seconds without an acknowledged write, at most."""
+        """Return the longest time between two acknowledged writes, in seconds."""
         moments = sorted(self.moments)
         return max((later - earlier for earlier, later in itertools.pairwise(moments)), default=0.0)
 
     def check(self, cluster: Cluster) -> None:
-        """All of it is there, on every member."""
+        """Assert that every member has every acknowledged write."""
         for target in targets(cluster):
             client = Client(target)
             found = {kv.key for kv in client.Range(key=b"writer/", range_end=b"writer0", keys_only=True).kvs}
@@ -135,13 +136,13 @@ class Writers:
 
 
 def _wait_for_another(cluster: Cluster, leader: str) -> None:
-    """Returns when all others call one of them leader."""
+    """Wait until the other members agree on a new leader."""
     others = {name for name in cluster.members if name != leader}
     eventually(lambda: cluster.leader(others) not in (None, leader), "another leader")
 
 
 def leader_killed(directory: Path, scale: float, tell: Tell) -> None:
-    """kill -9 of the leader under load: nothing acknowledged is lost, and a new one leads soon."""
+    """Kill the leader under load, and check that a new one is elected and no acknowledged write is lost."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
         for _ in range(max(1, int(3 * scale))):
@@ -157,19 +158,19 @@ def leader_killed(directory: Path, scale: float, tell: Tell) -> None:
                 took = time.monotonic() - killed_at
                 before = len(writers.acknowledged)
                 eventually(
-                    lambda writers=writers, before=before: len(writers.acknowledged) > before + 50, "writes go on"
+                    lambda writers=writers, before=before: len(writers.acknowledged) > before + 50, "writes resume"
                 )
             cluster.restart(leader)
             cluster.wait_until_equal()
             writers.check(cluster)
             tell(
                 f"killed {leader}: new leader seen after {took:.2f} s, no acknowledged write for "
-                f"{writers.longest_gap():.2f} s, {len(writers.acknowledged)} acknowledged and there"
+                f"{writers.longest_gap():.2f} s, {len(writers.acknowledged)} acknowledged writes intact"
             )
 
 
 def paused_and_cut_off(directory: Path, scale: float, tell: Tell) -> None:
-    """The leader frozen, then cut off: the others go on, and it comes back to them."""
+    """Suspend and then partition the leader, and check that the others continue and that it catches up afterwards."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
         for how in (cluster.paused, cluster.cut_off):
@@ -183,40 +184,43 @@ def paused_and_cut_off(directory: Path, scale: float, tell: Tell) -> None:
             cluster.wait_until_equal()
             writers.check(cluster)
             tell(
-                f"{how.__name__}: {len(writers.acknowledged)} acknowledged and there, none for "
+                f"{how.__name__}: {len(writers.acknowledged)} acknowledged writes intact, longest gap "
                 f"{writers.longest_gap():.2f} s"
             )
 
 
 def mixed(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """Ours among two of theirs, then theirs between two of ours: as learner, as voter, as leader; restarted; caught up
-    by log and by snapshot, both ways."""
+    """Run one dualmode member with two etcd members, then two with one.
+
+    dualmode acts as learner, voter and leader. Members restart and catch up from the log and from snapshots, in both
+    directions.
+    """
     with Cluster(directory) as cluster:
         cluster.start_new({"e1": theirs, "e2": theirs}, SNAPSHOTS_OFTEN)
         work = Workload(2, targets(cluster))
         work.run(int(200 * scale))
-        _restart_all(cluster, ("e1", "e2"))  # their logs in memory begin at a snapshot now
+        _restart_all(cluster, ("e1", "e2"))  # their in-memory logs now start at a snapshot
         cluster.add("d1", "dualmode", learner=True, flags=OURS_OFTEN)
         cluster.promote("d1")
-        tell(f"one of ours has joined by snapshot: {check_all(cluster, work)}")
+        tell(f"a dualmode member joined from a snapshot: {check_all(cluster, work)}")
         _with_users(cluster)
         for name in ("d1", "e1"):
             _away(cluster, work, name, scale, tell)
         cluster.move_leader("d1")
         work.use(targets(cluster))
         work.run(int(300 * scale))
-        tell(f"ours leads: {check_all(cluster, work)}")
+        tell(f"dualmode leads: {check_all(cluster, work)}")
         _away(cluster, work, "e2", scale, tell)
         cluster.add("d2", "dualmode", flags=OURS_OFTEN)
         cluster.remove("e1")
         cluster.wait_for_leader()
         work.use(targets(cluster))
         work.run(int(300 * scale))
-        tell(f"two of ours, one of theirs: {check_all(cluster, work)}")
+        tell(f"two dualmode members and one etcd: {check_all(cluster, work)}")
         cluster.move_leader("e2")
         for name in ("d1", "d2"):
             _away(cluster, work, name, scale, tell)
-        tell(f"{work.done} operations, {work.failed} unsure")
+        tell(f"{work.done} operations, {work.failed} with an unknown outcome")
         work.close()
 
 
@@ -228,7 +232,7 @@ def _restart_all(cluster: Cluster, names: tuple[str, ...]) -> None:
 
 
 def _away(cluster: Cluster, work: Workload, name: str, scale: float, tell: Tell) -> None:
-    """A member is stopped, misses more than the log keeps, and catches up."""
+    """Stop a member, write more entries than the log retains, and let the member catch up."""
     cluster.stop(name)
     cluster.wait_for_leader()
     work.use(targets(cluster))
@@ -237,11 +241,11 @@ def _away(cluster: Cluster, work: Workload, name: str, scale: float, tell: Tell)
     cluster.wait_for_leader()
     work.use(targets(cluster))
     work.run(int(50 * scale))
-    tell(f"{name} was away: {check_all(cluster, work)}")
+    tell(f"{name} caught up after a restart: {check_all(cluster, work)}")
 
 
 def _with_users(cluster: Cluster) -> None:
-    """Users and roles are the same everywhere, and what one may do; authentication is off again afterwards."""
+    """Check that all members enforce the same users and permissions, then disable authentication again."""
     for arguments in (
         ("user", "add", "root:pw"),
         ("role", "add", "root"),
@@ -265,7 +269,7 @@ def _with_users(cluster: Cluster) -> None:
 
 
 def rolling(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """All members of a cluster replaced by ours, one after the other, and back, while clients write."""
+    """Replace all etcd members with dualmode members one at a time, and back, with writes between the steps."""
     with Cluster(directory) as cluster:
         cluster.start_new({f"e{number}": theirs for number in range(3)}, SNAPSHOTS_OFTEN)
         work = Workload(3, targets(cluster))
@@ -285,13 +289,12 @@ def rolling(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> 
                 work.use(targets(cluster))
                 work.run(int(100 * scale))
             tell(f"all replaced by {program}: {check_all(cluster, work)}")
-        tell(f"{work.done} operations, {work.failed} unsure")
+        tell(f"{work.done} operations, {work.failed} with an unknown outcome")
         work.close()
 
 
 def upgrade(directory: Path, scale: float, tell: Tell, before: str = "dualmode") -> None:
-    """One member after the other is stopped and goes on with another release on the same data, and back, while clients
-    write all the time."""
+    """Restart each member with another release on the same data, and back, while clients write continuously."""
     with Cluster(directory) as cluster:
         cluster.start_new({f"m{number}": before for number in range(3)})
         with Writers(cluster) as writers:
@@ -306,11 +309,11 @@ def upgrade(directory: Path, scale: float, tell: Tell, before: str = "dualmode")
             writers.wait_for(int(200 * scale))
         cluster.wait_until_equal()
         writers.check(cluster)
-        tell(f"{len(writers.acknowledged)} acknowledged and there; failed calls: {dict(writers.failures)}")
+        tell(f"{len(writers.acknowledged)} acknowledged writes intact; failed calls: {dict(writers.failures)}")
 
 
 def leases_across_members(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """Leases granted, kept alive, asked about and revoked through every member, whoever leads."""
+    """Grant, renew, query and revoke leases through every member, with etcd and then dualmode as the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
         for leader in ("e1", "d1"):
@@ -338,7 +341,7 @@ def _ask_about(target: str, lease_id: int, key: bytes) -> None:
 
 
 def keep_alive(client: Client, lease_id: int) -> Any:
-    """One renewal."""
+    """Renew a lease once and return the response."""
     call = stream_call(
         client.channel, "/etcdserverpb.Lease/LeaseKeepAlive", "LeaseKeepAliveRequest", "LeaseKeepAliveResponse"
     )
@@ -347,7 +350,7 @@ def keep_alive(client: Client, lease_id: int) -> Any:
 
 
 def tokens(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """Whoever has logged in at one member is known to all, whoever leads; changes of members need the user as well."""
+    """Check that every member accepts the tokens of every other, with etcd and then dualmode as the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
         for arguments in (("user", "add", "root:pw"), ("user", "grant-role", "root", "root"), ("auth", "enable")):
@@ -361,7 +364,7 @@ def tokens(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> N
                 client.close()
                 for other in cluster.members.values():
                     _read_with(other.target, token)
-            tell(f"with {leader} leading: tokens of every member are good at every member")
+            tell(f"with {leader} leading: every member accepts the tokens of all others")
 
 
 def _read_with(target: str, token: str) -> None:
@@ -371,8 +374,8 @@ def _read_with(target: str, token: str) -> None:
         request_serializer=pb.RangeRequest.SerializeToString,
         response_deserializer=pb.RangeResponse.FromString,
     )
-    # A member gives a token while it applies the entry; others may be a moment behind: a linearizable read waits.
-    eventually(lambda: _is_known(call, token), f"the token {token} is good at {target}", 5)
+    # A member issues the token when it applies the entry, and the others may apply it a moment later.
+    eventually(lambda: _is_known(call, token), f"the token {token} is valid at {target}", 5)
     client.close()
 
 
@@ -387,7 +390,7 @@ def _is_known(call: Any, token: str) -> bool:
 
 
 def large_deletion(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """Ours leads two of theirs, and goes on leading while it deletes very many keys; all end up with the same."""
+    """Delete many keys on a dualmode leader with two etcd followers, and check that it stays the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "e1": theirs, "e2": theirs})
         cluster.move_leader("d1")
@@ -405,7 +408,7 @@ def large_deletion(directory: Path, scale: float, tell: Tell, theirs: str = "etc
 
 
 def lost_member(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
-    """A member whose disk was emptied does not come back as if it had not been there, and may be replaced by itself."""
+    """Check that a member with an emptied disk refuses to start, and that --replace-lost-member replaces it."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
         work = Workload(4, targets(cluster))
@@ -415,13 +418,15 @@ def lost_member(directory: Path, scale: float, tell: Tell, theirs: str = "etcd")
         shutil.rmtree(lost.directory)
         initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
         cluster.launch(lost, initial)
-        eventually(lambda: f"etcdctl member remove {lost.id:x}" in lost.running.log_tail(), "it says what to do")
+        eventually(lambda: f"etcdctl member remove {lost.id:x}" in lost.running.log_tail(), "the log names the remedy")
         cluster.kill("d2")
         lost.flags = ("--replace-lost-member",)
         cluster.launch(lost, initial)
         lost.running.wait_ready()
         former = lost.id
-        eventually(lambda: not any(one["isLearner"] for one in cluster.list(without="d2")), "it votes")
+        eventually(
+            lambda: not any(one["isLearner"] for one in cluster.list(without="d2")), "the new member is promoted"
+        )
         cluster.learn_ids()
         assert lost.id != former
         work.use(targets(cluster))
@@ -431,7 +436,7 @@ def lost_member(directory: Path, scale: float, tell: Tell, theirs: str = "etcd")
 
 
 def autopilot(directory: Path, scale: float, tell: Tell) -> None:
-    """A learner becomes a voter by itself; a member that stays dead is removed by itself."""
+    """Check that the autopilot promotes a learner and removes a dead member."""
     flags = ("--autopilot-promote-after=1s", "--autopilot-remove-after=2s")
     with Cluster(directory, flags) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})

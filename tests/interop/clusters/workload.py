@@ -1,7 +1,7 @@
-"""Does: mixed operations against a cluster: puts, deletions, transactions, leases, users; each through any member.
+"""A seeded workload of puts, deletes, transactions, leases, reads and compactions, sent to random members.
 
-Seeded, and counted: what was acknowledged, so that it can be looked for afterwards. Errors that a cluster may answer
-with while its leader changes are passed over; whether such a write happened is then not known.
+Acknowledged writes are recorded for a later check. Errors that are normal during a leader change are tolerated, and the
+outcome of such a write is treated as unknown.
 """
 
 from __future__ import annotations
@@ -15,12 +15,12 @@ import grpc
 from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import Client
 
-#: Codes of calls that may come through or not.
+#: The codes of calls that may or may not have been applied.
 _PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN)
 
 
 class Workload:
-    """Operations through `targets`, one at a time. `acknowledged` is key -> value of the newest put, None: deleted."""
+    """A sequence of operations on `targets`. `acknowledged` maps each key to its latest value, or None if deleted."""
 
     def __init__(self, seed: int, targets: Sequence[str]) -> None:
         self._random = random.Random(seed)
@@ -37,12 +37,12 @@ class Workload:
             client.close()
 
     def use(self, targets: Sequence[str]) -> None:
-        """Other members from now on."""
+        """Send further operations to `targets`."""
         self.close()
         self._clients = [Client(target) for target in targets]
 
     def run(self, count: int) -> None:
-        """That many operations."""
+        """Run `count` random operations."""
         kinds = (self._put, self._delete, self._txn, self._lease, self._leased_put, self._read, self._compact)
         for _ in range(count):
             operation = self._random.choices(kinds, (50, 8, 15, 4, 8, 14, 0.3))[0]
@@ -93,7 +93,7 @@ class Workload:
     def _lease(self, client: Client) -> None:
         if self.leases and self._random.random() < 0.4:
             lease = self.leases.pop(self._random.randrange(len(self.leases)))
-            # What hangs on it goes with it, and that is not kept account of here.
+            # Revoking deletes the attached keys, which are not tracked, so all keys are read again.
             self.unsure |= set(self.acknowledged)
             client.LeaseRevoke(ID=lease)
             self.unsure -= set(self.acknowledged)
@@ -113,7 +113,7 @@ class Workload:
         answer = client.Range(key=key)
         if key in self.acknowledged and key not in self.unsure:
             found = answer.kvs[0].value if answer.kvs else None
-            assert found == self.acknowledged[key], f"a read went back in time: {key!r}"
+            assert found == self.acknowledged[key], f"stale read: {key!r}"
 
     def _compact(self, client: Client) -> None:
         revision = client.Range(key=b"x").header.revision
@@ -123,8 +123,8 @@ class Workload:
             client.Compact(revision=revision)
 
     def check(self, client: Client) -> None:
-        """Everything acknowledged is there. Raises AssertionError with the first that is not."""
+        """Assert that the member of `client` has every acknowledged write."""
         found: dict[bytes, Any] = {kv.key: kv.value for kv in client.Range(key=b"key/", range_end=b"key0").kvs}
         for key, value in self.acknowledged.items():
             if key not in self.unsure:
-                assert found.get(key) == value, f"{key!r}: {value!r} was acknowledged, {found.get(key)!r} is there"
+                assert found.get(key) == value, f"{key!r}: {value!r} was acknowledged, but found {found.get(key)!r}"
