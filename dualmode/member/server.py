@@ -194,7 +194,7 @@ class MemberServer:
                 (settings.data_dir, opened.wal.directory),
                 settings.free_space_bytes,
                 self.environment.statvfs,
-                store_goes_on=lambda: self.store.backend.has_recovered,
+                store_is_writable=lambda: self.store.backend.has_recovered,
                 on_short=lambda: self.log_compactor.shorten(),
             ),
             peers=self.peers,

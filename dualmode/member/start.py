@@ -42,7 +42,7 @@ from dualmode.peer.tls import peer_client_tls
 from dualmode.peer.transport import PeerTransport
 from dualmode.runtime import log
 from dualmode.serving import Serving, until_cancelled
-from dualmode.storage.directory_lock import DirectoryLock, locked_if_there
+from dualmode.storage.directory_lock import DirectoryLock, lock_if_exists
 from dualmode.storage.wal.files import list_segments
 from dualmode.version import ETCD_VERSION
 
@@ -55,7 +55,7 @@ async def run(settings: MemberSettings, *, ready: Callable[[], None]) -> None:
     A failed start raises `StartError` or `StorageError` and leaves nothing running. Later, the first fatal error is
     raised.
     """
-    with locked_if_there(settings.member_dir) as lock:  # before any decision is based on the directory's contents
+    with lock_if_exists(settings.member_dir) as lock:  # before any decision is based on the directory's contents
         await _run(settings, lock, ready)
 
 
@@ -73,7 +73,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
             lambda text: _log.warning(text),
             server_name,
         )
-        address = _calling_address(cluster)
+        address = _source_address(cluster)
         client = PeerClient(call_tls, local_address=address)
         bootstrap = await _bootstrap(settings, client)
         claim(settings.data_dir, Mode.MEMBER)
@@ -110,12 +110,14 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         opened.close()
         raise
     try:
-        await until_cancelled(lambda stopping: _live(settings, member, peering, tracker, serving, ready, stopping))
+        await until_cancelled(
+            lambda stopping: _serve_until_stopped(settings, member, peering, tracker, serving, ready, stopping)
+        )
     finally:
         opened.close()
 
 
-def _calling_address(cluster: ClusterSettings) -> str | None:
+def _source_address(cluster: ClusterSettings) -> str | None:
     """Return the source address for connections to peers, if SetMemberLocalAddr is enabled and one is known."""
     if not cluster.dials_from_advertised_address:
         return None
@@ -152,7 +154,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
         return Bootstrap(settings.name, members, discovery.token)
     await check_own_urls(settings.name, members, advertised)
     if cluster.is_existing:
-        replace = _replacing(settings, client) if cluster.replace_lost_member else None
+        replace = _lost_member_replacer(settings, client) if cluster.replace_lost_member else None
         joined = await join(settings.name, members, client, replace_lost=replace)
         return Bootstrap(settings.name, members, cluster.token, joined)
     if len(members) > 1:
@@ -160,7 +162,7 @@ async def _bootstrap(settings: MemberSettings, client: PeerClient) -> Bootstrap:
     return Bootstrap(settings.name, members, cluster.token)
 
 
-def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
+def _lost_member_replacer(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
     from dualmode.member.cluster.replacing import LostMemberReplacer  # deferred: it imports the whole client
 
     tls = settings.serving.tls
@@ -172,7 +174,7 @@ def _replacing(settings: MemberSettings, client: PeerClient) -> ReplaceLost:
     return LostMemberReplacer(client, client_tls).replace
 
 
-async def _live(
+async def _serve_until_stopped(
     settings: MemberSettings,
     member: MemberServer,
     peering: Peering,
@@ -184,7 +186,7 @@ async def _live(
     routes = MemberRoutes(settings, member, peering, serving.bindings())
     async with trio.open_nursery() as nursery:
 
-        async def close_when(stopping: trio.Event, say_goodbye: Callable[[], Awaitable[None]]) -> None:
+        async def close_when(stopping: trio.Event, leave_cluster: Callable[[], Awaitable[None]]) -> None:
             await stopping.wait()
             _log.info("closing member")
             routes.health.set_serving(False)
@@ -192,7 +194,7 @@ async def _live(
                 await serving.drain()
             routes.long_lived_streams.end()
             await serving.close()
-            await say_goodbye()
+            await leave_cluster()
             nursery.cancel_scope.cancel()
 
         nursery.start_soon(close_when, stopping, peering.hand_over)

@@ -19,7 +19,7 @@ from dualmode.errors import PeerError
 from dualmode.peer.codec import decode_entry, decode_message, encode_message
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from dualmode.runtime.varints import LOW_BITS, SMALL, varint
-from dualmode.storage.raft_entries import encode_entries, forget_encoded
+from dualmode.storage.raft_entries import drop_cached_encodings, encode_entries
 
 #: Maximum number of entries in one append. Raft sends about 1 MiB at a time, and an entry takes at least 8 bytes here.
 PEER_APPEND_ENTRIES: Final = 1 << 20
@@ -51,7 +51,7 @@ class EntryBlocks:
         if len(entries) == len(last) and (not entries or (entries[0] is last[0] and entries[-1] is last[-1])):
             return self._block
         if last and last[-1].encoded:
-            forget_encoded(last)  # They were encoded again for a lagging peer, after the WAL had released them.
+            drop_cached_encodings(last)  # They were encoded again for a lagging peer, after the WAL had released them.
         parts = [len(entries).to_bytes(_NUMBER, "big")]
         for encoded in encode_entries(entries):
             parts += (len(encoded).to_bytes(_NUMBER, "big"), encoded)

@@ -167,7 +167,7 @@ class Backend:
     def get(self, key: bytes) -> bytes | None:
         """Return the value of one row, or None if it does not exist."""
         postponed = self._postponed
-        if postponed is not None and postponed.decides(key):
+        if postponed is not None and postponed.covers(key):
             return postponed.get(key)
         try:
             return self._database_get(key)  # type: ignore[no-any-return]
@@ -293,9 +293,9 @@ class Backend:
 
     def count(self, low: bytes, high: bytes) -> int:
         """Return the number of rows in [low, high)."""
-        return self.count_some(low, high, 0)[0]
+        return self.count_page(low, high, 0)[0]
 
-    def some_keys(self, low: bytes, high: bytes, limit: int) -> list[bytes]:
+    def first_keys(self, low: bytes, high: bytes, limit: int) -> list[bytes]:
         """Return the keys of the first `limit` rows in [low, high), three times as fast as `rows`."""
         if self._postponed is not None:
             return list(islice(self.keys(low, high), limit))
@@ -306,7 +306,7 @@ class Backend:
             return list(islice(self.keys(low, high), limit))
         return found
 
-    def count_some(self, low: bytes, high: bytes, limit: int) -> tuple[int, bytes | None]:
+    def count_page(self, low: bytes, high: bytes, limit: int) -> tuple[int, bytes | None]:
         """Count up to `limit` rows (0: all) in [low, high), bypassing the block cache.
 
         Returns the count and, if more rows may follow, the last key counted.
@@ -419,13 +419,13 @@ class Backend:
         except Exception as error:
             raise self._failures.record("flush", error) from error
 
-    def take_in(self, records: list[Path], others: list[Path]) -> None:
+    def ingest(self, records: list[Path], others: list[Path]) -> None:
         """Move table files (see `table_files.py`) into the store durably. Their rows override existing ones.
 
         `records` go to the records family, then `others` to the main family. Raises `StorageError`.
         """
         try:
-            self._database.take_in(list(map(str, records)), list(map(str, others)))
+            self._database.ingest(list(map(str, records)), list(map(str, others)))
         except Exception as error:
             raise self._failures.record("ingest table files into", error) from error
 

@@ -21,21 +21,21 @@ class PostponedRows:
     """The changes of a batch that a full disk refused. Immutable, so any thread may read it.
 
     `written` maps a row key to its new value, or to None for a deletion. All other rows in the half-open interval
-    `gone` are deleted.
+    `deleted` are deleted.
     """
 
-    def __init__(self, written: Mapping[bytes, bytes | None], gone: tuple[bytes, bytes] | None = None) -> None:
+    def __init__(self, written: Mapping[bytes, bytes | None], deleted: tuple[bytes, bytes] | None = None) -> None:
         self._written = written
         self._order = sorted(written)
-        self._gone = gone
+        self._deleted_range = deleted
 
-    def decides(self, row: bytes) -> bool:
+    def covers(self, row: bytes) -> bool:
         """Return whether this overlay writes or deletes `row`, so that the store need not be read."""
-        gone = self._gone
-        return row in self._written or (gone is not None and gone[0] <= row < gone[1])
+        deleted = self._deleted_range
+        return row in self._written or (deleted is not None and deleted[0] <= row < deleted[1])
 
     def get(self, row: bytes) -> bytes | None:
-        """Return the value of a row for which `decides` is true, or None if it is deleted."""
+        """Return the value of a row for which `covers` is true, or None if it is deleted."""
         return self._written.get(row)
 
     def scan(
@@ -48,16 +48,16 @@ class PostponedRows:
     def _left(
         self, low: bytes, high: bytes, stored: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]]
     ) -> Iterator[tuple[bytes, bytes]]:
-        gone_low, gone_high = self._gone or (high, high)
-        if low < min(gone_low, high):
-            yield from stored(low, min(gone_low, high))
-        if max(low, gone_high) < high:
-            yield from stored(max(low, gone_high), high)
+        deleted_low, deleted_high = self._deleted_range or (high, high)
+        if low < min(deleted_low, high):
+            yield from stored(low, min(deleted_low, high))
+        if max(low, deleted_high) < high:
+            yield from stored(max(low, deleted_high), high)
 
     def write_to(self, batch: RowWriter) -> None:
         """Add these changes to `batch`."""
-        if self._gone is not None:
-            batch.delete_range(*self._gone)
+        if self._deleted_range is not None:
+            batch.delete_range(*self._deleted_range)
         for row in self._order:
             value = self._written[row]
             if value is None:

@@ -155,7 +155,7 @@ class Database:
         """Delete one row of the main family."""
         self._main.delete(key)
 
-    def take_in(self, records: list[str], others: list[str]) -> None:
+    def ingest(self, records: list[str], others: list[str]) -> None:
         """Move table files into the database: `records` into the records family, then `others` into the main one."""
         for family, paths in ((self._records, records), (self._main, others)):
             if paths:

@@ -57,7 +57,7 @@ class DirectoryLock:
 
 
 @contextmanager
-def locked_if_there(directory: Path) -> Iterator[DirectoryLock | None]:
+def lock_if_exists(directory: Path) -> Iterator[DirectoryLock | None]:
     """Hold the lock on `directory` for the duration of the block, or yield None if it does not exist yet."""
     lock = DirectoryLock(directory) if directory.is_dir() else None
     try:

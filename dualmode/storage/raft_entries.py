@@ -3,7 +3,7 @@
     Entry { Type = 1, Term = 2, Index = 3, Data = 4 }       proto2: integers are always present, empty data is not
 
 An entry is encoded once. The first user caches the bytes in `encoded`, and a follower caches the bytes that it
-received. They duplicate the entry's data, so `forget_encoded` drops them once the entry is in the log.
+received. They duplicate the entry's data, so `drop_cached_encodings` drops them once the entry is in the log.
 """
 
 from __future__ import annotations
@@ -62,7 +62,7 @@ def encode_entries(entries: Sequence[EntryLike], keeps: bool = True) -> list[byt
     return found
 
 
-def forget_encoded(entries: Sequence[EntryLike]) -> None:
+def drop_cached_encodings(entries: Sequence[EntryLike]) -> None:
     """Drop the cached encodings of logged entries. They are encoded again for the rare peer that still needs them."""
     for entry in entries:
         entry.encoded = b""

@@ -65,16 +65,16 @@ class Families:
 
     def __init__(self, main: Any, options: dict[str, Options], names: list[str]) -> None:
         self._options = options
-        self.main = _without_log(main)
-        self.records: Any = _without_log(main.get_column_family(RECORDS)) if RECORDS in names else None
-        self.marks: Any = _without_log(main.get_column_family(MARKS)) if MARKS in names else None
+        self.main = _without_rocksdb_wal(main)
+        self.records: Any = _without_rocksdb_wal(main.get_column_family(RECORDS)) if RECORDS in names else None
+        self.marks: Any = _without_rocksdb_wal(main.get_column_family(MARKS)) if MARKS in names else None
 
     def create_missing(self) -> None:
         """Create the families that do not exist yet."""
         if self.records is None:
-            self.records = _without_log(self.main.create_column_family(RECORDS, self._options[RECORDS]))
+            self.records = _without_rocksdb_wal(self.main.create_column_family(RECORDS, self._options[RECORDS]))
         if self.marks is None:
-            self.marks = _without_log(self.main.create_column_family(MARKS, self._options[MARKS]))
+            self.marks = _without_rocksdb_wal(self.main.create_column_family(MARKS, self._options[MARKS]))
 
     def total(self, name: str) -> int:
         """Return the sum of a RocksDB property over the data families."""
@@ -153,7 +153,7 @@ def _options_of_marks() -> Options:
     return options
 
 
-def _without_log(family: Any) -> Any:
+def _without_rocksdb_wal(family: Any) -> Any:
     """Disable RocksDB's own write-ahead log for writes through `family`, and return it."""
     options = WriteOptions()
     options.disable_wal = True  # type: ignore[method-assign, assignment] # the stub is wrong

@@ -36,7 +36,7 @@ class Walk:
         self.position = low
         self.high = high
         #: Whether the iterator has stopped, either at the end or at a damaged block.
-        self.is_over = False
+        self.is_exhausted = False
         self._rows = rows
 
     def take(self, limit: int, limit_bytes: int) -> list[tuple[bytes, bytes]]:
@@ -45,7 +45,7 @@ class Walk:
         while len(found) < limit and limit_bytes > 0:
             chunk = list(islice(self._rows, min(_WALKED_ROWS, limit - len(found))))
             if not chunk:
-                self.is_over = True
+                self.is_exhausted = True
                 break
             found += chunk
             limit_bytes -= sum([len(value) for _, value in chunk])
@@ -160,7 +160,7 @@ class View:
         assert low >= RECORDS_FROM or high <= RECORDS_FROM, "a scan reads one column family"
         if walk is not None and limit and low == walk.position and high <= walk.high:
             found = walk.take(limit, limit_bytes or sys.maxsize)
-            if not walk.is_over and found[-1][0] < high:
+            if not walk.is_exhausted and found[-1][0] < high:
                 return found
             self._walk = None  # the cursor reads the last chunk, because it can tell the end from damage
         return cursor.rows(low, high, limit, limit_bytes)

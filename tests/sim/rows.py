@@ -182,7 +182,7 @@ class Database:
         if self._files.dice.random() < _OWN_FLUSHES and not self._files.is_full:
             self._folder.rows = self._state
 
-    def take_in(self, records: list[str], others: list[str]) -> None:
+    def ingest(self, records: list[str], others: list[str]) -> None:
         rows = Batch()
         for path in (*records, *others):
             file = self._files.find(place(path)[1])

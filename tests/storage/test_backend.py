@@ -56,7 +56,7 @@ def test_scans_are_slices_of_the_sorted_rows(
     first = expected[:limit] if limit else expected
     assert backend.rows(low, high, limit) == first
     assert backend.values(low, high, limit) == [value for _, value in first]
-    assert backend.count_some(low, high, limit) == (len(first), first[-1][0] if len(first) == limit > 0 else None)
+    assert backend.count_page(low, high, limit) == (len(first), first[-1][0] if len(first) == limit > 0 else None)
     view = backend.view()
     assert list(view.scan(low, high)) == expected
     assert list(view.keys(low, high)) == [key for key, _ in expected]
@@ -189,7 +189,7 @@ def test_a_damaged_block_is_an_error_and_never_a_shorter_answer(tmp_path: Path) 
         lambda: list(backend.scan(low, high)),
         lambda: list(backend.keys(low, high)),
         lambda: backend.count(low, high),
-        lambda: backend.count_some(low, high, 2500),
+        lambda: backend.count_page(low, high, 2500),
         lambda: backend.rows(low, high),
         lambda: backend.values(low, high),
         lambda: backend.values(low, high, row_of=lambda value: value[:6]),
@@ -288,7 +288,7 @@ def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tm
     table.finish()
     database: Any = backend._database
     database._main = WithoutLinks(database._main)
-    backend.take_in([], table.paths)
+    backend.ingest([], table.paths)
     database._main = database._main.family
     assert backend.get(b"K1") == b"ingested"
     assert not table.paths[0].exists()

@@ -76,7 +76,7 @@ def test_whatever_flushes_one_flushes_both(tmp_path: Path) -> None:
         backend.flush,
         lambda: backend.compact(b"K", b"L"),
         lambda: backend.compact(b"R", b"S"),
-        lambda: backend.take_in([], table.paths),
+        lambda: backend.ingest([], table.paths),
     ):
         batch = backend.new_batch()
         batch.put(b"K", b"")

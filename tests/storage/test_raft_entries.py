@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from dualmode.api import raftpb
 from dualmode.raft import Entry, EntryType
-from dualmode.storage.raft_entries import encode_entries, encode_entry, forget_encoded
+from dualmode.storage.raft_entries import drop_cached_encodings, encode_entries, encode_entry
 
 numbers = st.one_of(st.integers(0, 300), st.sampled_from([0x3FFF, 0x4000, 0x4001]), st.integers(0, 2**64 - 1))
 some_entries = st.lists(
@@ -38,7 +38,7 @@ def test_bytes_are_kept_until_they_are_let_go_of() -> None:
     made = encode_entries(entries)
     assert [entry.encoded for entry in entries] == made
     assert all(again is before for again, before in zip(encode_entries(entries), made, strict=True))
-    forget_encoded(entries)
+    drop_cached_encodings(entries)
     assert [entry.encoded for entry in entries] == [b"", b""]
 
 

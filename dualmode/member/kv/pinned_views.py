@@ -72,7 +72,7 @@ class PinnedViews:
             return None
         self._views[revision], self._used_at[revision] = view, self._clock()
         heads = view.rows(*head_rows(low, FROM_KEY if high is None else high), limit, self._most_bytes)
-        found = large_records.some_records_of(view, [head for _, head in heads], self._most_bytes)
+        found = large_records.records_within(view, [head for _, head in heads], self._most_bytes)
         return None if sum(map(len, found)) >= self._most_bytes else found
 
     async def run(self) -> None:

@@ -40,7 +40,7 @@ class CachedStore(Protocol):
     @property
     def compacted(self) -> int: ...
 
-    def select_some(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]: ...
+    def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]: ...
 
     def changed_since(
         self, low: bytes, high: bytes | None, revision: int, most_rows: int, most_bytes: int
@@ -310,7 +310,7 @@ class RangeCache:
             high = self._lows[index]
         # Read a whole segment even for a few keys, since tiny segments are mostly overhead.
         limit = min(max(maximum + 1, self._bounds.keys), self._bounds.read_keys)
-        kvs, has_more = self._store.select_some(low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes)
+        kvs, has_more = self._store.select_page(low, FROM_KEY if high is None else high, limit, self._bounds.read_bytes)
         self._left_bytes -= sum(map(len, kvs))
         self._left_keys -= len(kvs)
         made = []

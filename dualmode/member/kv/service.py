@@ -31,7 +31,7 @@ from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.long_work import LongWork
-from dualmode.storage.mvcc.large_records import ManyLargeError
+from dualmode.storage.mvcc.large_records import TooManyLargeRecordsError
 
 _SERVICE: Final = "etcdserverpb.KV"
 _KEY_TAG: Final = 0x0A
@@ -241,7 +241,7 @@ class KvService:
         store, began = self._store, time.perf_counter()
         try:
             found = store.get_all(keys, most_large=_LARGE_READS)
-        except ManyLargeError:
+        except TooManyLargeRecordsError:
             self._send_txn(call, message, parse_transaction(decode(etcdserverpb.TxnRequest, message)))
             return
         response = fast_path.gets_response(found, store.revision, self._headers.field(store.revision))

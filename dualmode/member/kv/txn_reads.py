@@ -63,12 +63,12 @@ class BoundedReads:
             found = store.select(key, range_end, revision, limit)
         else:
             self._check_revision(revision)
-            # `select_some` is bounded but ignores the writes of the open batch, which can delete what it finds.
+            # `select_page` is bounded but ignores the writes of the open batch, which can delete what it finds.
             pending = len(store.pending_changes(key, range_end))
             wanted = limit + pending if limit else 0
             left_keys = self._max_keys - self._scanned
             left_bytes = self._max_bytes - self._read_bytes
-            found, has_more = store.select_some(key, range_end, min(wanted or left_keys, left_keys), left_bytes)
+            found, has_more = store.select_page(key, range_end, min(wanted or left_keys, left_keys), left_bytes)
             if (has_more and len(found) != wanted) or pending > left_keys:
                 raise ReadTooLargeError
             if pending:
@@ -82,7 +82,7 @@ class BoundedReads:
             return len(store.select(key, range_end, revision, 0))
         self._check_budget()
         self._check_revision(revision)
-        number, rest = store.count_some(key, range_end, self._max_keys - self._scanned)
+        number, rest = store.count_page(key, range_end, self._max_keys - self._scanned)
         if rest is not None:
             raise ReadTooLargeError
         self._scanned += number

@@ -75,7 +75,7 @@ class PrefixQuotas:
             await self._uncounted.wait()
             for usage in self._usages.all:
                 while usage.counted_to is not None:
-                    usage.count_some(self._store)
+                    usage.count_page(self._store)
                     await trio.sleep(COUNT_PAUSE_SECONDS)
 
 

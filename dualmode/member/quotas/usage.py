@@ -14,7 +14,7 @@ from dualmode.api.key_range import prefix_end
 from dualmode.config.settings import PrefixLimit
 from dualmode.errors import LimitReached
 from dualmode.storage.mvcc import keyvalue
-from dualmode.storage.mvcc.changes import Change, Commit, LongCommit
+from dualmode.storage.mvcc.changes import Change, Commit, LargeCommit
 from dualmode.storage.mvcc.store import Store
 
 #: How much one step of a recount reads: about 1 ms of work.
@@ -45,7 +45,7 @@ class Usage:
             self.keys += (after is not None) - (before is not None)
             self.size_bytes += size_of(after) - size_of(before)
 
-    def count_some(self, store: Store) -> None:
+    def count_page(self, store: Store) -> None:
         """Do one step of the recount. Must be called between apply batches."""
         prefix, low = self.limit.prefix, self.counted_to
         assert low is not None, "the count is already complete"
@@ -90,7 +90,7 @@ class Usages:
         """Record applied commits. Return False if a prefix needs a recount."""
         is_whole = True
         for commit in commits:
-            if isinstance(commit, LongCommit):
+            if isinstance(commit, LargeCommit):
                 is_whole = not self._forget(commit.low, commit.high) and is_whole
             elif len(commit.changes) == 1:
                 self._take(commit.changes[0], commit.changes[0])

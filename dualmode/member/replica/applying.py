@@ -14,7 +14,7 @@ import trio
 from dualmode import errors, limits
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError
-from dualmode.member.replica.large_deletions import LongRequests
+from dualmode.member.replica.large_deletions import LargeDeletions
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.proposals import ProposedChanges, WaitingProposals
 from dualmode.member.replica.reads import LinearizableReads
@@ -134,7 +134,7 @@ class ApplyScheduler:
         reads: LinearizableReads,
         counters: ReplicaCounters,
         flusher: Flusher,
-        long: LongRequests,
+        large_deletions: LargeDeletions,
         on_applied: Callable[[], None],
     ) -> None:
         """`on_applied` is called after each batch."""
@@ -143,14 +143,18 @@ class ApplyScheduler:
         self._reads = reads
         self._counters = counters
         self._flusher = flusher
-        self.long = long
+        self.large_deletions = large_deletions
         self._moved = Signal()
         self._on_applied = on_applied
 
     def apply_now(self, entries: list[Entry]) -> bool:
         """Apply `entries` if they fit into one batch and nothing has to be waited for; return whether they did."""
         count = len(entries)
-        if count > limits.PROPOSALS_PER_BATCH or self.long.short(entries) < count or not self._store.backend.can_write:
+        if (
+            count > limits.PROPOSALS_PER_BATCH
+            or self.large_deletions.batch_length(entries) < count
+            or not self._store.backend.can_write
+        ):
             return False
         self.apply(entries)
         return True
@@ -165,8 +169,8 @@ class ApplyScheduler:
             if start:
                 await trio.lowlevel.checkpoint()
             piece = entries[start : start + limits.PROPOSALS_PER_BATCH]
-            count = self.long.short(piece)
-            if not count and not self.long.is_prepared(piece[0]):
+            count = self.large_deletions.batch_length(piece)
+            if not count and not self.large_deletions.is_prepared(piece[0]):
                 return piece[0].index - 1
             if count < len(piece):
                 piece = piece[: count or 1]  # A prepared entry gets a batch of its own.
@@ -190,7 +194,7 @@ class ApplyScheduler:
 
     def installed(self, conf_state: ConfState) -> None:
         """Continue from a snapshot that has replaced the store."""
-        self.long.drop()
+        self.large_deletions.drop()
         self._batches.conf_state = conf_state
         self._counters.applied_index = self._store.applied_index
         self.serve_reads()

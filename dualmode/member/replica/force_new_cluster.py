@@ -41,7 +41,7 @@ def continue_after_store(wal: WriteAheadLog, recovered: Recovered, store: Store,
     return replace(recovered, hard_state=state, entries=[], snapshot_term=applied.term)
 
 
-def forget_others(
+def remove_other_members(
     wal: WriteAheadLog, recovered: Recovered, applied: LogSnapshot, peer_urls: tuple[str, ...]
 ) -> Recovered:
     """Append and commit the configuration changes that remove all other members. `applied` is the store's position."""

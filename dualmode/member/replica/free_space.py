@@ -49,7 +49,7 @@ def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
 
 
 class FreeSpace:
-    """Whether the given directories have more than their reserve free, as of the last `look`.
+    """Whether the given directories have more than their reserve free, as of the last `check`.
 
     The reserve is `max_bytes`, or less on a small disk.
     """
@@ -59,22 +59,22 @@ class FreeSpace:
         directories: Iterable[Path],
         max_bytes: int,
         statvfs: StatVfs = os.statvfs,
-        store_goes_on: Callable[[], bool] = lambda: True,
+        store_is_writable: Callable[[], bool] = lambda: True,
         on_short: Callable[[], None] = lambda: None,
     ) -> None:
-        """`store_goes_on` returns False while the store is recovering from a full disk, and raises if it has failed.
+        """`store_is_writable` returns False while the store recovers from a full disk, and raises if it has failed.
 
         `on_short` is called when writes start to be refused.
         """
         self._directories = {os.stat(one).st_dev: one for one in directories}
         self._max_bytes = max_bytes
         self._statvfs = statvfs
-        self._store_is_writable = store_goes_on
+        self._store_is_writable = store_is_writable
         #: False while writes that add data must be refused.
         self.has_space = True
         self._on_short = on_short
 
-    def look(self) -> None:
+    def check(self) -> None:
         """Update `has_space`. Raises `StorageError` if the store has found corruption or a fatal I/O error.
 
         The replica calls this several times a second, so such a failure stops the member promptly.

@@ -24,7 +24,7 @@ _STEP_KEYS: Final = 100
 _STEP_SECONDS: Final = 0.001
 
 
-class LongRequests:
+class LargeDeletions:
     """The detection and preparation of large deletions, one at a time."""
 
     def __init__(self, applier: Applier, waiting: WaitingProposals) -> None:
@@ -34,19 +34,19 @@ class LongRequests:
         self.is_preparing = False
         self._prepared_index = 0
 
-    def short(self, entries: Sequence[Entry]) -> int:
+    def batch_length(self, entries: Sequence[Entry]) -> int:
         """Return how many of `entries` may be applied in one pass, or 0 if the first one is a large deletion."""
         size = 0
         for place, entry in enumerate(entries):
             data = entry.data
-            if requests.may_delete_many(data) and (entry.index == self._prepared_index or self._is_long(entry)):
+            if requests.may_delete_many(data) and (entry.index == self._prepared_index or self._is_large(entry)):
                 return place
             size += len(data)
             if size > PASS_BYTES:
                 return place + 1
         return len(entries)
 
-    def _is_long(self, entry: Entry) -> bool:
+    def _is_large(self, entry: Entry) -> bool:
         if entry.index <= self._applier.store.applied_index:
             return False
         decoded = requests.decode(entry.data)

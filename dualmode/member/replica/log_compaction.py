@@ -97,7 +97,7 @@ class LogCompactor:
 
     def note_applied(self, index: int) -> None:
         """Schedule a log snapshot if one is due now that the store has applied `index`."""
-        if self._due is None and self._is_long(index - self.newest.index):
+        if self._due is None and self._needs_snapshot(index - self.newest.index):
             self._due = self._mark()
             self._written_bytes = self._log_writer.written_bytes
             self._wake.set()
@@ -109,7 +109,7 @@ class LogCompactor:
             self._written_bytes = self._log_writer.written_bytes
             self._wake.set()
 
-    def _is_long(self, entries: int) -> bool:
+    def _needs_snapshot(self, entries: int) -> bool:
         """Return whether a log snapshot is due. Bytes count as well as entries, because the log is held in memory."""
         written = self._log_writer.written_bytes - self._written_bytes
         return entries >= self._snapshot_count or (entries > 0 and written >= self._snapshot_bytes)
@@ -167,13 +167,13 @@ class LogCompactor:
     def _finish(self, snapshot: LogSnapshot) -> None:
         self._in_pass(snapshot.write)
         self._storage.create_snapshot(snapshot.index, snapshot.conf_state, b"")
-        forgotten = self._last_to_forget(snapshot)
-        if forgotten >= self._storage.first_index():
-            self._storage.compact(forgotten)
+        compact_index = self._compaction_index(snapshot)
+        if compact_index >= self._storage.first_index():
+            self._storage.compact(compact_index)
         self.newest = snapshot
         _log.info("saved snapshot", snapshot_index=snapshot.index)
 
-    def _last_to_forget(self, snapshot: LogSnapshot) -> int:
+    def _compaction_index(self, snapshot: LogSnapshot) -> int:
         """Return the index up to which entries are dropped from memory.
 
         Some are kept for followers that lag. A replicating follower keeps the entries it needs, unless they are so
@@ -186,12 +186,12 @@ class LogCompactor:
         low = max(self._storage.first_index(), (wanted if followed is None else min(wanted, followed)) + 1)
         if is_alone or low > index:
             return index
-        last = last_beyond(self._storage.entries(low, index + 1), _CATCH_UP_BYTES)
+        last = index_before_tail(self._storage.entries(low, index + 1), _CATCH_UP_BYTES)
         needed = self._needed_index()
         return last if needed is None else min(last, needed)
 
 
-def last_beyond(entries: list[Entry], budget_bytes: int) -> int:
+def index_before_tail(entries: list[Entry], budget_bytes: int) -> int:
     """Return the index just before the newest entries that together fit in `budget_bytes`."""
     size_bytes = 0
     for entry in reversed(entries):

@@ -25,7 +25,7 @@ from dualmode.member.replica.environment import DiskSyncing
 from dualmode.peer.codec import encode_conf_state
 from dualmode.raft import Entry, EntryType, HardState, MemoryStorage, Ready, Snapshot
 from dualmode.runtime import log
-from dualmode.storage.raft_entries import forget_encoded
+from dualmode.storage.raft_entries import drop_cached_encodings
 from dualmode.storage.wal import WriteAheadLog
 
 _log = log.get("replica")
@@ -50,7 +50,7 @@ class LogWriter:
         self._disk_sync = disk_sync
         self._fsync = fsync
         if not fsync:
-            wal.do_without_sync()
+            wal.disable_sync()
         self._full_retry_seconds = full_retry_seconds
         self._lock = trio.Lock()
         #: The hard state that has not been written yet. Only a new commit index stays here for long.
@@ -178,7 +178,7 @@ class LogWriter:
     def _keep(self, entries: list[Entry]) -> None:
         """Add written entries to Raft's in-memory storage, and drop their cached encoding."""
         self._storage.append(entries)
-        forget_encoded(entries)
+        drop_cached_encodings(entries)
         found = _changes(entries)
         if found or self._changes:
             commit, first = self._storage.hard_state.commit, entries[0].index if entries else sys.maxsize

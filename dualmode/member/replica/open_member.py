@@ -15,7 +15,7 @@ from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.errors import NoSpaceError, StartError
 from dualmode.member.replica import store_directories
-from dualmode.member.replica.force_new_cluster import continue_after_store, forget_others
+from dualmode.member.replica.force_new_cluster import continue_after_store, remove_other_members
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.member.replica.raft_node import raft_storage
 from dualmode.member.replica.start_checks import StoredState, check_has_never_run
@@ -30,7 +30,7 @@ from dualmode.storage.directory_lock import DirectoryLock
 from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog
 from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
-from dualmode.storage.wal.files import list_segments, made_aside
+from dualmode.storage.wal.files import list_segments, staging_directory
 
 _log = log.get("member")
 
@@ -145,7 +145,7 @@ def _open(
         applied = LogSnapshot(store.applied_index, store.applied_term, Membership(store).conf_state())
         if alone_at is not None and not is_new:
             recovered = continue_after_store(wal, recovered, store, applied)
-            recovered = forget_others(wal, recovered, applied, alone_at)
+            recovered = remove_other_members(wal, recovered, applied, alone_at)
         log_snapshot = LogSnapshot.read(store)
         store_directories.remove_unused(member_dir)
         on_failure.pop_all()
@@ -180,7 +180,7 @@ def _make_log(wal_dir: Path, bootstrap: Bootstrap) -> None:
     own_ids = [member.id for member in members if member.name == bootstrap.name]
     if not own_ids:
         raise StartError(f'couldn\'t find local name "{bootstrap.name}" in the initial cluster configuration')
-    with made_aside(wal_dir, ".new") as staging:
+    with staging_directory(wal_dir, ".new") as staging:
         cluster_id = identity.cluster_id([member.id for member in members])
         _write_bootstrap(WriteAheadLog.create(staging, _metadata(own_ids[0], cluster_id), segment_bytes=0), members)
 

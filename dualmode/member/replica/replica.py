@@ -23,7 +23,7 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import NoSpaceError
 from dualmode.member.replica.applying import ApplyScheduler, BatchApplier
 from dualmode.member.replica.free_space import FreeSpace
-from dualmode.member.replica.large_deletions import LongRequests
+from dualmode.member.replica.large_deletions import LargeDeletions
 from dualmode.member.replica.leadership import Leadership
 from dualmode.member.replica.log_writer import LogWriter
 from dualmode.member.replica.peer_messages import PeerMessages
@@ -161,8 +161,10 @@ class Replica:
         )
         self._batches = BatchApplier(node, conf_state, applier, pending.waiting, pending.changes, publish)
         #: Entries that must be prepared incrementally before they are applied.
-        long = LongRequests(applier, pending.waiting)
-        self.applying = ApplyScheduler(store, self._batches, pending.reads, counters, flusher, long, on_applied)
+        large_deletions = LargeDeletions(applier, pending.waiting)
+        self.applying = ApplyScheduler(
+            store, self._batches, pending.reads, counters, flusher, large_deletions, on_applied
+        )
         self._slow_apply_seconds = slow_apply_seconds
         #: The batch that the task has to complete, because it involves waiting. Nothing else is processed until then.
         self._blocked: _Batch | None = None
@@ -280,11 +282,11 @@ class Replica:
         while self._is_blocked:
             await self._complete_blocked()
             self._handle_readies()
-        if self.applying.long.is_preparing:
+        if self.applying.large_deletions.is_preparing:
             await self._prepare()
 
     def _has_work(self) -> bool:
-        if self.applying.long.is_preparing or self._ticks_due or self.peer_messages.has_arrived:
+        if self.applying.large_deletions.is_preparing or self._ticks_due or self.peer_messages.has_arrived:
             return True
         return self.leadership.takes_proposals and (self.pending.has_work or self._may_change_members)
 
@@ -293,7 +295,7 @@ class Replica:
             now = trio.current_time()
             if now - self._space_checked_at >= FREE_SPACE_CHECK_SECONDS:
                 self._space_checked_at = now
-                self.free_space.look()
+                self.free_space.check()
             self.pending.expire(now)
             await trio.sleep(self._tick_seconds)
             # Ticks missed during a stall are skipped. The leader's messages from that time have not been processed yet,
@@ -470,7 +472,7 @@ class Replica:
             await trio.sleep(self._tick_seconds)
             return
         with suppress(NoSpaceError):  # `can_write` shows when the store has space again.
-            if self.applying.long.step():
+            if self.applying.large_deletions.step():
                 self.node.resume_applying()
                 self._wake.set()
         await trio.lowlevel.checkpoint()

@@ -23,7 +23,7 @@ from dualmode.peer.codec import encode_conf_state
 from dualmode.runtime import platform
 from dualmode.runtime.directories import make_private_directory
 from dualmode.storage.wal import WriteAheadLog
-from dualmode.storage.wal.files import list_segments, made_aside, newest_run, sync_directory
+from dualmode.storage.wal.files import list_segments, newest_run, staging_directory, sync_directory
 from dualmode.storage.wal.sync_mark import SYNC_MARK_NAME
 
 #: Used only if the member was removed from its cluster. Otherwise it keeps its peer URLs.
@@ -106,7 +106,7 @@ def _begin_log(wal_dir: Path, opened: OpenMember) -> None:
     metadata = etcdserverpb.Metadata(NodeID=opened.member_id, ClusterID=secrets.randbits(63) | 1)
     base, storage = opened.log_snapshot, opened.raft_storage
     end = storage.last_index() + 1
-    with made_aside(wal_dir, ".new") as temporary_dir:
+    with staging_directory(wal_dir, ".new") as temporary_dir:
         wal = WriteAheadLog.create(temporary_dir, bytes(metadata.SerializeToString()))
         try:
             if base.index:

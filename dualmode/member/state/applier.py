@@ -31,7 +31,7 @@ from dualmode.member.state.leases import LeaseRegistry
 from dualmode.member.state.missing_checks import NESTED_SPACE, PERMITTED_KEYS, RIGHTS_UNDER_ALARM, MissingChecks
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 from dualmode.storage.mvcc.head_cache import head_rows
-from dualmode.storage.mvcc.long_deletion import LongDeletion
+from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.store import Store
 
 #: A deletion of at least this many keys is prepared incrementally.
@@ -123,7 +123,7 @@ class Applier:
         #: The index of the entry being applied.
         self._index = 0
         #: The next entry's deletion, if it has been prepared incrementally.
-        self.prepared: LongDeletion | None = None
+        self.prepared: LargeDeletion | None = None
         self.effects: dict[int, Effect] = {
             requests.PUT: self._put,
             requests.DELETE_RANGE: self._delete_range,
@@ -166,7 +166,7 @@ class Applier:
         maximum = LONG_REQUEST_KEYS
         if kind == requests.DELETE_RANGE:
             interval = head_rows(request.key, request.range_end)
-            return bool(request.range_end) and self.store.backend.count_some(*interval, maximum)[0] >= maximum
+            return bool(request.range_end) and self.store.backend.count_page(*interval, maximum)[0] >= maximum
         if kind == requests.TXN:
             branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
             return any(one is not None and self.is_long(requests.DELETE_RANGE, one) for one in branches)

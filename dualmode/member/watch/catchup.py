@@ -31,7 +31,7 @@ from dualmode.member.watch.encoding import Change, Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
-from dualmode.storage.mvcc.changes import LongCommit
+from dualmode.storage.mvcc.changes import LargeCommit
 
 #: The range of all keys, in the form that requests use.
 _FIRST_KEY: Final = b"\0"
@@ -59,10 +59,10 @@ class History(Protocol):
     ) -> Iterator[Commit]:
         """Yield the commits from `low_revision` to `high_revision` inclusive, restricted to the range.
 
-        A commit with more than `most_changes` changes is yielded as a `LongCommit` and ends the iteration.
+        A commit with more than `most_changes` changes is yielded as a `LargeCommit` and ends the iteration.
         """
 
-    def some_changes(self, revision: int, start: int, count: int) -> Sequence[Change]:
+    def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
         """Return up to `count` changes of a revision, from position `start`."""
 
     def select(self, key: bytes, range_end: bytes, revision: int) -> list[bytes]:
@@ -176,7 +176,7 @@ class CatchUp:
         changes = size = 0
         most = self._bounds.long_revision_changes
         for commit in self.history.changes(low, high, _FIRST_KEY, _TO_THE_END, most_changes=most):
-            if type(commit) is LongCommit:
+            if type(commit) is LargeCommit:
                 return commits, commit.revision - 1
             commits.append(commit)
             changes += len(commit.changes)

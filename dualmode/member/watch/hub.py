@@ -18,7 +18,7 @@ from dualmode.member.watch.encoding import Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.rpc.calls import ClientCall, ServerStream
-from dualmode.storage.mvcc.changes import LongCommit
+from dualmode.storage.mvcc.changes import LargeCommit
 
 _EMPTY_RANGE: Final = "mvcc: watcher range is empty"
 _DUPLICATE_ID: Final = "mvcc: duplicate watch ID provided on the WatchStream"
@@ -96,13 +96,13 @@ class WatchHub:
         if not commits:
             return
         self.revision = commits[-1].revision
-        if type(commits[0]) is LongCommit:
+        if type(commits[0]) is LargeCommit:
             self._publish_long(commits[0])
         elif self.synced.size:
             self._delivery.turn += 1
             self._delivery.deliver(self.synced, commits, self.revision)
 
-    def _publish_long(self, commit: LongCommit) -> None:
+    def _publish_long(self, commit: LargeCommit) -> None:
         """Move the watchers that a large commit affects to catch-up, which reads it from the store in slices."""
         low, high, revision = commit.low, commit.high, commit.revision
         for watcher in list(self.synced.watchers()):

@@ -19,7 +19,7 @@ from dualmode.member.watch.watcher import Watcher
 class RevisionReader(Protocol):
     """The part of `storage.mvcc.Store` that reads a large revision."""
 
-    def some_changes(self, revision: int, start: int, count: int) -> Sequence[Change]:
+    def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
         """Return up to `count` changes of a revision, from position `start`."""
 
 
@@ -49,7 +49,7 @@ class LargeRevision:
         """Read and encode one slice. Return True if the revision is complete or no watcher is left."""
         if not self.index.size:
             return True
-        changes = self._reader.some_changes(self.revision, self._place, self._step_changes)
+        changes = self._reader.changes_page(self.revision, self._place, self._step_changes)
         self._place += len(changes)
         found: dict[tuple[Group, int], list[bytes]] = {}
         for change in changes:

@@ -90,7 +90,7 @@ def load(
     writer = _BatchWriter(backend)
     newest, has_leases = 0, False
     for run in write_runs(file, backend.directory) if records is None else records:
-        backend.take_in(run.records, run.others)
+        backend.ingest(run.records, run.others)
         writer.delete_all(run.deleted_heads)
         newest = run.newest
         has_leases = has_leases or run.has_leases

@@ -40,7 +40,7 @@ class Commit:
         return f"Commit({self.revision}, {self.changes!r})"
 
 
-class LongCommit(Commit):
+class LargeCommit(Commit):
     """A revision with too many changes to pass around. Consumers read them from the store in chunks.
 
     All changed keys are in [low, high).
@@ -66,7 +66,7 @@ def read_changes(
 ) -> Iterator[Commit]:
     """Yield the commits from `low_revision` to `high_revision`, inclusive, that touch the interval.
 
-    A commit with more than `most_changes` changes is yielded as a `LongCommit` and ends the iteration.
+    A commit with more than `most_changes` changes is yielded as a `LargeCommit` and ends the iteration.
     """
     low, high = interval(key, range_end)
     commit: Commit | None = None
@@ -89,13 +89,13 @@ def read_changes(
             commit = Commit(main, [])
         commit.changes.append(Change(changed_key, kv, is_delete, previous))
         if len(commit.changes) > most_changes:
-            yield LongCommit(main)
+            yield LargeCommit(main)
             return
     if commit is not None:
         yield commit
 
 
-def read_some(reader: Reader, revision: int, start: int, count: int) -> list[Change]:
+def read_changes_page(reader: Reader, revision: int, start: int, count: int) -> list[Change]:
     """Return up to `count` changes of one revision from sub-revision `start` on, without previous values."""
     found: list[Change] = []
     number = varint(revision)

@@ -119,7 +119,7 @@ class Compaction:
         self._state = state
         self._survivors = Survivors(bounds.memory_bytes)
         #: The position up to which the survivors are valid. Walking a revision again invalidates them.
-        self._known_to = (0, 0)
+        self._survivors_position = (0, 0)
         self._walked = _Walked(state.compacted, bounds)
         #: The number of range deletions since `flushed` was last called.
         self.ranges_in_memory = 0
@@ -142,8 +142,8 @@ class Compaction:
         target = state.compacted
         if state.compaction_finished >= target:
             return True
-        if self._known_to != (state.compaction_main, state.compaction_sub):
-            self._survivors.forget_all()
+        if self._survivors_position != (state.compaction_main, state.compaction_sub):
+            self._survivors.clear()
         if self._walked.target != target:
             self._walked = _Walked(target, self._bounds)  # a newer compaction has superseded this one
         walked = self._walked
@@ -214,12 +214,12 @@ class Compaction:
             after.compaction_main, after.compaction_sub = main, sub + 1
         batch.put(rows.STATE, after.encode())
         self._backend.write(batch)
-        self._state.take_compaction(after)
+        self._state.adopt_compaction(after)
         if is_end:
-            self._survivors.forget_all()
+            self._survivors.clear()
         else:
             self._survivors.remember(walked.left)
-        self._known_to = (after.compaction_main, after.compaction_sub)
+        self._survivors_position = (after.compaction_main, after.compaction_sub)
 
     def _measure(self, found: list[bytes]) -> int:
         """Return the total size of the records in these revision rows."""
@@ -239,7 +239,7 @@ class Compaction:
         for key, versions in walked.removed.items():
             gone.update(versions)
             # These are all of the key's versions up to the newest of them, so their history rows are adjacent.
-            history = [rows.history_row(key, *rows.revision_of(row)[:2]) for row in self._ends_or_all(versions)]
+            history = [rows.history_row(key, *rows.revision_of(row)[:2]) for row in self._versions_to_delete(versions)]
             self._delete_run(batch, history, len(versions))
         for run in _runs(walked.rows, gone):
             self._delete_run(batch, run, len(run))
@@ -256,7 +256,7 @@ class Compaction:
         for row in run:
             batch.delete(row)
 
-    def _ends_or_all(self, versions: list[bytes]) -> list[bytes]:
+    def _versions_to_delete(self, versions: list[bytes]) -> list[bytes]:
         """Return `versions`, or only the first and last if there are enough for a range deletion."""
         if len(versions) >= self._bounds.range_rows:
             return [versions[0], versions[-1]]

@@ -43,13 +43,13 @@ class HashRun:
         self._crc: int = extend_crc(0, _BUCKET_NAME)
         self._next_row = rows.REVISION
         self._end_row = rows.revision_row(revision + 1, 0)
-        self.has_live_keys = self._has_alive()
+        self.has_live_keys = self._find_live_key()
         #: A record at or below `compacted` counts only if it is its key's newest version at this revision.
         self._newest_at = revision if self.has_live_keys else compacted
 
-    def _has_alive(self) -> bool:
+    def _find_live_key(self) -> bool:
         for main, sub, _, _ in history.versions_at(self._view, b"", None, self._revision):
-            if main < self._revision or not history.is_put_again(self._view, main, sub):
+            if main < self._revision or not history.is_put_after_delete(self._view, main, sub):
                 return True
         return False
 

@@ -53,7 +53,7 @@ class HeadCache:
         recent[row] = kv
         self._recent_bytes += size
 
-    def forget_all(self) -> None:
+    def clear(self) -> None:
         """Empty the cache."""
         self._recent, self._old, self._recent_bytes = {}, {}, 0
 

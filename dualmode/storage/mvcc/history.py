@@ -77,7 +77,7 @@ def version_at(reader: Reader, key: bytes, revision: int) -> tuple[int, int, boo
     return None
 
 
-def is_put_again(reader: Reader, main: int, sub: int) -> bool:
+def is_put_after_delete(reader: Reader, main: int, sub: int) -> bool:
     """Return whether the key put at (main, sub) was deleted earlier in the same revision."""
     record = reader.get(rows.revision_row(main, sub))
     if record is None:
@@ -151,7 +151,7 @@ def has_changed_since(backend: Backend, low: bytes, high: bytes | None, revision
     end = rows.HISTORY_END if high is None else rows.history_prefix(high)
     settled = b""  # the last key whose newest version was checked
     while position < end:
-        chunk = backend.some_keys(position, end, _CHUNK_ROWS)
+        chunk = backend.first_keys(position, end, _CHUNK_ROWS)
         for row in chunk:
             if row[:-_REVISION_BYTES] != settled:
                 if row[-_REVISION_BYTES:] < tail:

@@ -23,7 +23,7 @@ from dualmode.storage.mvcc.head_cache import head_rows
 _RECORD_KEY_BYTES: Final = rows.PUT_REVISION_ROW_BYTES + rows.RECORD_OVERHEAD_BYTES
 
 
-class LongDeletion:
+class LargeDeletion:
     """A deletion in preparation, created by `of_interval` or `of_lease`.
 
     Call `step` until it returns True, then `Store.delete_prepared`. With `keeps_previous`, the deleted KeyValues are
@@ -50,18 +50,18 @@ class LongDeletion:
     @staticmethod
     def of_interval(
         backend: Backend, revision: int, key: bytes, range_end: bytes, keeps_previous: bool
-    ) -> LongDeletion:
+    ) -> LargeDeletion:
         """Start deleting the keys that `key` and `range_end` denote."""
         low, high = head_rows(key, range_end)
-        deletion = LongDeletion(backend, revision, low, high, keeps_previous)
+        deletion = LargeDeletion(backend, revision, low, high, keeps_previous)
         deletion.batch.delete_range(low, high)
         return deletion
 
     @staticmethod
-    def of_lease(backend: Backend, revision: int, lease_id: int) -> LongDeletion:
+    def of_lease(backend: Backend, revision: int, lease_id: int) -> LargeDeletion:
         """Start deleting the keys attached to a lease."""
         prefix = rows.attachment_prefix(lease_id)
-        return LongDeletion(backend, revision, prefix, prefix_end(prefix), False)
+        return LargeDeletion(backend, revision, prefix, prefix_end(prefix), False)
 
     @property
     def head_rows(self) -> tuple[bytes, bytes] | None:
@@ -81,7 +81,7 @@ class LongDeletion:
         backend, low, high = self._backend, self._low, self._high
         records: list[bytes] = []
         if self._needs_keys_only:
-            walked = backend.some_keys(low, high, budget_rows)
+            walked = backend.first_keys(low, high, budget_rows)
         else:
             found = backend.rows(low, high, budget_rows)
             walked = [row for row, _ in found]

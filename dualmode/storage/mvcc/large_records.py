@@ -17,7 +17,7 @@ _MARK: Final = 0
 _REVISION_END: Final = 17
 
 
-class ManyLargeError(Exception):
+class TooManyLargeRecordsError(Exception):
     """A read would load more large records at once than its caller allows."""
 
 
@@ -61,7 +61,7 @@ def records_of(backend: Reader, heads: list[bytes]) -> list[bytes]:
     return [head if head[0] != _MARK else record_of(backend, head) for head in heads]
 
 
-def some_records_of(backend: Reader, heads: list[bytes], limit_bytes: int) -> list[bytes]:
+def records_within(backend: Reader, heads: list[bytes], limit_bytes: int) -> list[bytes]:
     """Return the KeyValues for head rows, but stop resolving references once the result totals `limit_bytes`."""
     if not _has_references(heads):
         return heads

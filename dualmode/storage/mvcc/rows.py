@@ -180,7 +180,7 @@ class State:
             )
         return cls(*_STATE.unpack(row)[1:])
 
-    def take_compaction(self, after: State) -> None:
+    def adopt_compaction(self, after: State) -> None:
         """Adopt the fields that a compaction step has written."""
         self.compaction_main, self.compaction_sub = after.compaction_main, after.compaction_sub
         self.compaction_finished = after.compaction_finished

@@ -9,7 +9,7 @@ One task writes, in passes. A pass applies a group of committed log entries as o
     end_pass(index, term) -> commits                  writes the batch together with the applied index
 
 That task and the services on the same event loop read. Reads during a pass see its writes so far. A deletion of very
-many keys is prepared between passes (`long_deletion.py`) and takes effect in a pass of its own.
+many keys is prepared between passes (`large_deletion.py`) and takes effect in a pass of its own.
 
 After a crash the backend holds the state at the end of some pass, with its applied index, and the log replays the rest.
 """
@@ -29,11 +29,11 @@ from dualmode.storage.batch import Batch
 from dualmode.storage.changed_rows import PostponedRows
 from dualmode.storage.leases import Leases
 from dualmode.storage.mvcc import changes, history, keyvalue, large_records, past_ranges, rows
-from dualmode.storage.mvcc.changes import Change, Commit, LongCommit
+from dualmode.storage.mvcc.changes import Change, Commit, LargeCommit
 from dualmode.storage.mvcc.compaction import DEFAULT_BOUNDS, Compaction, CompactionBounds
 from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
-from dualmode.storage.mvcc.long_deletion import LongDeletion
+from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
 from dualmode.storage.view import View
 
@@ -65,7 +65,7 @@ class Store:
         #: The head row values for the large records written in the current pass.
         self._large: dict[bytes, bytes] = {}
         #: The prepared deletion that the current pass applies, if any.
-        self._prepared: LongDeletion | None = None
+        self._prepared: LargeDeletion | None = None
         #: Called with the commits of each written pass, so that caches can follow. None means that anything may have
         #: changed: the deletion was too large to list, or the backend was replaced.
         self.on_change: Callable[[list[Commit] | None], None] = lambda commits: None
@@ -151,8 +151,8 @@ class Store:
     def get_all(self, keys: list[bytes], fills_cache: bool = True, most_large: int = sys.maxsize) -> list[bytes | None]:
         """Return the newest KeyValues of several keys, with one backend read for those that are not cached.
 
-        Pass `fills_cache=False` for keys that are about to be overwritten. Raises `ManyLargeError` rather than load
-        more than `most_large` large records.
+        Pass `fills_cache=False` for keys that are about to be overwritten. Raises `TooManyLargeRecordsError` rather
+        than load more than `most_large` large records.
         """
         written, heads = self._pending.written, self._heads
         found: list[bytes | None] = []
@@ -173,7 +173,7 @@ class Store:
                 if large_records.is_reference(head):
                     most_large -= 1
                     if most_large < 0:
-                        raise large_records.ManyLargeError
+                        raise large_records.TooManyLargeRecordsError
                 found[place] = kv = large_records.record_of(self.backend, head)
                 if fills_cache:
                     heads.remember(row, kv)
@@ -203,14 +203,14 @@ class Store:
             found = values_of(self._pending.rows(low, high), limit)
         return large_records.records_of(self.backend, found)
 
-    def select_some(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
+    def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
         """Return the interval's first current KeyValues, and whether more may follow. Only valid between passes.
 
         Reading stops after `limit` KeyValues, or soon after they total `limit_bytes`.
         """
         low, high = head_rows(key, range_end)
         heads = self.backend.values(low, high, limit, head_row_of, limit_bytes)
-        found = large_records.some_records_of(self.backend, heads, limit_bytes)
+        found = large_records.records_within(self.backend, heads, limit_bytes)
         # A head that refers to its record can be longer than the record, so either list may reach the limit first.
         return found, len(found) == limit or max(sum(map(len, heads)), sum(map(len, found))) >= limit_bytes
 
@@ -236,12 +236,12 @@ class Store:
             return self.backend.count(low, bound)
         return sum(1 for _ in self._pending.rows(low, bound))
 
-    def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
+    def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
         """Count up to `limit` current keys of the interval. Only valid between passes.
 
         Returns the count and, if more keys may follow, the key at which to continue.
         """
-        number, last = self.backend.count_some(*head_rows(key, range_end), limit)
+        number, last = self.backend.count_page(*head_rows(key, range_end), limit)
         return number, None if last is None else last[1:] + b"\0"
 
     def keys(self, key: bytes, range_end: bytes) -> list[bytes]:
@@ -265,7 +265,7 @@ class Store:
     ) -> Iterator[Commit]:
         """Iterate over the written commits in the inclusive revision range, limited to their changes in the interval.
 
-        A commit with more than `most_changes` such changes is yielded as a `LongCommit` and ends the iteration. Raises
+        A commit with more than `most_changes` such changes is yielded as a `LargeCommit` and ends the iteration. Raises
         `errors.COMPACTED` if `low_revision` is below `compacted`.
         """
         if low_revision < self.state.compacted:
@@ -275,12 +275,12 @@ class Store:
             self.backend, self.state.compacted, low_revision, high, key, range_end, with_previous, most_changes
         )
 
-    def some_changes(self, revision: int, start: int, count: int) -> list[Change]:
+    def changes_page(self, revision: int, start: int, count: int) -> list[Change]:
         """Return up to `count` changes of one revision from sub-revision `start` on, without previous values.
 
         Changes that a compaction has removed are missing.
         """
-        return changes.read_some(self.backend, revision, start, count)
+        return changes.read_changes_page(self.backend, revision, start, count)
 
     def pending_changes(self, key: bytes, range_end: bytes, revision: int = 0) -> list[tuple[bytes, bytes | None]]:
         """Return what the open batch has changed in the interval up to `revision` (0: so far), in key order.
@@ -396,7 +396,7 @@ class Store:
         self._commits = []
         self._pending.clear()
         if commits:
-            self.on_change(None if type(commits[0]) is LongCommit else commits)
+            self.on_change(None if type(commits[0]) is LargeCommit else commits)
         return commits
 
     def begin_transaction(self) -> None:
@@ -509,20 +509,20 @@ class Store:
             self._advance(written)
         return removed
 
-    def prepare_deletion(self, key: bytes, range_end: bytes, keeps_previous: bool = False) -> LongDeletion:
+    def prepare_deletion(self, key: bytes, range_end: bytes, keeps_previous: bool = False) -> LargeDeletion:
         """Start deleting a large interval. No other key may be written until `delete_prepared`."""
         assert self._batch is None, "a deletion is prepared between passes"
-        return LongDeletion.of_interval(self.backend, self.revision + 1, key, range_end, keeps_previous)
+        return LargeDeletion.of_interval(self.backend, self.revision + 1, key, range_end, keeps_previous)
 
-    def prepare_lease_deletion(self, lease_id: int) -> LongDeletion:
+    def prepare_lease_deletion(self, lease_id: int) -> LargeDeletion:
         """Start deleting the keys of a lease. No other key may be written until `delete_prepared`."""
         assert self._batch is None, "a deletion is prepared between passes"
-        return LongDeletion.of_lease(self.backend, self.revision + 1, lease_id)
+        return LargeDeletion.of_lease(self.backend, self.revision + 1, lease_id)
 
-    def delete_prepared(self, deletion: LongDeletion) -> None:
+    def delete_prepared(self, deletion: LargeDeletion) -> None:
         """Make a prepared deletion take effect at one revision. It must be the only change to keys in its pass.
 
-        The resulting `LongCommit` does not list the individual changes.
+        The resulting `LargeCommit` does not list the individual changes.
         """
         assert self._batch is not None, "a deletion belongs to a pass"
         assert deletion.revision == self.revision + 1, "something was written since the deletion was begun"
@@ -533,8 +533,8 @@ class Store:
         state.record_bytes += deletion.record_bytes
         self.revision += 1
         self._next_varint = varint(self.revision + 1)
-        self._heads.forget_all()
-        self._commits.append(LongCommit(self.revision, *deletion.interval))
+        self._heads.clear()
+        self._commits.append(LargeCommit(self.revision, *deletion.interval))
 
     # --- Compaction ------------------------------------------------------------------------------------------
 
@@ -595,7 +595,7 @@ def _set_previous_values(written: list[Change]) -> None:
 
 
 def _rows_of_pass(
-    commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LongDeletion | None
+    commits: Sequence[Commit], other_rows: Mapping[bytes, bytes | None], state: bytes, prepared: LargeDeletion | None
 ) -> PostponedRows:
     """Rebuild the rows of a pass whose batch a full disk refused, since a batch is consumed and cannot be read.
 

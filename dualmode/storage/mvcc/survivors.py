@@ -54,7 +54,7 @@ class Survivors:
                     self._recent_bytes = len(key) + ENTRY_OVERHEAD_BYTES
             self._recent[key] = version
 
-    def forget_all(self) -> None:
+    def clear(self) -> None:
         """Empty the cache."""
         self._recent, self._old = {}, {}
         self._recent_bytes = 0

@@ -131,7 +131,7 @@ def write_all(descriptor: int, data: bytes, offset: int) -> None:
 
 
 @contextmanager
-def made_aside(directory: Path, suffix: str) -> Iterator[Path]:
+def staging_directory(directory: Path, suffix: str) -> Iterator[Path]:
     """Yield a staging path for a new log, and rename it to `directory` when the block ends.
 
     A half-created log is thus never opened. Raises `StorageError` for any `OSError`.

@@ -27,10 +27,10 @@ from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 from dualmode.storage.wal.files import (
     Segment,
     list_segments,
-    made_aside,
     new_segment,
     open_locked,
     segments_from,
+    staging_directory,
     sync_directory,
     write_all,
 )
@@ -105,7 +105,7 @@ class WriteAheadLog:
         path = Path(directory)
         if list_segments(path):
             raise StorageError(f"cannot create a write-ahead log in {path}: there is one already")
-        with made_aside(path, ".tmp") as staging:
+        with staging_directory(path, ".tmp") as staging:
             staging.mkdir(mode=0o700, parents=True)
             first = staging / segment_name(0, 0)
             descriptor = new_segment(first, segment_bytes)
@@ -210,7 +210,7 @@ class WriteAheadLog:
             self.last_index = max(self.last_index, index)
         self.sync()
 
-    def do_without_sync(self) -> None:
+    def disable_sync(self) -> None:
         """Declare that appends will not be followed by `sync` (--unsafe-no-fsync)."""
         self._end.is_synced = False
 

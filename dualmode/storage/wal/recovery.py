@@ -34,12 +34,12 @@ def replay_segments(segments: list[Segment], begin: Callable[[], Replay]) -> tup
     except Damage:
         # Trailing zeros were skipped, but they matter for telling a torn write from corruption.
         replay = begin()
-        content, torn = _replay_whole(segments, replay)
+        content, torn = _replay_segments_in_full(segments, replay)
         return replay, content, torn
     return replay, content, None
 
 
-def _replay_whole(segments: list[Segment], replay: Replay) -> tuple[bytes, Damage | None]:
+def _replay_segments_in_full(segments: list[Segment], replay: Replay) -> tuple[bytes, Damage | None]:
     content = b""
     for segment in segments:
         content = _reading(segment, _read_all)

@@ -23,7 +23,7 @@ from dualmode.storage.wal.scan import (
     decode_entry,
     decode_hard_state,
     decode_snapshot,
-    names_members,
+    has_membership,
     scan,
 )
 
@@ -48,11 +48,11 @@ class Replay:
         self._state_end = 0
         self.head_complete = False  # Whether the latest segment has its checksum and metadata records.
         self._keep_entries = keep_entries
-        #: The checksums before and after a misplaced snapshot record; see `_past_misplaced`.
+        #: The checksums before and after a misplaced snapshot record; see `_crc_after_misplaced`.
         self._misplaced: tuple[int, int] | None = None
         #: Whether an entry has been read. A snapshot record does not constrain the first entry's index: it is written
         #: after a flush of the store, so it may be older than its segment.
-        self._has_begun = False
+        self._has_entries = False
 
     def take(self, segment: bytes) -> None:
         """Apply one segment's records. Raises `Damage`, after applying all records before its offset."""
@@ -73,12 +73,12 @@ class Replay:
         try:
             return chained_crc(record, self.crc)
         except Damage:
-            crc = self._past_misplaced(record)
+            crc = self._crc_after_misplaced(record)
             if crc is None:
                 raise
             return crc
 
-    def _past_misplaced(self, record: Record) -> int | None:
+    def _crc_after_misplaced(self, record: Record) -> int | None:
         """Return the running checksum if the mismatch comes from a known bug of the first release, or else None.
 
         That release could record a snapshot while it started a new segment. The record is at the end of the old
@@ -119,9 +119,9 @@ class Replay:
             index, term = decode_snapshot(record)
             self.snapshots.append((index, term))
             self.last_index = max(self.last_index, index)
-            if self.hard_state is not None and index <= self.hard_state[2] and names_members(record):
+            if self.hard_state is not None and index <= self.hard_state[2] and has_membership(record):
                 self.stored_index = max(self.stored_index, index)
-            if index == self.snapshot_index and term != self.snapshot_term and names_members(record):
+            if index == self.snapshot_index and term != self.snapshot_term and has_membership(record):
                 self._restart_after(index, term)
 
     def _restart_after(self, index: int, term: int) -> None:
@@ -140,14 +140,14 @@ class Replay:
         The first release, when stopped on a full disk, could record a commit index for entries that it had not written.
         """
         term, vote, commit = state
-        if commit <= self.last_index or not self._has_begun:  # before any entry, it refers to earlier segments
+        if commit <= self.last_index or not self._has_entries:  # before any entry, it refers to earlier segments
             return state
         return term, vote, self.hard_state[2] if self.hard_state else 0
 
     def _take_entry(self, entry: LogEntry, record: Record) -> None:
-        if self._has_begun and entry.index > self.last_index + 1:
+        if self._has_entries and entry.index > self.last_index + 1:
             raise Damage(record.offset, f"entry {entry.index} follows entry {self.last_index}", record.end)
-        self._has_begun = True
+        self._has_entries = True
         self.last_index = entry.index
         if entry.index == self.snapshot_index:
             self.snapshot_term = entry.term

@@ -159,7 +159,7 @@ def decode_snapshot(record: Record) -> tuple[int, int]:
     return index, term
 
 
-def names_members(record: Record) -> bool:
+def has_membership(record: Record) -> bool:
     """Return whether a SNAPSHOT record includes the membership, as those of received and restored snapshots do."""
     assert record.data is not None
     return _numbers(record, 2)[1] != len(record.data)

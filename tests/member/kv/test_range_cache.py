@@ -52,7 +52,7 @@ class Twin:
         )
         return self.listeners[-1]
 
-    def select_some(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
+    def select_page(self, key: bytes, range_end: bytes, limit: int, limit_bytes: int) -> tuple[list[bytes], bool]:
         assert range_end
         found = self.between(*interval(key, range_end))[:limit]
         self.read += len(found)

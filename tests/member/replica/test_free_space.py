@@ -17,7 +17,7 @@ def test_the_answer_follows_the_disk(tmp_path: Path) -> None:
         [tmp_path], 10, lambda _: disk(500, next(free_blocks)), on_short=lambda: told.append(space.has_space)
     )
     for _ in range(3):
-        space.look()
+        space.check()
         answers.append(space.has_space)
     assert answers == [True, False, True]
     assert told == [False]
@@ -28,14 +28,14 @@ def test_the_store_has_to_go_on_before_writes_are_accepted(tmp_path: Path) -> No
     space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(answers_of_store))
     answers = []
     for _ in range(3):
-        space.look()
+        space.check()
         answers.append(space.has_space)
     assert answers == [True, False, True]
 
 
 def test_it_reads_the_real_file_system(tmp_path: Path) -> None:
     space = FreeSpace([tmp_path], 0)
-    space.look()
+    space.check()
     assert space.has_space
 
 
@@ -45,7 +45,7 @@ def test_either_of_two_disks_may_be_full() -> None:
     answers = []
     for path, free in (("/", 50), ("/", 10), ("/", 50), ("/proc", 10), ("/proc", 50)):
         free_blocks[path] = free
-        space.look()
+        space.check()
         answers.append(space.has_space)
     assert answers == [True, False, True, False, True]
 
@@ -60,5 +60,5 @@ def test_a_small_disk_has_a_small_reserve_and_small_segments(tmp_path: Path) -> 
 
 def test_a_file_system_without_a_size_is_not_full(tmp_path: Path) -> None:
     space = FreeSpace([tmp_path], 1000, lambda _: disk(0, 0))
-    space.look()
+    space.check()
     assert space.has_space

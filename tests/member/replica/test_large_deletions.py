@@ -105,7 +105,7 @@ async def test_a_lease_with_very_many_keys(tmp_path: Path, start_member: StartMe
 async def test_a_restart_in_the_middle(tmp_path: Path, start_member: StartMember, lease: int) -> None:
     async with start_member(tmp_path) as member:
         await fill(member, lease)
-        before, long = member.store.revision, member.replica.applying.long
+        before, long = member.store.revision, member.replica.applying.large_deletions
         long.step = lambda: False  # it never comes to an end
         if lease:
             propose(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
@@ -150,7 +150,7 @@ async def test_a_snapshot_from_the_leader_ends_what_a_follower_prepares(tmp_path
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
         await group.check_equal()
-        long = follower.replica.applying.long
+        long = follower.replica.applying.large_deletions
         step, long.step = long.step, lambda: False  # it never comes to an end
         await ask(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: long.is_preparing)

@@ -7,7 +7,7 @@ import trio
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.replica.environment import Environment
-from dualmode.member.replica.log_compaction import last_beyond
+from dualmode.member.replica.log_compaction import index_before_tail
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.raft import Entry, EntryType
@@ -56,7 +56,7 @@ async def test_on_a_disk_that_is_nearly_full_no_more_is_kept_than_a_start_needs(
         wal = tmp_path / "member" / "wal"
         before = len(list(wal.glob("*.wal")))
         room.is_full = True
-        member.replica.free_space.look()
+        member.replica.free_space.check()
         await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"1"))
         member.log_compactor.shorten()
         await member.log_compactor.wait_until_taken()
@@ -76,4 +76,4 @@ async def test_below_both_bounds_nothing_is_done(tmp_path: Path) -> None:
 )
 def test_followers_find_the_newest_entries_that_fit(budget_bytes: int, last: int) -> None:
     entries = [Entry(EntryType.NORMAL, 1, index, b"d" * 10) for index in range(10, 15)]
-    assert last_beyond(entries, budget_bytes) == last
+    assert index_before_tail(entries, budget_bytes) == last

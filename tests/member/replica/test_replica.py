@@ -121,13 +121,13 @@ async def test_writes_are_refused_while_space_is_short_and_deletions_are_not(
     async with start_member(tmp_path, environment=Environment(statvfs=room)) as member:
         await ask(member, requests.PUT, put(b"a"))
         room.is_full = True
-        member.replica.free_space.look()
+        member.replica.free_space.check()
         with pytest.raises(RpcError) as caught:
             await ask(member, requests.PUT, put(b"b"))
         assert caught.value == errors.NO_SPACE
         await ask(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
         room.is_full = False
-        member.replica.free_space.look()
+        member.replica.free_space.check()
         await ask(member, requests.PUT, put(b"b"))
 
 
@@ -216,7 +216,7 @@ async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written
             assert pb.PutResponse.FromString(answer).header.revision == 3
             assert [len(store.select(b"a", b"c", revision)) for revision in (0, 2)] == [2, 1]
             deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_from_read)
-            free_space.look()
+            free_space.check()
             with pytest.raises(RpcError) as caught:
                 await ask(member, requests.PUT, put(b"c"))
             assert caught.value == errors.NO_SPACE
@@ -225,7 +225,7 @@ async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written
             assert not deletion.is_over
         with trio.fail_after(20):
             assert pb.DeleteRangeResponse.FromString(await deletion.result()).header.revision == 4
-        free_space.look()
+        free_space.check()
         await ask(member, requests.PUT, put(b"c"))
     async with start_member(tmp_path) as member:
         assert [member.store.get(key) is not None for key in (b"a", b"b", b"c")] == [False, True, True]

@@ -12,7 +12,7 @@ from dualmode.errors import RpcError
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.watch.hub import WatchHub
 from dualmode.rpc.grpc.framing import unframed
-from dualmode.storage.mvcc.changes import LongCommit
+from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.interval import contains, interval
 
 
@@ -130,7 +130,7 @@ class FakeHistory:
         range_end: bytes,
         with_previous: bool = False,
         most_changes: int = sys.maxsize,
-    ) -> Iterator[FakeCommit | LongCommit]:
+    ) -> Iterator[FakeCommit | LargeCommit]:
         assert low_revision >= self.compacted, "the store refuses to read what is compacted"
         low, high = interval(key, range_end)
         for commit in self.commits[max(0, low_revision - 2) : max(0, high_revision - 1)]:
@@ -141,12 +141,12 @@ class FakeHistory:
                 if contains(low, high, one.key)
             ]
             if len(found) > most_changes:
-                yield LongCommit(commit.revision)
+                yield LargeCommit(commit.revision)
                 return
             if found:
                 yield FakeCommit(commit.revision, found)
 
-    def some_changes(self, revision: int, start: int, count: int) -> list[FakeChange]:
+    def changes_page(self, revision: int, start: int, count: int) -> list[FakeChange]:
         [commit] = [one for one in self.commits if one.revision == revision]
         return [FakeChange(one.key, one.kv, one.is_delete, None) for one in commit.changes[start : start + count]]
 

@@ -6,7 +6,7 @@ import pytest
 
 from dualmode import limits
 from dualmode.member.watch.watcher import WATCH_SLICE_CHANGES, WATCH_SLICE_REVISIONS, WATCH_SLICE_WATCHERS, WatchBounds
-from dualmode.storage.mvcc.changes import LongCommit
+from dualmode.storage.mvcc.changes import LargeCommit
 from tests.member.watch.fakes import Scene
 
 
@@ -48,7 +48,7 @@ def test_a_revision_with_very_many_changes_comes_by_and_by_and_in_one_piece() ->
         fake.take()
     commit = scene.history.write(*[(key, None) for key in keys])
     assert commit is not None
-    scene.hub.publish([LongCommit(commit.revision, keys[0], keys[-1] + b"\0")])
+    scene.hub.publish([LargeCommit(commit.revision, keys[0], keys[-1] + b"\0")])
     assert scene.hub.slow_watchers == len(wanted)
     scene.put(b"other")
     assert [event.kv.key for one in aside.take() for event in one.events] == [b"other"]

@@ -15,7 +15,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from dualmode.member.watch.hub import interval_of
 from dualmode.member.watch.watcher import WatchBounds
-from dualmode.storage.mvcc.changes import LongCommit
+from dualmode.storage.mvcc.changes import LargeCommit
 from dualmode.storage.mvcc.interval import contains
 from tests.member.watch.fakes import Scene
 
@@ -102,7 +102,7 @@ class WatchMachine(RuleBasedStateMachine):
         commits = [one for one in (self.scene.history.write(*operations) for operations in writes) if one]
         if self.is_long and len(commits) == 1 and len(commits[0].changes) > 1:
             keys = [change.key for change in commits[0].changes]
-            self.scene.hub.publish([LongCommit(commits[0].revision, min(keys), max(keys) + b"\0")])
+            self.scene.hub.publish([LargeCommit(commits[0].revision, min(keys), max(keys) + b"\0")])
         else:
             self.scene.hub.publish(commits)
 

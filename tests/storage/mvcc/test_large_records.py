@@ -72,6 +72,6 @@ def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path
         store.put(b"%02d" % number + bytes(limits.STORE_ONCE_BYTES), b"")
     store.end_pass(1, 1)
     head_bytes = sum(map(len, store.backend.values(b"K", b"L", 64)))
-    found, has_more = store.select_some(b"0", b"\0", 1000, head_bytes)
+    found, has_more = store.select_page(b"0", b"\0", 1000, head_bytes)
     assert (len(found), has_more) == (64, True)
     store.backend.close()

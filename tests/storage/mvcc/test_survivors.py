@@ -11,7 +11,7 @@ def test_nothing_left_is_not_the_same_as_not_known() -> None:
     assert survivors.get(b"a") == ONE
     assert survivors.get(b"b") is None
     assert survivors.get(b"c") is UNKNOWN
-    survivors.forget_all()
+    survivors.clear()
     assert survivors.get(b"a") is UNKNOWN
     assert survivors.get(b"b") is UNKNOWN
 

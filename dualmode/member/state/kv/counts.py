@@ -39,7 +39,7 @@ _UNKNOWN: Final = -1
 class KeyScanner(Protocol):
     """The part of the store that `KeyBlocks` uses."""
 
-    def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]: ...
+    def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]: ...
 
     def keys(self, key: bytes, range_end: bytes) -> list[bytes]: ...
 
@@ -159,7 +159,7 @@ class KeyBlocks:
 
     def _walk(self, low: bytes, high: bytes | None) -> tuple[int, bytes | None]:
         """Count at most one block's worth of keys in [low, high). Return the count and where the remainder starts."""
-        number, rest = self._store.count_some(low, FROM_KEY if high is None else high, self._block_keys)
+        number, rest = self._store.count_page(low, FROM_KEY if high is None else high, self._block_keys)
         return number, None if rest == high else rest
 
     def _keep(self, place: int, low: bytes, number: int, rest: bytes | None) -> int:

@@ -37,8 +37,8 @@ class CountingStore:
         self.views += 1
         return self.itself.view_at(revision)
 
-    def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
-        number, rest = self.itself.count_some(key, range_end, limit)
+    def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
+        number, rest = self.itself.count_page(key, range_end, limit)
         self.walked_keys += number
         return number, rest
 

@@ -24,7 +24,7 @@ class Keys:
         end = len(self.all) if high == FROM_KEY else bisect_left(self.all, high)
         return self.all[bisect_left(self.all, low) : end]
 
-    def count_some(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
+    def count_page(self, key: bytes, range_end: bytes, limit: int) -> tuple[int, bytes | None]:
         self.walks += 1
         found = self.between(key, range_end)[:limit]
         return len(found), found[-1] + b"\0" if len(found) == limit else None
