@@ -19,6 +19,7 @@ import trio
 
 from dualmode import limits
 from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.errors import PeerError
 from dualmode.http.interface import (
@@ -64,6 +65,32 @@ class ResponseSink(Protocol):
         """Learn that the stream's unsent bytes have fallen below the low-water mark."""
 
 
+class SharedRounds:
+    """Lets a proxy's upstream connections take part in the read rounds of its server.
+
+    A forwarded call then needs no pass through trio's scheduler, and the requests of one round share one write.
+    `polling` must run for as long as the connections are open, and nothing else may use `flusher.call_after_round`.
+    """
+
+    def __init__(self, polling: Polling, flusher: Flusher) -> None:
+        self.polling = polling
+        self._flusher = flusher
+        self._deferred: list[UpstreamConnection] = []
+
+    def defer_flush(self, connection: UpstreamConnection) -> bool:
+        """Flush `connection` at the end of the current round. Return False if no round is in progress."""
+        if not self._flusher.call_after_round(self._flush_deferred):
+            return False
+        self._deferred.append(connection)
+        return True
+
+    def _flush_deferred(self) -> None:
+        deferred, self._deferred = self._deferred, []
+        with self._flusher:
+            for connection in deferred:
+                connection.flush()
+
+
 class UpstreamConnection:
     """An established connection, created by `connect`. It takes new streams while `is_open` is true."""
 
@@ -87,6 +114,11 @@ class UpstreamConnection:
         #: How many streams this side has cancelled.
         self.cancelled_streams = 0
         self._stream_allowance = sys.maxsize
+        #: If set, the connection joins these rounds after its next read. It must not be changed afterwards.
+        self.rounds: SharedRounds | None = None
+        self._handover: trio.Event | None = None
+        self._polled_result: bool | Exception = False
+        self._is_greeted = False
         self._reason = "transport is closing"
         #: When bytes last arrived from the server.
         self.heard_at = trio.current_time()
@@ -194,6 +226,7 @@ class UpstreamConnection:
         """Abort the connection immediately."""
         self._reason = reason or self._reason
         self.leaving.set()
+        self._stop_polling(False)
         self._socket_stream.abort()
 
     # --- The task --------------------------------------------------------------------------------------------
@@ -217,20 +250,65 @@ class UpstreamConnection:
 
     async def _receive(self, first: bytes) -> None:
         data: bytes | None = first
-        while True:
-            if data == b"":  # TLS has not produced plaintext yet
-                data = await self._socket_stream.receive()
-                continue
-            with self._flusher:
-                now = self.heard_at = trio.current_time()
-                self._handle(self._http.receive(data or b"", now))
-                self._flusher.mark(self)
-            if data is None or self._socket_stream.is_finishing:
-                return
-            self.greeted.set()
+        while self._process(data):
             if self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
                 await self._socket_stream.wait_for_room()
-            data = await self._socket_stream.receive()
+            rounds = self.rounds
+            if rounds is None:
+                data = await self._socket_stream.receive()
+            elif await self._receive_polled(rounds.polling):
+                data = b""
+            else:
+                return
+
+    def _process(self, data: bytes | None) -> bool:
+        """Handle one read, which is None at the end of the stream. Return whether to keep reading."""
+        if data == b"":  # TLS has no complete record yet
+            return True
+        with self._flusher:
+            now = self.heard_at = trio.current_time()
+            self._handle(self._http.receive(data or b"", now))
+            self._flusher.mark(self)
+        if data is None or self._socket_stream.is_finishing:
+            return False
+        if not self._is_greeted:
+            self._is_greeted = True
+            self.greeted.set()
+        return True
+
+    async def _receive_polled(self, polling: Polling) -> bool:
+        """Let `polling` handle the reads until output piles up (return True) or the connection ends (return False)."""
+        handover = self._handover = trio.Event()
+        self._polled_result = False
+        polling.watch(self._socket_stream.sock, self._on_readable, is_urgent=True)
+        try:
+            await handover.wait()
+        finally:
+            self._stop_polling(False)
+        return self._take_polled_result()
+
+    def _take_polled_result(self) -> bool:
+        result = self._polled_result
+        if isinstance(result, Exception):
+            raise result
+        return result
+
+    def _on_readable(self) -> None:
+        try:
+            if not self._process(self._socket_stream.receive_now()):
+                self._stop_polling(False)
+            elif self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
+                self._stop_polling(True)
+        except Exception as error:
+            self._stop_polling(error)
+
+    def _stop_polling(self, result: bool | Exception) -> None:
+        """Hand the connection back to its task, if it is being polled."""
+        handover, rounds = self._handover, self.rounds
+        if handover is not None and rounds is not None:
+            self._handover, self._polled_result = None, result
+            rounds.polling.forget(self._socket_stream.sock)
+            handover.set()
 
     def _handle(self, events: Sequence[Event]) -> None:
         if events and isinstance(events[-1], ConnectionEnded):
@@ -238,6 +316,8 @@ class UpstreamConnection:
             self._is_over = True
             self.leaving.set()
             self._reason = events[-1].error or self._reason
+            if self._newest_stream > self._newest_sent_stream:
+                self._http.take_output()  # These requests are reported as unsent, so they must never be sent.
         for event in events:
             if type(event) is ResponseReceived:
                 self._on_response(event)
@@ -311,7 +391,9 @@ class UpstreamConnection:
                 call()
 
     def flush(self) -> None:
-        """Write the engine's output to the socket. The flusher calls this."""
+        """Sends what the engine has; called by the flusher."""
+        if self.rounds is not None and self.rounds.defer_flush(self):
+            return
         if self._at_flush:
             self._at_flush = self._tell_all(self._at_flush)
         self.is_dirty = False

@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from dualmode.client.connection import SharedRounds
 from dualmode.config.option import Mode
 from dualmode.config.settings import ProxySettings
 from dualmode.datadir import claim
@@ -114,6 +115,7 @@ async def run(settings: ProxySettings, worker: Worker | None = None, *, ready: C
     upstreams = Upstreams(targets, connector.open, flusher, balancer, failure_wait_seconds=wait_seconds)
     upstreams.on_change = discovery.refresh_now
     upstreams.on_all_failed = connector.adopt_new_cluster
+    connector.rounds = SharedRounds(serving.polling, flusher)
     connector.on_cluster = discovery.remember
     try:
         await until_cancelled(
@@ -143,6 +145,7 @@ async def _serve_until_stopped(
         proxy_user = ProxyUser(EndpointCalls(upstreams), *(settings.own_user or ()))
         parts = _parts(settings, upstreams, transports, discovery, connector, proxy_user, serving, worker)
 
+        nursery.start_soon(serving.polling.run)
         nursery.start_soon(upstreams.run)
         nursery.start_soon(HealthChecker(upstreams, connector.ask).run)
         if settings.refresh_seconds:

@@ -10,9 +10,11 @@ import trio
 
 from dualmode.client.channel import Channel, open_channel
 from dualmode.client.connecting import connect
+from dualmode.client.connection import SharedRounds
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.flusher import Flusher
 from dualmode.edge.mux import MuxBuilder
+from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
@@ -41,9 +43,13 @@ def upstreams_to(
     **bounds: float,
 ) -> Upstreams:
     flusher = Flusher()
+    rounds = SharedRounds(Polling(flusher), flusher)
 
     async def open_plainly(target: Url, start_task: Callable[..., Any]) -> Opened:
-        return Opened(await connect(target, None, make_http, flusher, start_task, timeout_seconds), EndpointInfo())
+        connection = await connect(target, None, make_http, flusher, start_task, timeout_seconds)
+        connection.rounds = rounds
+        start_task(rounds.polling.run)
+        return Opened(connection, EndpointInfo())
 
     return Upstreams(targets, open_plainly, flusher, balancer, **bounds)
 

@@ -19,7 +19,7 @@ import httpx
 import trio
 
 from dualmode.client.connecting import connect
-from dualmode.client.connection import UpstreamConnection
+from dualmode.client.connection import SharedRounds, UpstreamConnection
 from dualmode.config.settings import UpstreamTls
 from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.flusher import Flusher
@@ -102,6 +102,8 @@ class EndpointConnector:
         self._dial_timeout_seconds = min(dial_timeout_seconds, _LONGEST_DIAL_SECONDS)
         self._write_timeout_seconds = write_timeout_seconds
         self.mark = mark
+        #: The server's read rounds, which new connections join.
+        self.rounds: SharedRounds | None = None
         self._refused: dict[Url, str] = {}
         #: Called when the ID of the served cluster becomes known or changes.
         self.on_cluster: Callable[[], None] = lambda: None
@@ -110,6 +112,7 @@ class EndpointConnector:
         """Connect to `target` and probe it. Raises PeerError if it is unreachable or the rule refuses it."""
         timeout_seconds = self._dial_timeout_seconds
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
+        connection.rounds = self.rounds
         try:
             info = await self.ask(connection)
         except BaseException:

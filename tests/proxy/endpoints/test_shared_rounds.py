@@ -1,0 +1,71 @@
+"""Upstream writes that are deferred to the end of the server's read round."""
+
+from __future__ import annotations
+
+import socket
+from collections.abc import AsyncIterator
+from typing import Any
+
+import pytest
+
+from dualmode.client.connection import SharedRounds, UpstreamConnection
+from dualmode.edge.flusher import Flusher
+from dualmode.edge.polling import Polling
+from dualmode.edge.socket_stream import SocketStream
+from dualmode.http.native import ClientConnection
+from dualmode.proxy.endpoints.probing import request_head
+from dualmode.urls import Url
+
+TARGET = Url("http", "127.0.0.1", 1)
+
+
+class Case:
+    """A connection in a read round, and the member's end of its socket."""
+
+    def __init__(self, ours: socket.socket, member: socket.socket) -> None:
+        self.flusher, self.member = Flusher(), member
+        self.connection = UpstreamConnection(SocketStream(ours, print, print), ClientConnection(), TARGET, self.flusher)
+        self.connection.rounds = SharedRounds(Polling(self.flusher), self.flusher)
+        self.may_have_left: list[bool] = []
+        member.setblocking(False)
+        self.flusher.begin_round()
+
+    def forward(self, body: bytes) -> None:
+        sink: Any = self
+        with self.flusher:
+            self.connection.open_stream(request_head(TARGET, b"/etcdserverpb.KV/Put"), sink, body, True)
+
+    def on_reset(self, error_code: int, may_have_left: bool, reason: str) -> None:
+        self.may_have_left.append(may_have_left)
+
+    def received(self) -> bytes:
+        try:
+            return self.member.recv(65536)
+        except BlockingIOError:
+            return b""
+
+
+@pytest.fixture
+async def case() -> AsyncIterator[Case]:
+    ours, member = socket.socketpair()
+    with ours, member:
+        yield Case(ours, member)
+
+
+async def test_the_requests_of_a_round_are_written_together_at_its_end(case: Case) -> None:
+    case.forward(b"first")
+    case.forward(b"second")
+    assert case.received() == b""
+    case.flusher.end_round()
+    written = case.received()
+    assert b"first" in written
+    assert b"second" in written
+
+
+async def test_a_request_reported_as_unsent_is_never_sent(case: Case) -> None:
+    """It is retried at another member, so sending it after all could apply a write twice."""
+    case.forward(b"a write")
+    case.connection._process(b"this is not an HTTP/2 frame")
+    case.flusher.end_round()
+    assert case.may_have_left == [False]
+    assert b"a write" not in case.received()
