@@ -13,8 +13,6 @@ from dualmode.proxy.forwarding.grpc_route import GrpcForwardRoute
 from dualmode.rpc.timeouts import Deadlines
 from tests.rpc.fake_link import FakeLink
 
-# Compiled code accepts only a real UpstreamConnection. test_grpc_route.py covers the compiled path over sockets.
-pytestmark = pytest.mark.plain
 HEAD = RequestHead(b"POST", b"http", b"here", b"/any/Thing", ((b"content-type", b"application/grpc"),))
 ANSWER = ((b"content-type", b"application/grpc"),)
 DONE = ((b"grpc-status", b"0"),)
