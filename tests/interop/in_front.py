@@ -1,4 +1,4 @@
-"""Does: runs a program that stands in front of members: a proxy or a gateway, ours or etcd's."""
+"""Runs a proxy or a gateway, from dualmode or etcd, in front of members."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.interop.processes import ServerProcess, answers_http, free_port
 
 
 class InFront:
-    """On a free port, which is `OWN` in its command. Ready when it answers `path`."""
+    """A process on a free port, which replaces `OWN` in its command. It is ready when it serves `path`."""
 
     def __init__(self, command: list[str], directory: Path, path: str, context: ssl.SSLContext | None = None) -> None:
         port = self.port = free_port()

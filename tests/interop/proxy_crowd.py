@@ -1,13 +1,13 @@
-"""Does: a crowd behind one proxy, while its members are killed, frozen and cut off in turn.
+"""Many clients behind one proxy, while its members are killed, frozen and partitioned in turn.
 
-Each client has a connection of its own, on which it watches and keeps leases alive; none of them ever begins anything
-again. Writers put keys, each once, and tell their deadline but do not end a call themselves. Afterwards:
+Each client has its own connection for watches and keep-alives, and never reopens a stream. Writers put each key once,
+and send a deadline without enforcing it themselves. Afterwards:
 
-- every watch has brought every event of its range once, in the order of revisions, and no stream has ended;
-- every lease is alive, and no keep-alive was answered otherwise;
-- every call was answered within its deadline, or ended by the proxy a second later at most;
-- the proxy's memory is flat: behind a warm-up of a quarter of the run, the median of the last third is at most 5 %
-  above that of the first.
+- Every watch has received every event of its range once, in order, and no stream has ended.
+- Every lease is alive, and every keep-alive response said so.
+- Every call was answered within its deadline, or failed by the proxy at most a second later.
+- The proxy's memory is flat: after a warm-up of a quarter of the run, the median of the last third is at most 5% above
+  that of the first.
 """
 
 from __future__ import annotations
@@ -32,40 +32,39 @@ from tests.interop.servers import Server
 from tests.soak.measure import growth
 
 DEADLINE_SECONDS = 5.0
-#: The proxy looks at deadlines in ticks, and a call may see two of them go by; the rest is for a machine that has other
-#: work.
+#: The proxy checks deadlines on ticks, and a call may wait for two of them. The rest allows for a busy machine.
 LATE_SECONDS = 2 * PROXY_DEADLINE_TICK_SECONDS + 0.8
-#: Who waits longer waits for ever.
+#: A call that takes longer counts as hung.
 HUNG_SECONDS = 60.0
 BEAT_SECONDS = 0.1
 LEASE_SECONDS = 30
-#: On a machine that has much else to do.
+#: Allows for a busy machine.
 LEADER_SECONDS = 120.0
 MEMORY_SECONDS = 5.0
 GROWTH_ALLOWED = 0.05
-#: Fewer figures say nothing about growth: a run of five minutes has them.
+#: Fewer memory samples say nothing about growth. A run of five minutes has enough.
 FEWEST_FIGURES = 60
 
 
 @dataclass
 class Crowd:
-    """What was done and heard."""
+    """The clients' activity and what they received."""
 
     watches: int
     leases: int
     writers: int
-    #: By writer: the keys it was told of, and all it has sent.
+    #: For each writer: the acknowledged keys, and all keys that it sent.
     acknowledged: dict[bytes, set[bytes]] = field(default_factory=dict)
     sent: int = 0
     errors: Counter[str] = field(default_factory=Counter)
     longest_seconds: float = 0.0
-    #: When this process was awake: on a loaded machine it hears late of answers that came in time.
+    #: The times at which this process was running. On a busy machine it may see a timely response late.
     beats: list[float] = field(default_factory=list)
-    #: The longest time behind a deadline in which this process was awake.
+    #: The longest time past a deadline during which this process was running.
     latest_seconds: float = 0.0
-    #: Of the proxy, taken at regular times.
+    #: Periodic samples of the proxy's memory.
     memory_mib: list[float] = field(default_factory=list)
-    #: By watch: (its prefix, revisions).
+    #: The prefix and the received revisions of each watch.
     heard: list[tuple[bytes, list[int]]] = field(default_factory=list)
     ended: list[str] = field(default_factory=list)
     granted: list[int] = field(default_factory=list)
@@ -76,27 +75,25 @@ class Crowd:
         return b"crowd/%03d/" % (number % self.writers)
 
     async def beat(self) -> None:
-        """Notes that this process is awake."""
+        """Record periodically that this process is running."""
         while True:
             self.beats.append(time.monotonic())
             await trio.sleep(BEAT_SECONDS)
 
     async def weigh(self, pid: int) -> None:
-        """Takes the proxy's memory."""
+        """Sample the proxy's memory periodically."""
         while not self.is_stopping:
             self.memory_mib.append(resident_mib(pid))
             await trio.sleep(MEMORY_SECONDS)
 
     def note_time(self, begun: float) -> None:
-        """A call is over."""
+        """Record the duration of a finished call."""
         self.longest_seconds = max(self.longest_seconds, time.monotonic() - begun)
         awake = len(self.beats) - bisect(self.beats, begun + DEADLINE_SECONDS)
         self.latest_seconds = max(self.latest_seconds, awake * BEAT_SECONDS)
 
-    # --- One of each -------------------------------------------------------------------------------------------
-
     async def write(self, channel: Channel, number: int) -> None:
-        """Once a second or so, and never the same key."""
+        """Put a new key about once a second."""
         client = EtcdClient(channel, (("grpc-timeout", f"{DEADLINE_SECONDS:.0f}S"),))
         prefix = self.prefix(number)
         acknowledged = self.acknowledged[prefix] = set()
@@ -114,10 +111,10 @@ class Crowd:
             else:
                 acknowledged.add(key)
             self.note_time(begun)
-            await trio.sleep(1)  # the load that is wanted
+            await trio.sleep(1)  # paces the load
 
     async def watch(self, channel: Channel, number: int) -> None:
-        """To the end of the run; whatever ends it before is a fault."""
+        """Watch until the end of the run. An earlier end of the stream is a failure."""
         prefix, revisions = self.prefix(number), list[int]()
         create = pb.WatchCreateRequest(key=prefix, range_end=prefix[:-1] + b"0", start_revision=1)
         self.heard.append((prefix, revisions))
@@ -133,7 +130,7 @@ class Crowd:
             self.ended.append(f"watch {number}: {error.code.name} {error.message}")
 
     async def keep(self, channel: Channel) -> None:
-        """A lease, from its first second on. Asks as clients do: when a third of its life is over."""
+        """Grant a lease and renew it after each third of its TTL, as clients do."""
         lease_id = (await EtcdClient(channel).grant(LEASE_SECONDS)).ID
         self.granted.append(lease_id)
         try:
@@ -151,7 +148,7 @@ class Crowd:
 
 
 async def run(cluster: Cluster, proxy: Server, seconds: float, crowd: Crowd) -> dict[str, Any]:
-    """All of it. Raises AssertionError with the first broken promise; gives what was counted."""
+    """Run the campaign and return its counts. Raises AssertionError at the first violated guarantee."""
     clients = max(1, crowd.watches // 10)
     async with trio.open_nursery() as nursery:
         channels = [await _enter(nursery, proxy) for _ in range(clients)]
@@ -210,7 +207,7 @@ async def _enter(nursery: trio.Nursery, proxy: Server) -> Channel:
 
 
 async def _suffer(cluster: Cluster, crowd: Crowd, end: float) -> float:
-    """Faults in turn until the time is over, or a promise is broken; gives how many rounds that were."""
+    """Inject faults in turn until the time is up or a guarantee is violated. Return the number of rounds."""
     faults = [(fault, name) for name in cluster.members for fault in (_killed, _frozen, _cut_off)]
     count = 0
     while time.monotonic() < end and not crowd.ended:
@@ -243,7 +240,7 @@ def _without(cluster: Cluster, name: str, how: Callable[[str], Any]) -> None:
     others = set(cluster.members) - {name}
     with how(name):
         eventually(lambda: cluster.leader(others) not in (None, name), "a leader", LEADER_SECONDS)
-        time.sleep(5.0)  # the fault has to last until the proxy has seen it; nothing is waited for
+        time.sleep(5.0)  # the fault must last until the proxy has noticed it
     _wait_for_leader(cluster)
 
 

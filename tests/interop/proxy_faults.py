@@ -1,15 +1,15 @@
-"""Does: a proxy in front of a cluster to which everything happens, while clients write and watch through it.
+"""A fault-injection campaign on a cluster, while clients write and watch through a proxy.
 
     python -m tests.interop.proxy_faults [--program etcd|dualmode] [--rounds 3]
-    python -m tests.interop.proxy_faults [--program etcd|dualmode] --crowd 600    a thousand watches (`proxy_crowd.py`)
+    python -m tests.interop.proxy_faults [--program etcd|dualmode] --crowd 600    1,000 watches (`proxy_crowd.py`)
 
-Members are killed, frozen, cut off, all of them killed and started again, and replaced by members with other addresses.
-Every write is of a key of its own, sent once by its client. Afterwards:
+Members are killed, frozen, partitioned, all restarted together, and replaced by members with other addresses. Every
+write has its own key and is sent once. Afterwards:
 
-- no key has a version other than 1: no write was applied twice;
-- every acknowledged key is there;
-- a watch that its client resumes where it broke off has brought every event once, in the order of revisions;
-- errors were of the codes that clients of etcd expect while a cluster is in trouble.
+- Every key has version 1, so no write was applied twice.
+- Every acknowledged key exists.
+- A watch that its client resumes after each break has received every event once, in order.
+- Every error has a code that etcd's clients expect during an outage.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ EXPECTED = {
     grpc.StatusCode.DEADLINE_EXCEEDED,
     grpc.StatusCode.CANCELLED,
 }
-#: What etcd answers, through a proxy or not, from a member that was removed and is about to end. A proxy hands it on:
-#: the write may have been done, so it must not be tried elsewhere.
+#: The error from a member that was removed and is about to exit. A proxy passes it on, because the write may have been
+#: applied and must not be retried.
 OF_A_REMOVED_ETCD = (grpc.StatusCode.UNKNOWN, "raft: stopped")
 PREFIX, END = b"faults/", b"faults0"
 
 
 class Writer(threading.Thread):
-    """Puts numbered keys, each once."""
+    """A client that puts numbered keys, each once."""
 
     def __init__(self, target: str, number: int, stop: threading.Event) -> None:
         super().__init__(daemon=True)
@@ -64,14 +64,14 @@ class Writer(threading.Thread):
                 client.call("Put", pb.PutRequest(key=key, value=b"v"), 3.0)
             except grpc.RpcError as error:
                 self.errors[error.code(), error.details()] += 1  # type: ignore[attr-defined]
-                time.sleep(0.02)  # a client that is refused does not spin
+                time.sleep(0.02)  # avoids spinning on errors
             else:
                 self.acknowledged.add(key)
         client.close()
 
 
 class Watcher(threading.Thread):
-    """Watches everything, and resumes behind the last revision it has heard of whenever its stream breaks."""
+    """A client that watches all keys, and resumes after the last received revision whenever its stream breaks."""
 
     def __init__(self, target: str, stop: threading.Event) -> None:
         super().__init__(daemon=True)
@@ -87,7 +87,7 @@ class Watcher(threading.Thread):
                 self._watch(client)
             except grpc.RpcError:
                 self.resumed += 1
-                time.sleep(0.02)  # as above
+                time.sleep(0.02)  # avoids spinning on errors
         client.close()
 
     def _watch(self, client: Client) -> None:
@@ -95,7 +95,8 @@ class Watcher(threading.Thread):
         create = pb.WatchCreateRequest(key=PREFIX, range_end=END, start_revision=self.next_revision)
         requests.put(pb.WatchRequest(create_request=create))
         call = stream_call(client.channel, "/etcdserverpb.Watch/Watch", "WatchRequest", "WatchResponse")
-        answers = call(iter(requests.get, None), timeout=2.0)  # short, so that it is resumed often without faults too
+        # the short timeout exercises resumption even without faults
+        answers = call(iter(requests.get, None), timeout=2.0)
         try:
             for answer in answers:
                 self.events += [(event.kv.mod_revision, bytes(event.kv.key)) for event in answer.events]
@@ -109,7 +110,7 @@ class Watcher(threading.Thread):
 
 
 def faults(cluster: Cluster, program: str, number: int) -> None:
-    """One round of everything."""
+    """Inject one round of every kind of fault."""
     names = list(cluster.members)
     cluster.wait_for_leader()
     cluster.kill(names[0])
@@ -119,7 +120,7 @@ def faults(cluster: Cluster, program: str, number: int) -> None:
         leader = cluster.wait_for_leader()
         with how(leader):
             eventually(lambda leader=leader: cluster.leader(set(names) - {leader}) not in (None, leader), "a leader")
-            time.sleep(1.0)  # the fault has to last; nothing is waited for
+            time.sleep(1.0)  # the duration of the fault
     for name in names:
         cluster.kill(name)
     for name in names:
@@ -133,7 +134,7 @@ def faults(cluster: Cluster, program: str, number: int) -> None:
 
 
 def check(cluster: Cluster, program: str, writers: list[Writer], watchers: list[Watcher]) -> dict[str, int]:
-    """Raises AssertionError with the first broken promise; gives what was counted."""
+    """Check the guarantees and return the counts. Raises AssertionError at the first violation."""
     client = Client(next(iter(cluster.members.values())).target)
     found = {bytes(kv.key): kv for kv in client.Range(key=PREFIX, range_end=END).kvs}
     client.close()
@@ -165,7 +166,7 @@ def _first_difference(heard: list[tuple[int, bytes]], history: list[tuple[int, b
 
 
 def run(directory: Path, program: str, rounds: int, policy: str = "stay") -> dict[str, int]:
-    """All of it."""
+    """Run the campaign."""
     with Cluster(directory, ("--heartbeat-interval=50", "--election-timeout=500")) as cluster:
         cluster.start_new({f"m{number}": program for number in range(3)})
         cluster.wait_for_leader()
@@ -191,7 +192,7 @@ def run(directory: Path, program: str, rounds: int, policy: str = "stay") -> dic
 
 
 def run_crowd(directory: Path, program: str, seconds: float, crowd: proxy_crowd.Crowd) -> dict[str, Any]:
-    """Many clients, whose streams have to outlive all faults."""
+    """Run the campaign with many clients, whose streams must survive all faults."""
     began, spent = time.monotonic(), sum(os.times()[:4])
     with Cluster(directory, ("--heartbeat-interval=200", "--election-timeout=2000")) as cluster:
         cluster.start_new({f"m{number}": program for number in range(3)})
@@ -210,7 +211,7 @@ def _proxy(directory: Path, cluster: Cluster, policy: str) -> Server:
 
 def _are_acknowledged(writers: list[Writer]) -> bool:
     before = [len(writer.acknowledged) for writer in writers]
-    time.sleep(0.2)  # how long it is looked at
+    time.sleep(0.2)  # the observation interval
     return all(len(writer.acknowledged) > count for writer, count in zip(writers, before, strict=True))
 
 
@@ -221,7 +222,7 @@ def _are_acknowledged(writers: list[Writer]) -> bool:
 @click.option("--crowd", default=0.0, help="For so many seconds: 1,000 watches, 1,000 leases and 50 writers.")
 @click.option("--size", default=1000, help="How many watches and leases that are.")
 def main(program: str, rounds: int, policy: str, crowd: float, size: int) -> None:
-    """Faults behind a proxy."""
+    """Inject faults into a cluster behind a proxy."""
     with tempfile.TemporaryDirectory() as folder:
         if crowd:
             counted = run_crowd(Path(folder), program, crowd, proxy_crowd.Crowd(size, size, max(1, size // 20)))

@@ -1,4 +1,4 @@
-"""A client that asks for a hundred times what it may gets its share, and the others theirs, whichever way they come."""
+"""Rate limits over every transport: a greedy client gets only its allowance, and others are unaffected."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Answers that a proxy keeps, in front of real members: served while nothing changes, and never for somebody else."""
+"""The proxy's read cache in front of real members: hits, invalidation and isolation between users."""
 
 from __future__ import annotations
 

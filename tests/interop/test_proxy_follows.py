@@ -1,4 +1,4 @@
-"""A proxy in front of a cluster whose members come and go: clients notice nothing but a pause."""
+"""A proxy follows membership changes without failing its clients' calls."""
 
 from __future__ import annotations
 

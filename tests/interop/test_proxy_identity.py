@@ -1,4 +1,4 @@
-"""Clients' certificates at a proxy: who they are at members that know users, ours and etcd's."""
+"""Certificate users of a proxy, in front of dualmode and etcd members with authentication enabled."""
 
 from __future__ import annotations
 

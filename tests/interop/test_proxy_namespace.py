@@ -1,5 +1,4 @@
-"""`dualmode proxy --namespace` in front of real etcd and of our member, used by etcdctl, grpcio and JSON. Where etcd's
-own `grpc-proxy --namespace` is right, what it answers is what is expected."""
+"""A namespaced proxy in front of etcd and dualmode, compared with `etcd grpc-proxy --namespace`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Proxies that announce themselves, ours and etcd's, under one prefix."""
+"""dualmode and etcd proxies that register under the same prefix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a proxy makes of members that say of themselves what its operator did not."""
+"""A proxy does not trust addresses or clusters beyond those that its operator configured."""
 
 from __future__ import annotations
 

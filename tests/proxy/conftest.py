@@ -29,7 +29,7 @@ def tls_etcd(tmp_path_factory: pytest.TempPathFactory, certificates: Certificate
 
 @pytest.fixture
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
-    """Three members; the test may stop one."""
+    """Three etcd members, any of which the test may stop."""
     directory = tmp_path_factory.mktemp("cluster")
     names = ("m0", "m1", "m2")
     ports = {name: (free_port(), free_port()) for name in names}

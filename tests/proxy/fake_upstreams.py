@@ -1,4 +1,4 @@
-"""Decides: stands for `Upstreams` and its one connection where calls are made anew: the test is the member."""
+"""A fake of `Upstreams` and its connection, which lets a test play the member."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ HEAD = ((b"content-type", b"application/grpc"),)
 
 @dataclass
 class Asked:
-    """A call that has come to the member."""
+    """A call that the member has received."""
 
     head: Fields
     sink: Any
@@ -32,7 +32,7 @@ class Asked:
         return list(iter(unframer.take, None))
 
     def send(self, message: bytes) -> None:
-        """A message of an answer; the head goes before the first."""
+        """Send a response message, preceded by the response head if it is the first."""
         if self.sink.http_status == 0:
             self.sink.on_head(200, HEAD)
         data = frame(message)
@@ -46,17 +46,17 @@ class Asked:
         self.end()
 
     def fail(self, status: int, text: bytes) -> None:
-        """An answer of trailers only."""
+        """Send a trailers-only error response."""
         self.sink.on_head(200, (*HEAD, (b"grpc-status", b"%d" % status), (b"grpc-message", text)))
         self.sink.on_end(())
 
     def lose(self, may_have_left: bool) -> None:
-        """The connection breaks."""
+        """Simulate the loss of the connection."""
         self.sink.on_reset(8, may_have_left, "connection reset")
 
 
 class FakeUpstreams:
-    """Both at once. `asked` are the calls that came, oldest first."""
+    """Acts as both `Upstreams` and its connection. `asked` holds the received calls, oldest first."""
 
     scheme = b"http"
     cluster_generation = 0
@@ -70,9 +70,9 @@ class FakeUpstreams:
         self.can_open_stream = True
         self.leaving = trio.Event()
         self.asked: list[Asked] = []
-        #: Which attempt each call that was sent is.
+        #: The attempt number of each call that was sent.
         self.counted: list[int] = []
-        #: Paths of calls for which an endpoint was chosen by its policy.
+        #: The paths of the calls for which the policy selected an endpoint.
         self.chosen_for: list[bytes] = []
         self.waiting: list[Callable[[Any], None]] = []
         self.waiting_for_room: list[Callable[[], None]] = []
@@ -96,7 +96,7 @@ class FakeUpstreams:
         self.waiting.append(call)
 
     def tell(self) -> None:
-        """A round is over."""
+        """End a connection round and notify the waiting calls."""
         waiting, self.waiting = self.waiting, []
         for call in waiting:
             call(self.ready)
@@ -105,7 +105,7 @@ class FakeUpstreams:
         self.waiting_for_room.append(call)
 
     def with_room(self, full: Any) -> None:
-        """No other connection."""
+        """Return None; there is no other connection."""
 
     def open_stream(self, head: Fields, sink: Any, body: bytes = b"", end: bool = False) -> int:
         assert self.can_open_stream

@@ -1,9 +1,9 @@
-"""Does: measures what clients that only watch cost a proxy, and what reaches the member.
+"""Measures the cost of idle watch clients at a proxy and at its member.
 
     python -m tests.proxy.idle_clients [--clients 1000] [--prefixes 10]
 
-Every client has a connection of its own and watches every prefix; nothing happens. Then one key is put under each
-prefix and every client must hear of it, once.
+Every client has its own connection and watches every prefix. After the measurement, one key is put under each prefix,
+and every client must receive each event once.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _WATCHERS = re.compile(r"^etcd_debugging_mvcc_watcher_total (\d+)$", re.MULTILIN
 
 
 def watchers_of(url: str) -> int:
-    """How many watches a member has."""
+    """Return the number of watches at a member."""
     with urllib.request.urlopen(f"{url}/metrics", timeout=10) as answer:
         found = _WATCHERS.search(answer.read().decode())
     assert found is not None
@@ -37,7 +37,7 @@ def watchers_of(url: str) -> int:
 
 
 async def measure(proxy_url: str, member_url: str, pid: int, clients: int, prefixes: int) -> dict[str, float]:
-    """What it costs, by name. Raises AssertionError when an event is lost or doubled."""
+    """Return the measurements by name. Raises AssertionError if an event is lost or duplicated."""
     flusher = Flusher()
     before = resident_mib(pid)
     async with AsyncExitStack() as stack:
@@ -53,7 +53,7 @@ async def measure(proxy_url: str, member_url: str, pid: int, clients: int, prefi
             for _ in range(prefixes):
                 assert pb.WatchResponse.FromString(await stream.receive() or b"").created
             streams.append(stream)
-        await trio.sleep(0.5)  # cancellations of watches that were joined are on their way
+        await trio.sleep(0.5)  # lets the cancellations of merged watches arrive
         result = {
             "client_watches": float(clients * prefixes),
             "member_watches": float(watchers_of(member_url)),
@@ -75,7 +75,7 @@ async def measure(proxy_url: str, member_url: str, pid: int, clients: int, prefi
 @click.option("--clients", default=1000)
 @click.option("--prefixes", default=10)
 def main(clients: int, prefixes: int) -> None:
-    """Measures idle clients of a proxy."""
+    """Measure the cost of a proxy's idle clients."""
     with tempfile.TemporaryDirectory() as folder:
         directory = Path(folder)
         with start_dualmode(directory) as member, start_proxy(directory, member.url) as proxy:

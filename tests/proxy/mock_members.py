@@ -1,4 +1,4 @@
-"""Does: opens connections for the `Upstreams` of a test, whose servers are no members: none is asked who it is."""
+"""Real `Upstreams` for tests whose servers are not members and are therefore not probed."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def upstreams_to(
 
 @asynccontextmanager
 async def forwarding_to(upstreams: Upstreams) -> AsyncIterator[tuple[Channel, Server]]:
-    """A proxy that has them behind it, and a channel to it."""
+    """Run a proxy in front of `upstreams`, and yield a channel to it and its server."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(upstreams.run)
         mux = MuxBuilder().grpc_fallback(GrpcForwardRoute(upstreams, Deadlines())).build()

@@ -1,4 +1,4 @@
-"""`dualmode proxy` in front of the real etcd, used by the real etcdctl and curl's like."""
+"""`dualmode proxy` in front of etcd, used by etcdctl and HTTP clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whatever a client asks for without a deadline ends, though the only member is frozen and nothing shows it."""
+"""A request without a deadline fails eventually if the only member is frozen."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages that a proxy answers itself."""
+"""The HTTP endpoints that a proxy serves itself."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Where requests go in a proxy, by its options; the test is the member."""
+"""The routes that a proxy's options produce."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Nothing in the proxy opens a connection but the module that checks who is there."""
+"""Only the module that validates endpoints may open connections."""
 
 from __future__ import annotations
 

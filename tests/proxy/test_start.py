@@ -1,4 +1,4 @@
-"""What a proxy refuses to start with."""
+"""Configurations with which a proxy refuses to start."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who counts as one client."""
+"""The keys under which clients are counted, and exempt clients."""
 
 from __future__ import annotations
 

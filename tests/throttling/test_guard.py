@@ -1,4 +1,4 @@
-"""What the guard in front of the routes lets pass, over gRPC and JSON."""
+"""The rate-limiting stage, over gRPC and JSON."""
 
 from __future__ import annotations
 

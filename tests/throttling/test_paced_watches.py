@@ -1,4 +1,4 @@
-"""Requests on a Watch stream wait for their client's share."""
+"""Requests on a Watch stream are delayed to fit the rate limit."""
 
 from __future__ import annotations
 

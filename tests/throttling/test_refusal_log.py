@@ -1,4 +1,4 @@
-"""The lines on limits that were met: few, and each with what was not told of the same client."""
+"""The log of refused requests is rate-limited and counts suppressed lines per client."""
 
 from __future__ import annotations
 

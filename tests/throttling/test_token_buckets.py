@@ -1,4 +1,4 @@
-"""Shares of clients, on a clock of the test's."""
+"""Token buckets, driven by a fake clock."""
 
 from __future__ import annotations
 

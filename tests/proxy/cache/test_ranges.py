@@ -1,4 +1,4 @@
-"""Which answers are kept: for how long, for whom, and what ends them."""
+"""The range cache: expiry, eviction, invalidation and separation by identity."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which answers of a member are kept on their way to the client, however they come."""
+"""Caching of forwarded responses, whether they arrive complete or in chunks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which addresses a proxy may use."""
+"""The rule for which addresses and clusters a proxy may use."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which endpoint a call goes to, by each policy."""
+"""The endpoint that each load-balancing policy selects."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Connections to endpoints: how long one is waited for."""
+"""The dial timeout of connections to endpoints."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which endpoint is in use, when one is left for another one, and what becomes of calls that find no room."""
+"""Endpoint selection, failover, and calls that find no free stream."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The proxy's own calls wait for an endpoint and for room on it, and no longer than they may."""
+"""The proxy's own calls wait for a connection with capacity, within their timeout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls spread over several members: by the policy, over losses and returns, away from who is unfit."""
+"""Load balancing across members that fail, recover and become unhealthy."""
 
 from __future__ import annotations
 

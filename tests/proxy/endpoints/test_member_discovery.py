@@ -1,4 +1,4 @@
-"""Where a proxy takes its endpoints from, and what it remembers."""
+"""The sources of a proxy's endpoints, and its cluster file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who the members are, asked of one that may want to know who asks; the test is the member."""
+"""Listing the members of a fake cluster that may require authentication."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""In which order endpoints are tried."""
+"""The order in which endpoints are tried."""
 
 from __future__ import annotations
 

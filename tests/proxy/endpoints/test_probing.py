@@ -1,4 +1,4 @@
-"""What is made of the answers of who stands at an endpoint; the test answers."""
+"""The interpretation of a fake endpoint's responses to probes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Members that take nothing of what there is for them."""
+"""The write timeout for members that stop accepting data."""
 
 from __future__ import annotations
 

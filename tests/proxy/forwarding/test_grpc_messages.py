@@ -1,4 +1,4 @@
-"""Calls made anew for clients: what goes along, and what is sent a second time."""
+"""Message-level forwarding: the metadata that is passed on, and retries."""
 
 from __future__ import annotations
 

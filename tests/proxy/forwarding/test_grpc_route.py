@@ -1,4 +1,4 @@
-"""gRPC through the proxy, in one process: our client, the proxy, and servers that can be told to misbehave."""
+"""gRPC forwarding in one process, between a real client and servers that misbehave on request."""
 
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager

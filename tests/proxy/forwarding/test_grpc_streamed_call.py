@@ -1,4 +1,4 @@
-"""One forwarded call without sockets: what leaves in one piece, and when."""
+"""The buffering, flow control and deadline of one forwarded call, without sockets."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Headers on their way through the proxy."""
+"""The rewriting of forwarded header fields."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Plain HTTP through the proxy, in one process."""
+"""Plain HTTP forwarding in one process."""
 
 import contextlib
 import json

@@ -1,4 +1,4 @@
-"""Requests that no member answers in time."""
+"""Requests that exceed `--proxy-read-timeout`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What goes to another member when one was lost."""
+"""The requests that may be retried at another member."""
 
 from __future__ import annotations
 

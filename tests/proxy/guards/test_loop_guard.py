@@ -1,4 +1,4 @@
-"""Proxies behind proxies: who stands there is told to who asks, and a loop is refused."""
+"""Loop detection in chains of proxies."""
 
 from __future__ import annotations
 

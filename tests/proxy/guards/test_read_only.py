@@ -1,4 +1,4 @@
-"""What a read-only proxy lets through."""
+"""The requests that a read-only proxy permits and refuses."""
 
 from __future__ import annotations
 

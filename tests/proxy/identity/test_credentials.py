@@ -1,4 +1,4 @@
-"""What a file of users says, and what it may not say."""
+"""The parsing of the `--user-credentials` file."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Calls of clients with certificates: whose token goes with them, and what becomes of a token that is refused."""
+"""Adding a token to the calls of certificate users, and replacing a refused token."""
 
 from __future__ import annotations
 

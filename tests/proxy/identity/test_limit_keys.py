@@ -1,4 +1,4 @@
-"""Under which name a proxy counts a call: nobody asks under that of another."""
+"""A proxy counts a call under a user only if it has verified that user."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Keys and intervals under a prefix: what is asked for inside is the same question at the member."""
+"""The mapping of keys and ranges into a namespace preserves their meaning."""
 
 from __future__ import annotations
 

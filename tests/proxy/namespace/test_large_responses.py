@@ -1,4 +1,4 @@
-"""What is rewritten in steps is what is rewritten at once."""
+"""Incremental rewriting gives the same result as rewriting a parsed message."""
 
 from __future__ import annotations
 

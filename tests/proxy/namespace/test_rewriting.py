@@ -1,4 +1,4 @@
-"""Every message that a client and a member exchange, found in the descriptors: no field with a key is forgotten."""
+"""Every key field in the protobuf descriptors is rewritten."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The handlers of a namespaced proxy behind the routes of gRPC and JSON, with the test in the place of the member."""
+"""The gRPC and JSON handlers of a namespaced proxy, in front of a fake member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Watches of several clients in a namespace that ride on one of a member, with the test in the member's place."""
+"""Shared watches in a namespace, in front of a fake member."""
 
 from __future__ import annotations
 

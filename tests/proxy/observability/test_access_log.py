@@ -1,4 +1,4 @@
-"""The line of a call: what stands in it, what never does, and that it comes once however the call ends."""
+"""The access log: its fields, what it omits, and one line per call however the call ends."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What is counted of calls: by known methods and codes, and no more of either than there are."""
+"""Per-call metrics and the bound on their label values."""
 
 from __future__ import annotations
 

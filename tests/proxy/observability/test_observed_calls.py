@@ -1,4 +1,4 @@
-"""A call is told of once, however it ends."""
+"""Observers are notified exactly once per call."""
 
 from __future__ import annotations
 

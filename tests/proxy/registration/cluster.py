@@ -1,4 +1,4 @@
-"""A cluster of one member as the registration's calls see it: leases that expire by trio's clock, keys, one watch."""
+"""A fake cluster for registration tests, with keys, one watch, and leases that expire by trio's clock."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PREFIX = "/etcdserverpb."
 
 
 class FakeStream:
-    """A streaming call: `answers` is what comes back; closing it ends the call as a lost endpoint does."""
+    """A streaming call. Closing `answers` ends it as a lost endpoint would."""
 
     def __init__(self, cluster: FakeCluster, path: str) -> None:
         self._cluster = cluster
@@ -52,7 +52,7 @@ class FakeStream:
 
 
 class FakeCluster:
-    """`client.etcd.Calls`. While `fault` is set every call fails with it."""
+    """An implementation of `client.etcd.Calls`. While `problem` is set, every call fails with it."""
 
     def __init__(self) -> None:
         self.problem: CallError | None = None
@@ -90,7 +90,7 @@ class FakeCluster:
             self.end_lease(lease_id)
 
     def end_lease(self, lease_id: int) -> None:
-        """It is revoked, or has expired."""
+        """Remove a lease that was revoked or has expired."""
         del self.leases[lease_id]
         for key in [key for key, (_, lease) in self.keys.items() if lease == lease_id]:
             del self.keys[key]

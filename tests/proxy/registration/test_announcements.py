@@ -1,4 +1,4 @@
-"""What is written, what is read of whatever stands under the prefix, and what MemberList says."""
+"""The format of registrations, the handling of invalid ones, and the MemberList response."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The announcement is there as long as the proxy runs, whatever happens in between."""
+"""A proxy stays registered across lost leases and outages."""
 
 from __future__ import annotations
 

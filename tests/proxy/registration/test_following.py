@@ -1,4 +1,4 @@
-"""Who is announced is known, and stays known while there is nobody to ask."""
+"""The list of registered proxies is kept current and survives outages."""
 
 from __future__ import annotations
 

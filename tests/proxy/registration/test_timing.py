@@ -1,4 +1,4 @@
-"""When a lease is renewed and lost, and how long tries are apart."""
+"""The renewal and expiry times of a registration's lease."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Whom the answer to a keep-alive is for."""
+"""The matching of keep-alive responses to clients."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Streams that outlive the member they were at: keep-alives, observers, watches; the test is the members."""
+"""Keep-alives, observers and watches that resume at another fake member."""
 
 from __future__ import annotations
 

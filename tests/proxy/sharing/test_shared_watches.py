@@ -1,7 +1,7 @@
-"""Shared watches against each client alone: whatever happens, a client hears what it would hear from the member itself.
+"""Shared watches deliver to each client exactly what a direct connection would.
 
-The member here is a model: it keeps all events, answers creations and events on two queues of their own (as etcd does:
-an answer to a creation may overtake an event or be overtaken), and knows nothing of sharing.
+The member is a model that stores all events and knows nothing about sharing. Like etcd, it sends creation responses and
+events from separate queues, so either may overtake the other.
 """
 
 from __future__ import annotations

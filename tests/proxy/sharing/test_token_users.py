@@ -1,4 +1,4 @@
-"""Watches of one user who has logged in several times; the test is the member."""
+"""The watches of a user with several tokens, in front of a fake member."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Where the gateway's remotes come from."""
+"""The sources of the gateway's remotes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The gateway on loopback, in front of echo servers that come and go."""
+"""The gateway on loopback, in front of echo servers that stop and restart."""
 
 from __future__ import annotations
 

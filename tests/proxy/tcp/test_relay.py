@@ -1,4 +1,4 @@
-"""One relayed connection: every byte in order, each half's end alone, slow readers, resets, cancellation."""
+"""One relayed connection: ordering, half-closes, slow readers, resets and cancellation."""
 
 from __future__ import annotations
 

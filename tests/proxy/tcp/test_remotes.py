@@ -1,4 +1,4 @@
-"""Which remote is next: the table of SRV's rule, then any history of failures and probes against a plain model."""
+"""Remote selection: the SRV rules, and random histories compared with a model."""
 
 from __future__ import annotations
 
