@@ -150,17 +150,6 @@ CLIENT_LONGEST_RETRY_SECONDS: Final = 1.0
 #: One call of a program, tries at other endpoints included, unless it says otherwise: longer than an election.
 CLIENT_CALL_SECONDS: Final = 10.0
 
-# --- Proxy ---------------------------------------------------------------------------------------------------
-
-#: Per direction of a forwarded call: above it the sender gets no more credit, so memory is bounded end to end.
-PROXY_UNSENT_BYTES: Final = 256 * KIB
-#: A request is kept for another endpoint until its answer begins, if it is no longer than the largest request of etcd.
-PROXY_RETAINED_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
-#: Between two rounds of connecting to all endpoints: at least, when somebody waits, and at most.
-PROXY_ROUND_PAUSE_SECONDS: Final = 0.1
-PROXY_RETRY_SECONDS: Final = 1.0
-#: Shapes of heads and trailers of answers that are kept, each with its header block.
-PROXY_REMEMBERED_HEADS: Final = 512
 #: Applied entries between two log snapshots (`--snapshot-count`). etcd 3.6 says 10,000, to hold less of the log in
 #: memory. Ours costs a flush of the store, which it pays for by itself after about 30,000 small puts: at that rate it
 #: is free, the log in memory takes 12 MB, and a start after a crash replays for half a second.
@@ -184,11 +173,5 @@ PEER_BODY_BYTES: Final = 1 * MIB
 LEADER_RETRY_SECONDS: Final = 0.05
 #: etcd's monitorVersionInterval.
 VERSION_CHECK_SECONDS: Final = 4.0
-#: How long an endpoint may take to name the members, or to say how it is.
-PROXY_LOOK_SECONDS: Final = 3.0
-#: Watch requests of clients that wait to go out on a shared stream.
-PROXY_WATCH_REQUESTS: Final = 1024
-#: Announcements that count under one prefix: MemberList stays below what clients take (4 MiB), whoever writes there.
-PROXY_ANNOUNCEMENTS: Final = 1024
 #: Between two looks of the autopilot.
 AUTOPILOT_SECONDS: Final = 1.0

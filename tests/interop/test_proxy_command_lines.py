@@ -12,6 +12,8 @@ import grpc
 import httpx
 import pytest
 
+from dualmode.config.settings import UpstreamTls
+from dualmode.proxy.endpoints.tls import EndpointTls
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
 from tests.interop.processes import ServerProcess, answers_http, free_port
@@ -111,6 +113,13 @@ def test_proxy_on(program: str, client_tls: bool, peer_tls: bool, tls: Certifica
     with start_etcd(tmp_path, tls if client_tls else None, flags), running(program, tmp_path, port, line):
         url = f"{scheme}://127.0.0.1:{port}/version"
         eventually(lambda: "etcdserver" in httpx.get(url, verify=verify).text, "the member's version")
+
+
+def test_proxy_on_never_presents_a_certificate_that_names_a_user(tls: Certificates) -> None:
+    """A member would treat every client without a token as that user."""
+    named = str(tls.peer_certificate), str(tls.peer_key), str(tls.authority)
+    loaded = EndpointTls(UpstreamTls(*named, "", skip_verify=False, is_borrowed=True)).load()
+    assert (loaded.settings.cert_file, loaded.settings.trusted_ca_file) == ("", str(tls.authority))
 
 
 def test_grpc_proxy_writes_nothing(members: dict[bool, Server], tmp_path: Path) -> None:

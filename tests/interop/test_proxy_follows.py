@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import threading
 from collections.abc import Iterator
 from pathlib import Path
@@ -16,7 +17,7 @@ from tests.interop import proxy_faults
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client, stream_call
 from tests.interop.in_front import InFront
-from tests.interop.servers import DUALMODE
+from tests.interop.servers import DUALMODE, start_proxy
 
 pytestmark = pytest.mark.interop
 
@@ -158,3 +159,20 @@ def test_faults_behind_a_proxy(tmp_path: Path, program: str) -> None:
     counted = proxy_faults.run(tmp_path, program, 1)
     assert counted["acknowledged"] > 100
     assert counted["watches resumed"] > 0
+
+
+@pytest.mark.slow
+def test_a_proxy_leaves_a_draining_member_before_it_stops(tmp_path: Path) -> None:
+    with Cluster(tmp_path, ("--drain-delay=10m",)) as cluster:
+        cluster.start_new(dict.fromkeys("abc", "dualmode"))
+        first = cluster.members["a"]
+        with start_proxy(tmp_path, first.target) as proxy:
+
+            def in_use() -> list[str]:
+                listed = httpx.get(f"{proxy.url}/proxy/endpoints").json()["endpoints"]
+                return [one["endpoint"] for one in listed if one["up"]] if len(listed) == 3 else []
+
+            assert eventually(in_use, "the members are discovered") == [f"http://{first.target}"]
+            first.signal(signal.SIGTERM)
+            eventually(lambda: in_use() not in ([], [f"http://{first.target}"]), "the proxy fails over")
+            assert first.running.is_alive

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Hashable
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb
 
@@ -109,12 +109,14 @@ class RangeCache:
         self._on_drop(entry)
 
 
-def is_cacheable(request: Any) -> bool:
+def is_cacheable(request: etcdserverpb.RangeRequest) -> bool:
     """Return whether a RangeRequest is serializable and reads the latest revision."""
     return bool(request.serializable and not request.revision)
 
 
-def watch_of(request: Any, answer: Any, watch_id: int) -> Any:
+def watch_of(
+    request: etcdserverpb.RangeRequest, answer: etcdserverpb.RangeResponse, watch_id: int
+) -> etcdserverpb.WatchCreateRequest:
     """Return the WatchCreateRequest for all changes to the range of `request` after the revision of `answer`."""
     return etcdserverpb.WatchCreateRequest(
         key=request.key, range_end=request.range_end, watch_id=watch_id, start_revision=answer.header.revision + 1

@@ -6,10 +6,10 @@ A linearizable Range is forwarded unchanged, at the cost of one search through i
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 
 import trio
-from google.protobuf.message import DecodeError
+from google.protobuf.message import DecodeError, Message
 
 from dualmode import limits
 from dualmode.api import etcdserverpb
@@ -33,6 +33,7 @@ PROXY_CACHE_LISTENERS: Final = 256
 
 RANGE: Final = b"/etcdserverpb.KV/Range"
 _PREFIX_BYTES: Final = 5
+_Message = TypeVar("_Message", bound=Message)
 #: The encoding of `serializable = true` (field 7). A request without these bytes need not be parsed.
 _SERIALIZABLE: Final = b"\x38\x01"
 
@@ -71,7 +72,7 @@ class CachedRangeRoute:
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         link.respond(stream_id, error_only(refusal_of_size(start, self._max_request_bytes)), b"")
 
-    def _keep(self, identity: Identity, request: Any, body: bytes, framed: bytes) -> None:
+    def _keep(self, identity: Identity, request: etcdserverpb.RangeRequest, body: bytes, framed: bytes) -> None:
         """Cache a response that has just been sent to the client, and watch its range."""
         answer = _message(etcdserverpb.RangeResponse, framed)
         if answer is None:
@@ -129,7 +130,7 @@ class _Listener:
         """Always 0: this client never applies back-pressure."""
         return 0
 
-    def listen(self, create: Any) -> None:
+    def listen(self, create: etcdserverpb.WatchCreateRequest) -> None:
         """Create a watch."""
         self._shared.watches.create(self._stream, create)
 
@@ -166,14 +167,14 @@ class _Listener:
         self._route.lose(self.identity)
 
 
-def _cacheable(body: bytes) -> Any | None:
+def _cacheable(body: bytes) -> etcdserverpb.RangeRequest | None:
     if _SERIALIZABLE not in body:
         return None
     request = _message(etcdserverpb.RangeRequest, body)
     return request if request is not None and is_cacheable(request) else None
 
 
-def _message(kind: Any, framed: bytes) -> Any | None:
+def _message(kind: type[_Message], framed: bytes) -> _Message | None:
     """Parse a body that holds exactly one uncompressed message; return None for any other body."""
     if len(framed) < _PREFIX_BYTES or framed[0] or int.from_bytes(framed[1:5], "big") != len(framed) - _PREFIX_BYTES:
         return None

@@ -16,7 +16,6 @@ from collections.abc import Awaitable, Callable, Sequence
 
 import trio
 
-from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
@@ -25,6 +24,7 @@ from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.proxy.endpoints.extra_connections import ExtraConnections
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer
 from dualmode.proxy.endpoints.order import EndpointOrder
+from dualmode.proxy.limits import RETRY_SECONDS, ROUND_PAUSE_SECONDS
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url
@@ -46,7 +46,7 @@ class Upstreams:
         open_: Open,
         flusher: Flusher,
         balancer: LoadBalancer | None = None,
-        round_pause_seconds: float = limits.PROXY_ROUND_PAUSE_SECONDS,
+        round_pause_seconds: float = ROUND_PAUSE_SECONDS,
         failure_wait_seconds: float = 0.0,
     ) -> None:
         self._order = EndpointOrder(targets, failure_wait_seconds)
@@ -166,7 +166,7 @@ class Upstreams:
                     continue
                 self.rounds_failed += 1
                 await trio.sleep(self._round_pause_seconds)
-                with trio.move_on_after(limits.PROXY_RETRY_SECONDS):
+                with trio.move_on_after(RETRY_SECONDS):
                     await self._wanted.wait()
 
     async def fail_over(self, left: UpstreamConnection, problem: str, *, is_silent: bool) -> None:

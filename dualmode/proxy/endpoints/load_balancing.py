@@ -19,11 +19,11 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode import limits
 from dualmode.api.methods import READING
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
 from dualmode.proxy.endpoints.connecting import Opened
+from dualmode.proxy.limits import RETRY_SECONDS
 from dualmode.rpc.gateway.json_paths import is_reading_post
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
@@ -153,7 +153,7 @@ class LoadBalancer:
                 nursery.start_soon(self._keep, target, scope, connect)
 
     async def _keep(self, target: Url, scope: trio.CancelScope, connect: Connect) -> None:
-        backoff = Backoff(limits.PROXY_RETRY_SECONDS, PROXY_LONGEST_RETRY_SECONDS, random.random)
+        backoff = Backoff(RETRY_SECONDS, PROXY_LONGEST_RETRY_SECONDS, random.random)
         with scope:
             while True:
                 try:

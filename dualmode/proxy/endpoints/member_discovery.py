@@ -18,7 +18,6 @@ from typing import Final
 
 import trio
 
-from dualmode import limits
 from dualmode.client.discovery_url import AskRegistry, registered_peers
 from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
@@ -30,6 +29,7 @@ from dualmode.proxy.endpoints.cluster_file import ClusterFile, KnownCluster
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.member_list import Asker, MemberList, dialable
 from dualmode.proxy.endpoints.srv import by_records, in_order
+from dualmode.proxy.limits import RETRY_SECONDS
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 from dualmode.urls import Url, parse_address
@@ -195,7 +195,7 @@ class MemberDiscovery:
         """Keep the endpoints of `upstreams` up to date until cancelled."""
         interval = self._settings.refresh_seconds
         while True:
-            with trio.move_on_after(interval if self.rule.addresses() else limits.PROXY_RETRY_SECONDS):
+            with trio.move_on_after(interval if self.rule.addresses() else RETRY_SECONDS):
                 await self._wake.wait()
             await self._check(upstreams, itself)
 

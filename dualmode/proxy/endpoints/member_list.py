@@ -8,11 +8,10 @@ that client could also do.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import trio
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.client.calls import UnaryCall
 from dualmode.client.connection import UpstreamConnection
@@ -22,6 +21,7 @@ from dualmode.peer.member import Member
 from dualmode.proxy.endpoints.allowed_addresses import counts
 from dualmode.proxy.endpoints.probing import MARK, marks, request_head
 from dualmode.proxy.endpoints.same_address import addresses_of
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.runtime import log
 from dualmode.urls import Url, parse_url
 
@@ -56,7 +56,7 @@ class MemberList:
         call = UnaryCall(connection)
         token, self.borrowed_token = self.borrowed_token, ""
         try:
-            with trio.fail_after(limits.PROXY_LOOK_SECONDS):
+            with trio.fail_after(CALL_TIMEOUT_SECONDS):
                 token = await itself.token() or token
                 shown = ((b"token", token.encode()),) if token else ()
                 call.start(request_head(connection.target, _MEMBER_LIST).plus((MARK, self._mark), *shown), b"")
@@ -89,7 +89,7 @@ class MemberList:
         _log.warning(text, endpoint=str(target), error=error.message)
 
 
-async def _advertises_target(asked: Url, answer: Any) -> bool:
+async def _advertises_target(asked: Url, answer: etcdserverpb.MemberListResponse) -> bool:
     """Return whether the responding member advertises the URL `asked`. If not, an intermediary is in between."""
     members = {one.ID: one for one in answer.members if one.ID}
     itself = members.get(answer.header.member_id)

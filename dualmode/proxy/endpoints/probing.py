@@ -15,7 +15,7 @@ from typing import Final
 
 import trio
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import etcdserverpb
 from dualmode.client.calls import ClientStream, UnaryCall
 from dualmode.client.connection import UpstreamConnection
@@ -23,6 +23,7 @@ from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.http.interface import Fields, Pairs
 from dualmode.proxy.endpoints.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.urls import Url
 
 MARK: Final = b"dualmode-proxy"
@@ -50,11 +51,11 @@ async def probe_endpoint(connection: UpstreamConnection, mark: bytes) -> Endpoin
     """Probe the endpoint of `connection`. Failures are reported in the result, never raised."""
     call = UnaryCall(connection)
     try:
-        with trio.fail_after(limits.PROXY_LOOK_SECONDS):
+        with trio.fail_after(CALL_TIMEOUT_SECONDS):
             call.start(request_head(connection.target, _STATUS).plus((MARK, mark)), b"")
             status = etcdserverpb.StatusResponse.FromString(await call.result())
     except trio.TooSlowError:
-        return EndpointInfo(problem=f"no response within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+        return EndpointInfo(problem=f"no response within {CALL_TIMEOUT_SECONDS:g} s", is_silent=True)
     except CallError as error:
         seen = marks(call.fields)
         if mark in seen:
@@ -73,7 +74,7 @@ async def is_draining(connection: UpstreamConnection) -> bool:
     """Return whether the endpoint's gRPC health check says NOT_SERVING, as it does shortly before a shutdown."""
     if not connection.can_open_stream:
         return False
-    with trio.move_on_after(limits.PROXY_LOOK_SECONDS), suppress(CallError):
+    with trio.move_on_after(CALL_TIMEOUT_SECONDS), suppress(CallError):
         call = UnaryCall(connection)
         call.start(request_head(connection.target, _HEALTH_CHECK), b"")
         return await call.result() == _NOT_SERVING
@@ -85,10 +86,10 @@ async def _by_watch(connection: UpstreamConnection, fields: Pairs) -> EndpointIn
     problem, cluster_id = "", 0
     for more in (((b"hasleader", b"true"),), ()):
         try:
-            with trio.fail_after(limits.PROXY_LOOK_SECONDS):
+            with trio.fail_after(CALL_TIMEOUT_SECONDS):
                 cluster_id = await _cluster_id(connection, request_head(connection.target, _WATCH).plus(*more))
         except trio.TooSlowError:
-            return EndpointInfo(problem=f"no response within {limits.PROXY_LOOK_SECONDS:g} s", is_silent=True)
+            return EndpointInfo(problem=f"no response within {CALL_TIMEOUT_SECONDS:g} s", is_silent=True)
         except CallError as error:
             if error.message == errors.NO_LEADER.message:
                 problem = NO_LEADER

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from dualmode import limits
 from dualmode.client.calls import ClientStream, LongUnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
@@ -20,6 +19,7 @@ from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
+from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.proxy.observability.observed_calls import note_endpoint
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.large_response import LONG_MESSAGE_BYTES
@@ -83,7 +83,7 @@ class MessageForward:
         return _head_of(connection.target, path, metadata.pairs, metadata.is_gateway)
 
 
-@lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def _head_of(target: Url, path: bytes, pairs: Pairs, is_gateway: bool) -> Fields:
     """Return the upstream request head. It is cached so that equal heads are encoded only once."""
     return request_head(target, path).plus(*headers.metadata(pairs, is_gateway))

@@ -10,7 +10,6 @@ The client's deadline covers all attempts together.
 
 from __future__ import annotations
 
-from dualmode import limits
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
@@ -19,6 +18,7 @@ from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.headers import ForwardedHead
 from dualmode.proxy.forwarding.retry_rule import call_reads, may_send_again
+from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.grpc.status import error_only, error_trailers
 from dualmode.rpc.timeouts import Deadlines, error_when_late
 from dualmode.urls import Url
@@ -158,7 +158,7 @@ class StreamedCall:
         """Return flow-control credit to the client, unless too much data is waiting for the member."""
         self._unacknowledged_client_bytes += flow_bytes
         connection = self.connection
-        if connection is None or connection.unsent_bytes(self.server_stream) > limits.PROXY_UNSENT_BYTES:
+        if connection is None or connection.unsent_bytes(self.server_stream) > UNSENT_BYTES:
             return
         self.link.acknowledge(self.stream_id, self._unacknowledged_client_bytes)
         self._unacknowledged_client_bytes = 0
@@ -223,7 +223,7 @@ class StreamedCall:
         """Return flow-control credit to the member, unless too much data is waiting for the client."""
         self._unacknowledged_server_bytes += flow_bytes
         connection = self.connection
-        if connection is None or self.link.unsent_bytes(self.stream_id) > limits.PROXY_UNSENT_BYTES:
+        if connection is None or self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
             return
         connection.acknowledge(self.server_stream, self._unacknowledged_server_bytes)
         self._unacknowledged_server_bytes = 0
@@ -323,7 +323,7 @@ class RetainedRequest:
             return
         self._chunks.append(data)
         self._size_bytes += len(data)
-        if self._size_bytes > limits.PROXY_RETAINED_BYTES and self.attempts:
+        if self._size_bytes > RETAINED_BYTES and self.attempts:
             self._chunks = None
 
     def drop(self) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Final
 
-from dualmode import limits
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import PeerIdentity
+from dualmode.proxy.limits import CACHED_HEADS
 from dualmode.rpc.timeouts import parse_timeout
 
 #: Fields that apply to one connection and are never forwarded. `te: trailers` is added back for gRPC, which needs it.
@@ -93,19 +93,19 @@ def _in_next_unit(digits: bytes, timeout: bytes) -> bytes:
     return timeout if unit is None else digits[:-3] + unit
 
 
-@lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def _grpc_request(method: bytes, scheme: bytes, path: bytes, authority: bytes, fields: Pairs) -> Fields:
     pseudo = ((b":method", method), (b":scheme", scheme), (b":path", path), (b":authority", authority))
     return Fields(*pseudo, _TE, *end_to_end(fields))
 
 
-@lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def grpc_response(status: int, fields: Pairs) -> Fields:
     """Return the head of a forwarded response. There are few distinct ones, so each is cached and encoded once."""
     return Fields((b":status", b"%d" % status), *end_to_end(fields))
 
 
-@lru_cache(maxsize=limits.PROXY_REMEMBERED_HEADS)
+@lru_cache(maxsize=CACHED_HEADS)
 def grpc_trailers(trailers: Pairs) -> Fields | None:
     """Return the trailers of a forwarded response, or None if there are none."""
     return Fields(*trailers) if trailers else None

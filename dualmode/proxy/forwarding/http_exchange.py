@@ -18,6 +18,7 @@ from dualmode.http.interface import ErrorCode, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link
 from dualmode.proxy.forwarding import headers
 from dualmode.proxy.forwarding.retry_rule import request_reads
+from dualmode.proxy.limits import RETAINED_BYTES, UNSENT_BYTES
 from dualmode.rpc.gateway.responses import error_body
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
 from dualmode.runtime import log
@@ -108,7 +109,7 @@ class Exchange:
     def _keep(self, data: bytes) -> None:
         if self._sent is not None:
             self._sent.append(data)
-            if sum(map(len, self._sent)) > limits.PROXY_RETAINED_BYTES or self.is_websocket:
+            if sum(map(len, self._sent)) > RETAINED_BYTES or self.is_websocket:
                 self._sent = None
 
     # --- The response -----------------------------------------------------------------------------------------
@@ -120,7 +121,7 @@ class Exchange:
             self._start(headers.http_response(response.status_code, fields))
             async for data in response.aiter_raw():
                 self.link.send_data(self.stream_id, data)
-                while self.link.unsent_bytes(self.stream_id) > limits.PROXY_UNSENT_BYTES:
+                while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
                     await self._changed.wait()
             self.link.end_stream(self.stream_id)
         except (httpx.TransportError, httpx.StreamError) as error:
@@ -144,7 +145,7 @@ class Exchange:
                 nursery.start_soon(self._pass_frames, stream, write_timeout_seconds)
                 while data := await stream.read(limits.RECEIVE_BYTES):
                     self.link.send_data(self.stream_id, data)
-                    while self.link.unsent_bytes(self.stream_id) > limits.PROXY_UNSENT_BYTES:
+                    while self.link.unsent_bytes(self.stream_id) > UNSENT_BYTES:
                         await self._changed.wait()
                 nursery.cancel_scope.cancel()
         except* _BROKEN as group:

@@ -7,7 +7,7 @@ operations do not.
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
@@ -145,7 +145,7 @@ def is_read_only_txn(body: bytes) -> bool:
     return _only_reads(request)
 
 
-def _only_reads(request: Any) -> bool:
+def _only_reads(request: etcdserverpb.TxnRequest) -> bool:
     for operation in (*request.success, *request.failure):
         kind = operation.WhichOneof("request")
         if kind == "request_txn":

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode import limits
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields, Pairs, RequestHead
@@ -20,6 +19,7 @@ from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.proxy.forwarding.refusals import refuse
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.identity.logins import Login, Logins
+from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.websocket_handshake import as_post, wants_websocket
 from dualmode.rpc.resolved_paths import resolved
@@ -191,7 +191,7 @@ class LoggedInCall(LinkAround):
         if self._sink is None:
             self._untaken_bytes += flow_bytes
             return
-        if self._retained_bytes > limits.PROXY_RETAINED_BYTES:
+        if self._retained_bytes > RETAINED_BYTES:
             self._chunks, self._may_repeat = None, False
         self._sink.on_data(data, flow_bytes)
 

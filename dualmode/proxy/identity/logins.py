@@ -18,7 +18,6 @@ from typing import Final
 
 import trio
 
-from dualmode import limits
 from dualmode.client.status import CallError
 from dualmode.config.file_text import decode
 from dualmode.errors import Code, RpcError, StartError
@@ -26,6 +25,7 @@ from dualmode.proxy.endpoints.internal_calls import EndpointCalls
 from dualmode.proxy.forwarding.grpc_messages import client_error
 from dualmode.proxy.forwarding.retry_rule import is_stale_token
 from dualmode.proxy.identity.proxy_user import PROXY_TOKEN_SECONDS, is_wrong_password, log_in
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.proxy.sharing.token_users import TOKEN_PROBE, TokenUsers
 from dualmode.runtime import log
 
@@ -133,9 +133,7 @@ class Logins:
 
     async def _is_stale(self, token: str) -> bool:
         try:
-            await self._calls.unary(
-                "/etcdserverpb.KV/Range", TOKEN_PROBE, (("token", token),), limits.PROXY_LOOK_SECONDS
-            )
+            await self._calls.unary("/etcdserverpb.KV/Range", TOKEN_PROBE, (("token", token),), CALL_TIMEOUT_SECONDS)
         except CallError as error:
             return is_stale_token(error.message)
         return False

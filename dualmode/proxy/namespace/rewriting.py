@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode import errors
+from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.api.key_range import TO_THE_END
 from dualmode.api.methods import ROWS, Keys
 from dualmode.errors import Code, RpcError
@@ -57,13 +58,13 @@ def _name(space: KeySpace, message: Any) -> None:
     message.name = space.key_at_member(message.name)
 
 
-def _leader_to_member(space: KeySpace, message: Any) -> None:
+def _leader_to_member(space: KeySpace, message: v3electionpb.ProclaimRequest | v3electionpb.ResignRequest) -> None:
     if message.HasField("leader"):  # otherwise the member reports the missing field
         _name(space, message.leader)
         _key(space, message.leader)
 
 
-def _txn(space: KeySpace, message: Any) -> None:
+def _txn(space: KeySpace, message: etcdserverpb.TxnRequest) -> None:
     for compare in message.compare:
         _interval(space, compare)
     for operation in (*message.success, *message.failure):
@@ -80,7 +81,7 @@ _OPERATIONS: Final[dict[str, Rewrite]] = {
 }
 
 
-def watch_create(space: KeySpace, message: Any) -> None:
+def watch_create(space: KeySpace, message: etcdserverpb.WatchCreateRequest) -> None:
     """Add the prefix to a WatchCreateRequest. As in etcd, the empty key means the smallest key."""
     message.DiscardUnknownFields()
     if not message.key and message.range_end != TO_THE_END:
@@ -88,12 +89,12 @@ def watch_create(space: KeySpace, message: Any) -> None:
     _interval(space, message)
 
 
-def _watch(space: KeySpace, message: Any) -> None:
+def _watch(space: KeySpace, message: etcdserverpb.WatchRequest) -> None:
     if message.WhichOneof("request_union") == "create_request":
         watch_create(space, message.create_request)
 
 
-def _grant(space: KeySpace, message: Any) -> None:
+def _grant(space: KeySpace, message: etcdserverpb.AuthRoleGrantPermissionRequest) -> None:
     if not message.HasField("perm"):
         return  # the member reports the missing field
     if not message.perm.key and message.perm.range_end != TO_THE_END:
@@ -101,7 +102,7 @@ def _grant(space: KeySpace, message: Any) -> None:
     _interval(space, message.perm)
 
 
-def _revoke(space: KeySpace, message: Any) -> None:
+def _revoke(space: KeySpace, message: etcdserverpb.AuthRoleRevokePermissionRequest) -> None:
     """Add the prefix even to an empty key, so that every permission that RoleGet shows can be revoked."""
     message.key = space.key_at_member(message.key)
     message.range_end = space.end_at_member(message.range_end)
@@ -124,7 +125,7 @@ def _all_own(space: KeySpace, messages: Iterable[Any]) -> None:
         _own(space, message)
 
 
-def _kvs(space: KeySpace, message: Any) -> None:
+def _kvs(space: KeySpace, message: etcdserverpb.RangeResponse) -> None:
     _all_own(space, message.kvs)
 
 
@@ -138,7 +139,7 @@ def _prev_kv(space: KeySpace, message: Any) -> None:
         _own(space, message.prev_kv)
 
 
-def _prev_kvs(space: KeySpace, message: Any) -> None:
+def _prev_kvs(space: KeySpace, message: etcdserverpb.DeleteRangeResponse) -> None:
     _all_own(space, message.prev_kvs)
 
 
@@ -146,7 +147,7 @@ def _streamed(space: KeySpace, message: Any) -> None:
     _kvs(space, message.range_response)
 
 
-def _txn_answer(space: KeySpace, message: Any) -> None:
+def _txn_answer(space: KeySpace, message: etcdserverpb.TxnResponse) -> None:
     for answer in message.responses:
         kind = answer.WhichOneof("response")
         if kind is not None:
@@ -161,7 +162,7 @@ _ANSWERS: Final[dict[str, Rewrite]] = {
 }
 
 
-def watch_response(space: KeySpace, message: Any) -> None:
+def watch_response(space: KeySpace, message: etcdserverpb.WatchResponse) -> None:
     """Remove the prefix from the events of a WatchResponse."""
     message.DiscardUnknownFields()
     for event in message.events:
@@ -169,20 +170,20 @@ def watch_response(space: KeySpace, message: Any) -> None:
         _prev_kv(space, event)
 
 
-def _keys_of_lease(space: KeySpace, message: Any) -> None:
+def _keys_of_lease(space: KeySpace, message: etcdserverpb.LeaseTimeToLiveResponse) -> None:
     """Keep only those keys of a lease that are inside the namespace, and remove their prefix."""
     own = [space.key_for_client(key) for key in message.keys if space.has(key)]
     del message.keys[:]
     message.keys.extend(own)
 
 
-def _leader_for_client(space: KeySpace, message: Any) -> None:
+def _leader_for_client(space: KeySpace, message: v3electionpb.CampaignResponse) -> None:
     if message.HasField("leader"):
         message.leader.name = space.key_for_client(message.leader.name)
         _own(space, message.leader)
 
 
-def _permissions(space: KeySpace, message: Any) -> None:
+def _permissions(space: KeySpace, message: etcdserverpb.AuthRoleGetResponse) -> None:
     """Keep only those permissions of a role that are inside the namespace, and remove their prefix."""
     given = list(message.perm)
     del message.perm[:]

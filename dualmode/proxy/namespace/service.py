@@ -11,7 +11,7 @@ import trio
 from google.protobuf.message import DecodeError
 from google.protobuf.message_factory import GetMessageClass
 
-from dualmode.api import v3electionpb
+from dualmode.api import etcdserverpb, v3electionpb
 from dualmode.api.descriptors import POOL
 from dualmode.client.calls import ClientStream
 from dualmode.client.status import CallError
@@ -135,10 +135,10 @@ class NamespacedWatches:
     def __init__(self, space: KeySpace) -> None:
         self._space = space
 
-    def on_create(self, create_request: Any) -> None:
+    def on_create(self, create_request: etcdserverpb.WatchCreateRequest) -> None:
         rewriting.watch_create(self._space, create_request)
 
-    def on_response(self, response: Any) -> None:
+    def on_response(self, response: etcdserverpb.WatchResponse) -> None:
         rewriting.watch_response(self._space, response)
 
 

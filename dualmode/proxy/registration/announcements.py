@@ -11,8 +11,8 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Any, Final
 
-from dualmode import limits
 from dualmode.api import etcdserverpb, mvccpb
+from dualmode.proxy.limits import REGISTRATIONS
 
 #: The maximum size of a registration's value. Larger values are ignored.
 PROXY_ANNOUNCEMENT_BYTES: Final = 2 * 1024
@@ -24,7 +24,7 @@ def announcement(prefix: bytes, address: str, hostname: str) -> tuple[bytes, byt
     return prefix + b"/" + address.encode(), _json({"Op": 0, "Addr": address, "Metadata": metadata}).encode()
 
 
-def announced(value: bytes) -> Any | None:
+def announced(value: bytes) -> etcdserverpb.Member | None:
     """Parse a registration into a Member with a name and one client URL.
 
     Returns None for any other value, since every user with write permission for the prefix can store anything there.
@@ -43,7 +43,9 @@ def announced(value: bytes) -> Any | None:
         return None  # JSON can encode an unpaired surrogate
 
 
-def member_list(others: Sequence[Any], addresses: Sequence[str], hostname: str) -> Any:
+def member_list(
+    others: Sequence[etcdserverpb.Member], addresses: Sequence[str], hostname: str
+) -> etcdserverpb.MemberListResponse:
     """Return the MemberList response: the registered proxies, or only this one if none is known.
 
     As from etcd's proxy, the response has no header and the members have no IDs.
@@ -56,15 +58,15 @@ class Announcements:
     """The proxies registered under a prefix, loaded by a Range and updated by watch events."""
 
     def __init__(self) -> None:
-        self._by_key: dict[bytes, Any] = {}
+        self._by_key: dict[bytes, etcdserverpb.Member] = {}
 
-    def fill(self, kvs: Iterable[Any]) -> None:
+    def fill(self, kvs: Iterable[mvccpb.KeyValue]) -> None:
         """Replace the contents with the key-values under the prefix."""
         self._by_key.clear()
         for kv in kvs:
             self._put(kv)
 
-    def apply(self, events: Iterable[Any]) -> None:
+    def apply(self, events: Iterable[mvccpb.Event]) -> None:
         """Apply watch events."""
         for event in events:
             if event.type == mvccpb.Event.DELETE:
@@ -72,18 +74,18 @@ class Announcements:
             else:
                 self._put(event.kv)
 
-    def members(self) -> list[Any]:
+    def members(self) -> list[etcdserverpb.Member]:
         """Return the registered proxies in the order of their keys."""
         return [member for _, member in sorted(self._by_key.items())]
 
     def __len__(self) -> int:
         return len(self._by_key)
 
-    def _put(self, kv: Any) -> None:
+    def _put(self, kv: mvccpb.KeyValue) -> None:
         member = announced(kv.value)
         if member is None:
             self._by_key.pop(kv.key, None)
-        elif kv.key in self._by_key or len(self._by_key) < limits.PROXY_ANNOUNCEMENTS:
+        elif kv.key in self._by_key or len(self._by_key) < REGISTRATIONS:
             self._by_key[kv.key] = member
 
 

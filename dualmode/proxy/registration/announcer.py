@@ -11,10 +11,10 @@ from typing import Final
 
 import trio
 
-from dualmode import limits
 from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.errors import Code
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.runtime import log
 from dualmode.runtime.backoff import Backoff
 
@@ -78,7 +78,7 @@ class Announcer:
         new_lease_id: Callable[[], int] = random_lease_id,
     ) -> None:
         """`keys` are the keys and values to write."""
-        self._client = EtcdClient(calls, timeout=limits.PROXY_LOOK_SECONDS)
+        self._client = EtcdClient(calls, timeout=CALL_TIMEOUT_SECONDS)
         self._keys = keys
         self._ttl_seconds = ttl_seconds
         self._draw = draw
@@ -130,7 +130,7 @@ class Announcer:
             await trio.sleep(life.pause_seconds(was_answered))
             begun, was_answered = trio.current_time(), False
             try:
-                with trio.move_on_after(limits.PROXY_LOOK_SECONDS):
+                with trio.move_on_after(CALL_TIMEOUT_SECONDS):
                     answer = await self._client.keep_alive(self._lease_id)
                     life.answered(answer.TTL, begun)
                     was_answered = True

@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import trio
 
-from dualmode import limits
 from dualmode.api import etcdserverpb
 from dualmode.api.key_range import prefix_end
 from dualmode.client.etcd import Calls, EtcdClient
 from dualmode.client.status import CallError
 from dualmode.config.settings import ProxySettings
+from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS, REGISTRATIONS
 from dualmode.proxy.registration.announcements import Announcements, announcement, member_list
 from dualmode.proxy.registration.announcer import Announcer, retry_backoff
 from dualmode.rpc.calls import Kind, Method, UnaryCall
@@ -30,7 +30,7 @@ class AnnouncementWatcher:
     """
 
     def __init__(self, calls: Calls, prefix: bytes, *, draw: Callable[[], float] = random.random) -> None:
-        self._client = EtcdClient(calls, timeout=limits.PROXY_LOOK_SECONDS)
+        self._client = EtcdClient(calls, timeout=CALL_TIMEOUT_SECONDS)
         # Without `hasleader`, a partitioned member would keep the watch open and send nothing.
         self._watching = EtcdClient(calls, metadata=[("hasleader", "true")])
         self._prefix = prefix
@@ -51,7 +51,7 @@ class AnnouncementWatcher:
 
     async def _read(self) -> int:
         """Load the registrations and return the revision of the read. Raises CallError."""
-        answer = await self._client.range(self._prefix, prefix_end(self._prefix), limit=limits.PROXY_ANNOUNCEMENTS)
+        answer = await self._client.range(self._prefix, prefix_end(self._prefix), limit=REGISTRATIONS)
         self.announcements.fill(answer.kvs)
         return int(answer.header.revision)
 

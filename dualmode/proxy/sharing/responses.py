@@ -5,7 +5,7 @@ The shared parts are serialized once. Each client's message is the header, its o
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from dualmode.api import etcdserverpb
 from dualmode.rpc.grpc.framing import SharedMessage
@@ -22,7 +22,7 @@ class Response:
 
     __slots__ = ("_head", "_message", "_shared", "compacted", "newest", "oldest", "revision")
 
-    def __init__(self, message: Any) -> None:
+    def __init__(self, message: etcdserverpb.WatchResponse) -> None:
         self.revision: int = message.header.revision
         #: The compaction revision if a compaction cancelled the watch, otherwise 0.
         self.compacted: int = message.compact_revision

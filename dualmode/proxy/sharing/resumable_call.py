@@ -11,7 +11,6 @@ from typing import Final, Protocol
 
 import trio
 
-from dualmode import limits
 from dualmode.client.calls import ClientStream
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
@@ -22,6 +21,7 @@ from dualmode.proxy.endpoints.internal_calls import ready_connection
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.proxy.forwarding.grpc_messages import client_error
 from dualmode.proxy.forwarding.retry_rule import is_endpoint_loss, is_stale_token
+from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing.identities import Renew, with_token
 from dualmode.runtime.waking import Signal, WakeUp
 
@@ -100,7 +100,7 @@ class ResumableCall:
 
     async def wait_for_room(self) -> None:
         """Wait until the queue is below its limit or the call has ended."""
-        while len(self._unsent) > limits.PROXY_WATCH_REQUESTS and not self.is_over:
+        while len(self._unsent) > QUEUED_REQUESTS and not self.is_over:
             await self._room.wait()
 
     def end(self, error: RpcError) -> None:

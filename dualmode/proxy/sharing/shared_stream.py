@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from google.protobuf.message import DecodeError
 
+from dualmode.api import etcdserverpb
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import Code, RpcError
 from dualmode.proxy.endpoints.failover import Upstreams
@@ -28,7 +29,7 @@ class SharedStream:
         identity: Identity,
         renew: Renew | None,
         on_end: Callable[[], None],
-        on_message: Callable[[Any], None] | None,
+        on_message: Callable[[etcdserverpb.WatchResponse], None] | None,
     ) -> None:
         #: The identity with which the current upstream stream was opened.
         self.identity = identity

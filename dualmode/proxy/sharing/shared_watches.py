@@ -29,10 +29,12 @@ response before the events that it covers.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
 from dualmode import limits
+from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
+from dualmode.proxy.limits import QUEUED_REQUESTS
 from dualmode.proxy.sharing.responses import refused
 from dualmode.proxy.sharing.subscriptions import Subscriptions
 from dualmode.proxy.sharing.upstream_responses import UpstreamResponses
@@ -50,7 +52,9 @@ class SharedWatches:
     is delivered.
     """
 
-    def __init__(self, send: Callable[[bytes], None], on_message: Callable[[Any], None] | None = None) -> None:
+    def __init__(
+        self, send: Callable[[bytes], None], on_message: Callable[[etcdserverpb.WatchResponse], None] | None = None
+    ) -> None:
         self._subscriptions = Subscriptions(send)
         self.answers = UpstreamResponses(self._subscriptions, on_message)
         #: These operations are delegated unchanged.
@@ -89,7 +93,7 @@ class SharedWatches:
         self._subscriptions.take_over_answers(other._subscriptions, stream)
         self._subscriptions.adopt(stream)
 
-    def create(self, stream: ClientStream, request: Any) -> None:
+    def create(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest) -> None:
         """Handle a WatchCreateRequest."""
         if request.watch_id and request.watch_id in stream.watches:
             self._subscriptions.answer(stream, request, lambda head: refused(head, _DUPLICATE_ID))
@@ -102,7 +106,7 @@ class SharedWatches:
         stream.watches[watch_id] = watch
         self._subscriptions.begin(watch, request.start_revision)
 
-    def refuse(self, stream: ClientStream, request: Any, error: RpcError) -> None:
+    def refuse(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, error: RpcError) -> None:
         """Refuse a WatchCreateRequest with `error`, in the form that a member uses."""
         self._subscriptions.answer(stream, request, lambda head: refused(head, str(error)))
 
@@ -129,7 +133,7 @@ class SharedWatches:
 
     def request_progress(self, stream: ClientStream) -> None:
         """Handle a WatchProgressRequest. A stream without watches gets no response."""
-        if stream.watches and len(stream.progress_requests) < limits.PROXY_WATCH_REQUESTS:
+        if stream.watches and len(stream.progress_requests) < QUEUED_REQUESTS:
             self._subscriptions.progress.ask(stream)
 
     def retry_progress(self) -> list[ClientStream]:

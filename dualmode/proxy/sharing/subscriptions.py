@@ -6,8 +6,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Final
 
+from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.proxy.sharing.progress import Progress
 from dualmode.proxy.sharing.responses import CANCELED, id_field
@@ -106,7 +107,9 @@ class Subscriptions:
         self.leave(watch)
         watch.stream.paused[watch] = None
 
-    def answer(self, stream: ClientStream, request: Any, make: Callable[[bytes], bytes]) -> None:
+    def answer(
+        self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, make: Callable[[bytes], bytes]
+    ) -> None:
         """Send the client `make(header)`, where the header has the current revision.
 
         Responses keep their order, because the member answers requests in order.
@@ -118,13 +121,15 @@ class Subscriptions:
 
         self.request_header(stream, request, on_head)
 
-    def request_header(self, stream: ClientStream, request: Any, on_head: Callable[[bytes], None]) -> None:
+    def request_header(
+        self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest, on_head: Callable[[bytes], None]
+    ) -> None:
         """Create and cancel a watch like `request`, and call `on_head` once with the header of the response."""
         upstream = self.upstream.create(_NO_KIND, request, 0)
         upstream.on_head, upstream.head_for = on_head, stream
         self.upstream.send_cancel(upstream)
 
-    def send_canceled(self, stream: ClientStream, watch_id: int, request: Any) -> None:
+    def send_canceled(self, stream: ClientStream, watch_id: int, request: etcdserverpb.WatchCreateRequest) -> None:
         """Confirm to a client a cancellation that the member did not perform."""
         self.answer(stream, request, lambda head: head + id_field(watch_id) + CANCELED)
 

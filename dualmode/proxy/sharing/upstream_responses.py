@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from dualmode.api import etcdserverpb
 from dualmode.errors import Code, RpcError
@@ -16,7 +15,9 @@ from dualmode.proxy.sharing.watches import ClientStream, ClientWatch, UpstreamWa
 class UpstreamResponses:
     """Dispatches the responses of one upstream stream. `on_message` may modify each one before it is delivered."""
 
-    def __init__(self, subscriptions: Subscriptions, on_message: Callable[[Any], None] | None) -> None:
+    def __init__(
+        self, subscriptions: Subscriptions, on_message: Callable[[etcdserverpb.WatchResponse], None] | None
+    ) -> None:
         self._subscriptions = subscriptions
         self._on_message = on_message
         self._delivery = Delivery(subscriptions.pause)
@@ -45,7 +46,7 @@ class UpstreamResponses:
                 self._on_events(upstream, response, is_whole=not message.fragment)
         self._delivery.send_all()
 
-    def _on_created(self, message: Any, response: Response) -> None:
+    def _on_created(self, message: etcdserverpb.WatchResponse, response: Response) -> None:
         upstream = self._subscriptions.upstream.take_created(message.watch_id, message.canceled)
         if upstream is None:
             return

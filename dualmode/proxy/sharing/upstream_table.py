@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 from dualmode.api import etcdserverpb
 from dualmode.proxy.sharing.watches import Kind, UpstreamWatch
 
 
-def kind_of(request: Any) -> Kind:
+def kind_of(request: etcdserverpb.WatchCreateRequest) -> Kind:
     """Return the key that is equal for WatchCreateRequests that can share an upstream watch."""
     kind = etcdserverpb.WatchCreateRequest()
     kind.CopyFrom(request)
@@ -45,7 +44,7 @@ class UpstreamTable:
         #: The cancellations in flight that a client waits for, by upstream watch ID.
         self.ending: dict[int, UpstreamWatch] = {}
 
-    def create(self, kind: Kind, request: Any, start_revision: int) -> UpstreamWatch:
+    def create(self, kind: Kind, request: etcdserverpb.WatchCreateRequest, start_revision: int) -> UpstreamWatch:
         """Create an upstream watch like the client's `request`, starting at `start_revision`."""
         upstream = UpstreamWatch(self._next_id, kind, request)
         self._next_id += 1

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 import trio
 
@@ -38,9 +38,9 @@ PROXY_PROGRESS_RETRY_SECONDS: Final = 1.0
 class WatchRewriting(Protocol):
     """Modifies watch messages in place. Raising `RpcError` ends the stream."""
 
-    def on_create(self, create_request: Any) -> None: ...
+    def on_create(self, create_request: etcdserverpb.WatchCreateRequest) -> None: ...
 
-    def on_response(self, response: Any) -> None: ...
+    def on_response(self, response: etcdserverpb.WatchResponse) -> None: ...
 
 
 class SharedWatchService:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Protocol
 
+from dualmode.api import etcdserverpb
 from dualmode.errors import RpcError
 from dualmode.proxy.sharing.responses import Response, id_field
 from dualmode.rpc.grpc.framing import by_length
@@ -45,7 +46,9 @@ class ClientWatch:
         "watch_id",
     )
 
-    def __init__(self, stream: ClientStream, watch_id: int, kind: Kind, request: Any) -> None:
+    def __init__(
+        self, stream: ClientStream, watch_id: int, kind: Kind, request: etcdserverpb.WatchCreateRequest
+    ) -> None:
         self.stream = stream
         self.watch_id = watch_id
         self.kind = kind
@@ -159,7 +162,7 @@ class UpstreamWatch:
         "resumed_after",
     )
 
-    def __init__(self, number: int, kind: Kind, request: Any) -> None:
+    def __init__(self, number: int, kind: Kind, request: etcdserverpb.WatchCreateRequest) -> None:
         self.id = number
         #: A WatchCreateRequest of this kind.
         self.request = request

@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode import limits
 from dualmode.client.calls import CLIENT_UNSENT_BYTES
 from dualmode.client.channel import Channel
 from dualmode.client.status import CallError
@@ -21,6 +20,7 @@ from dualmode.http.options import HTTP2_STREAM_WINDOW_BYTES
 from dualmode.http.routing import Link, Sink
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.forwarding.retry_rule import ATTEMPTS
+from dualmode.proxy.limits import UNSENT_BYTES
 from dualmode.proxy.start import PROXY_CONNECTION_WINDOW_BYTES, PROXY_STREAM_WINDOW_BYTES
 from dualmode.rpc.grpc.framing import frame
 from dualmode.urls import parse_address
@@ -190,9 +190,7 @@ async def test_a_slow_client_holds_the_member_back_and_no_other_call() -> None:
             held = sink.link.unsent_bytes(sink.stream_id)
             # What has left is in the client's window, the proxy's bound, and the window between.
             passed = 200 * 100_005 - held
-            assert passed <= (
-                HTTP2_STREAM_WINDOW_BYTES + limits.PROXY_UNSENT_BYTES + PROXY_STREAM_WINDOW_BYTES + 20_000
-            )
+            assert passed <= (HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + PROXY_STREAM_WINDOW_BYTES + 20_000)
             assert await _who(channel) == b"m0"
             for _ in range(200):
                 assert await slow.receive() == b"y" * 100_000
@@ -218,7 +216,7 @@ async def test_a_slow_member_holds_the_client_back() -> None:
                     while True:
                         await stream.send(b"x" * 100_000)
                         sent += 100_000
-                between = HTTP2_STREAM_WINDOW_BYTES + limits.PROXY_UNSENT_BYTES + CLIENT_UNSENT_BYTES
+                between = HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + CLIENT_UNSENT_BYTES
                 assert sent <= HTTP2_STREAM_WINDOW_BYTES + between + 300_000
                 await until(lambda: bool(lazy))
                 lazy[0].link.acknowledge(lazy[0].stream_id, sum(lazy[0].heard))

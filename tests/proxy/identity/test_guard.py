@@ -9,7 +9,6 @@ from typing import Any
 import pytest
 import trio
 
-from dualmode import limits
 from dualmode.client.status import CallError
 from dualmode.edge.mux import FixedRoute
 from dualmode.errors import Code, LimitReached, RpcError
@@ -17,6 +16,7 @@ from dualmode.http.interface import STREAMED, Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.identity.guard import IdentityGuard
 from dualmode.proxy.identity.logins import Login, Logins
+from dualmode.proxy.limits import RETAINED_BYTES
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.rpc.gateway.routes import JsonNotFoundRoute, upgraded
 from dualmode.rpc.grpc.status import HEAD, OK_TRAILERS, error_only
@@ -199,7 +199,7 @@ def test_another_error_is_not_repeated() -> None:
 def test_what_is_too_long_to_keep_is_not_repeated() -> None:
     case = Case()
     case.logins.settle(Login("t1"))
-    case.client.on_data(b"x" * (limits.PROXY_RETAINED_BYTES + 1), 1)
+    case.client.on_data(b"x" * (RETAINED_BYTES + 1), 1)
     case.behind.answer(INVALID)
     assert (case.link.answer().grpc_status[0], len(case.behind.heads)) == (Code.UNAUTHENTICATED, 1)
 

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.api import etcdserverpb, mvccpb
+from dualmode.proxy.limits import REGISTRATIONS
 from dualmode.proxy.registration.announcements import (
     PROXY_ANNOUNCEMENT_BYTES,
     Announcements,
@@ -103,8 +103,8 @@ def test_announcements_follow_what_happens() -> None:
 
 def test_who_writes_without_end_is_not_followed_without_end() -> None:
     found = Announcements()
-    found.apply([put(b"p/%05d" % number, value_of("a:1")) for number in range(limits.PROXY_ANNOUNCEMENTS + 10)])
-    assert len(found) == limits.PROXY_ANNOUNCEMENTS
+    found.apply([put(b"p/%05d" % number, value_of("a:1")) for number in range(REGISTRATIONS + 10)])
+    assert len(found) == REGISTRATIONS
     found.apply([put(b"p/00000", value_of("b:1"))])
     assert urls(found)[0] == "b:1"
 

@@ -187,6 +187,16 @@ async def test_a_refused_observer_is_not_retried(message: str) -> None:
         assert answer.grpc_status == (2, message)
 
 
+async def test_a_stream_is_not_resumed_at_another_cluster() -> None:
+    async with serving() as case:
+        _, answer = case.open(KEEP_ALIVE, keep(1))
+        await case.until_asked(KEEP_ALIVE, 1)
+        case.upstreams.cluster_generation += 1
+        case.member.lose(may_have_left=True)
+        await until(lambda: answer.is_ended)
+        assert (answer.grpc_status[0], len(case.upstreams.asked)) == (14, 1)
+
+
 async def test_a_refusal_is_the_clients_to_hear() -> None:
     async with serving() as case:
         clients = [case.open(KEEP_ALIVE, keep(number)) for number in range(2)]

@@ -1,0 +1,23 @@
+"""The bounds and intervals that several modules of the proxy share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from dualmode.limits import GRPC_OVERHEAD_BYTES, MAX_REQUEST_BYTES
+
+#: The unsent data in one direction of a forwarded call, above which its sender gets no more flow-control credit.
+UNSENT_BYTES: Final = 256 * 1024
+#: The size of the largest streamed request that is retained for a retry. It equals etcd's default request limit.
+RETAINED_BYTES: Final = MAX_REQUEST_BYTES + GRPC_OVERHEAD_BYTES
+#: The delay between two failed connection rounds while calls are waiting, and the additional delay while none is.
+ROUND_PAUSE_SECONDS: Final = 0.1
+RETRY_SECONDS: Final = 1.0
+#: The number of distinct request heads, response heads and trailers that are cached with their encoded form.
+CACHED_HEADS: Final = 512
+#: The timeout of the proxy's own calls, such as probes and member lists.
+CALL_TIMEOUT_SECONDS: Final = 3.0
+#: The number of client requests that may be queued on a shared stream.
+QUEUED_REQUESTS: Final = 1024
+#: The number of registered proxies that are listed, which keeps MemberList below gRPC's default limit of 4 MiB.
+REGISTRATIONS: Final = 1024
