@@ -198,7 +198,7 @@ def test_a_role_shows_its_permissions_within(way: Way) -> None:
 
 
 def test_a_snapshot_is_refused(way: Way, tmp_path: Path) -> None:
-    assert "a snapshot holds the keys of all" in way.ctl("snapshot", "save", str(tmp_path / "s"))
+    assert "a snapshot contains all keys" in way.ctl("snapshot", "save", str(tmp_path / "s"))
 
 
 def test_what_has_no_keys_is_the_members(way: Way) -> None:

@@ -118,8 +118,16 @@ def test_it_keeps_nothing_and_stops_in_order_with_clients_connected(tmp_path: Pa
 @pytest.mark.parametrize(
     ("flags", "code", "told"),
     [
-        (["--listen-addr=127.0.0.1:23790", "--endpoints=http://127.0.0.1:23790"], 2, "is where this proxy itself"),
-        (["--listen-addr=127.0.0.1:23790", "--endpoints=http://localhost:23790"], 1, "is where this proxy itself"),
+        (
+            ["--listen-addr=127.0.0.1:23790", "--endpoints=http://127.0.0.1:23790"],
+            2,
+            "is this proxy's own listen address",
+        ),
+        (
+            ["--listen-addr=127.0.0.1:23790", "--endpoints=http://localhost:23790"],
+            1,
+            "is this proxy's own listen address",
+        ),
         (["--proxy=readonly"], 2, "--proxy readonly cannot be used with --mode tcp"),
         (["--endpoints=http://:1"], 1, "URL must name a host"),
     ],
