@@ -1,1 +1,1 @@
-"""The tests: they mirror the package, plus interop (real etcd), differential, bench."""
+"""The test suite. It mirrors the package and adds cross-cutting tests, such as interop, differential and sim."""

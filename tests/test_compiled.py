@@ -1,4 +1,4 @@
-"""What the list of compiled modules in pyproject.toml says is what there is."""
+"""The modules that are compiled match the list in pyproject.toml."""
 
 import tomllib
 from importlib.util import find_spec

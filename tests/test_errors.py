@@ -1,4 +1,4 @@
-"""What is told of an error that came from elsewhere."""
+"""The descriptions of exceptions from other libraries."""
 
 from __future__ import annotations
 

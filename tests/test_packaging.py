@@ -1,4 +1,4 @@
-"""What a package index is shown, and what a portable wheel is made with."""
+"""The metadata that a package index shows, and the settings of a portable wheel."""
 
 from __future__ import annotations
 

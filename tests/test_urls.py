@@ -1,4 +1,4 @@
-"""URLs: etcd's rules and texts, and the way back."""
+"""Parsing and formatting URLs, with etcd's rules and error messages."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The messages: built from what the .proto files say, apart from everybody else's, quick to load."""
+"""The protobuf messages match the .proto files, use a private descriptor pool, and load quickly."""
 
 import subprocess
 import sys

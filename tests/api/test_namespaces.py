@@ -1,4 +1,4 @@
-"""Message classes are made once, and whole, whoever asks for them at the same time."""
+"""Message classes are created once and completely, even under concurrent access."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The comparison sees what it must see, and overlooks only what is every server's own."""
+"""The comparison reports real differences and ignores only server-specific values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How errors of etcd's gateways are read."""
+"""Parsing the error formats of etcd's JSON gateways."""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
-"""Members of etcd and ours in one cluster hold the same, whatever is asked of whom. The etcd here is 3.5.1, which lacks
-every check that later patches brought; `python -m tests.differential.mixed` takes others, and works for hours."""
+"""The members of a mixed cluster keep the same state, whichever of them receives a request.
+
+These tests use etcd 3.5.1, which lacks the checks of later patch releases. `python -m tests.differential.mixed` accepts
+other releases and can run for hours.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,4 @@
-"""The same random work on a server of its own and in a namespace of one with other keys: equal answers, and the other
-keys are as they were."""
+"""A namespace responds to random operations like a separate server, and leaves other keys unchanged."""
 
 from __future__ import annotations
 

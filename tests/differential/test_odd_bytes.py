@@ -1,4 +1,4 @@
-"""Odd bytes say what the message says."""
+"""Unusual encodings decode to the original message."""
 
 from random import Random
 

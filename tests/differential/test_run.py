@@ -1,4 +1,4 @@
-"""Two servers under the same random work: a few seeds here, `python -m tests.differential` for long runs."""
+"""Short differential runs with a few seeds. `python -m tests.differential` does long runs."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Does: environments with the packages that a kind of program needs, made once by pip and kept below `build/`.
+"""Virtual environments with extra packages, created once and cached under `build/`.
 
-This Python's has what the project's own environment has, and the packages besides. Another Python's gets what
-`dualmode` depends on. The checkout itself is on the path of both.
+An environment of the current Python also sees the project's own packages. One of another Python gets dualmode's
+dependencies installed. Both have the checkout on their path.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ INSTALL_TIMEOUT_SECONDS: Final = 900
 
 
 def environment(packages: Sequence[str], python: str = sys.executable) -> str:
-    """The interpreter of an environment with these packages. Raises CannotInstallError with pip's words."""
+    """Return the interpreter of an environment with `packages`. Raises CannotInstallError with pip's message."""
     wanted, paths = list(packages), [str(ROOT)]
     if python == sys.executable:
         paths.append(sysconfig.get_path("purelib"))
@@ -32,14 +32,14 @@ def environment(packages: Sequence[str], python: str = sys.executable) -> str:
         paths += map(str, beneath.glob("lib/python*/site-packages"))
     else:
         wanted += tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["dependencies"]
-        wanted += ["--constraint", str(ROOT / "requirements" / "locked.txt")]  # or pip looks at every version there is
+        wanted += ["--constraint", str(ROOT / "requirements" / "locked.txt")]  # saves pip a long search
     name = hashlib.sha256(repr((python, wanted, paths)).encode()).hexdigest()[:16]
     directory = ROOT / "build" / "environments" / name
     directory.mkdir(parents=True, exist_ok=True)
     made = str(directory / "bin" / "python")
     ready = directory / "ready"
     with open(directory / "lock", "w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)  # other workers of this run want it too
+        fcntl.flock(lock, fcntl.LOCK_EX)  # other test workers may need the same environment
         if not ready.exists():
             _run(python, "-m", "venv", "--without-pip", str(directory))
             (site,) = directory.glob("lib/python*/site-packages")

@@ -1,4 +1,4 @@
-"""Does: the Python examples of the README and of docs/python.md, as files that run."""
+"""Extract the Python examples of the README and of docs/python.md into runnable files."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Final
 ROOT: Final = Path(__file__).parents[2]
 PAGES: Final = ("README.md", "docs/python.md")
 
-#: Runs programs one after the other, each by itself; they share what a first start has imported. Its arguments are
-#: where the package is to be found, and the files. `localhost:2379` is where examples suppose an etcd.
+#: A script that runs several examples in one process, so that they share imports. Its arguments are the package's
+#: location and the files. It replaces `localhost:2379` with the URL of a member.
 RUNNER: Final = """
 import sys, dualmode
 assert dualmode.__file__.startswith(sys.argv[1]), dualmode.__file__
@@ -24,7 +24,7 @@ with dualmode.Member() as member:
 
 
 def write_examples(directory: Path) -> tuple[list[Path], list[Path]]:
-    """Files of (programs, tests), named for where they stand."""
+    """Write each example to a file named after its page and line. Return the programs and the tests."""
     programs, tests = [], []
     for page in PAGES:
         text = (ROOT / page).read_text(encoding="utf-8")

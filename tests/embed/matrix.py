@@ -1,7 +1,7 @@
-"""Does: `python -m tests.embed.matrix`: every kind of program on every Python that is there, as a table.
+"""`python -m tests.embed.matrix`: run each kind of program on each installed Python, and print a table.
 
-Each cell is a process of its own, which starts a member and uses it: puts, gets, watches, locks. `docs/python.md` has
-the table. The suite runs the kinds that take a moment, on the Python that it runs on itself.
+Each cell is a process that starts a member and uses puts, gets, watches and locks. `docs/python.md` shows the table.
+The test suite runs only the quick kinds, on its own Python.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tests.embed.environments import environment
 from tests.embed.programs import run_program
 from tests.interop.python_clients import CannotInstallError
 
-#: What each program does, on threads or green ones.
+#: The program for threads and green threads.
 USES: Final = """
 import threading
 import dualmode
@@ -33,7 +33,7 @@ with dualmode.Member() as member, member.client(timeout=30) as etcd:
         assert events.next(30).text == "c"
 print("used")
 """
-#: The same on a loop; `run` is what runs it.
+#: The same for an event loop. The kind of program supplies `run`.
 ON_A_LOOP: Final = """
 import dualmode
 
@@ -115,15 +115,15 @@ print("used")
 
 @dataclass(frozen=True)
 class Kind:
-    """A row of the table."""
+    """A kind of program, which is one row of the table."""
 
     name: str
     program: str
     packages: tuple[str, ...] = ()
     flags: tuple[str, ...] = ()
-    #: Whether the program's own tools have something to say.
+    #: Whether the program's libraries may write to stderr.
     is_loud: bool = False
-    #: Whether the suite runs it.
+    #: Whether the test suite runs it.
     is_quick: bool = False
 
 
@@ -143,7 +143,7 @@ KINDS: Final = (
 
 
 def pythons() -> Iterator[tuple[str, str]]:
-    """(name, program) of each that is supported and there: pyenv's, uv's, conda's, and those on the path."""
+    """Yield the version and path of each supported Python: the current one and those of pyenv, uv and conda."""
     places = [Path(sys.executable)]
     for root, pattern in (
         (os.environ.get("PYENV_ROOT", ""), "versions/*/bin/python3"),
@@ -166,7 +166,7 @@ def pythons() -> Iterator[tuple[str, str]]:
 
 
 def cell(kind: Kind, python: str) -> str:
-    """What came of it: "yes", or why not."""
+    """Run one program and return "yes", "NO" or pip's error."""
     try:
         made = environment(kind.packages, python)
     except CannotInstallError as error:
@@ -181,10 +181,12 @@ def cell(kind: Kind, python: str) -> str:
 
 
 def main() -> int:
-    """Gives the exit code: nothing that could be tried has failed."""
+    """Print the table, and return exit status 1 if any program failed."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("kinds", nargs="*", help="parts of names; all of them without any")
-    parser.add_argument("--python", action="append", default=[], help="such as 3.12; repeatable")
+    parser.add_argument("kinds", nargs="*", help="substrings of the kinds to run (default: all)")
+    parser.add_argument(
+        "--python", action="append", default=[], help="Python version to test, such as 3.12; repeatable"
+    )
     arguments = parser.parse_args()
     columns = [(name, path) for name, path in pythons() if not arguments.python or name in arguments.python]
     print("| Program |", " | ".join(name for name, _ in columns), "|")

@@ -1,4 +1,4 @@
-"""Does: runs a program of a test in a Python of its own, and gives what it said."""
+"""Run a test's program in a separate Python process."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ ROOT: Final = Path(__file__).parents[2]
 def run_program(
     program: str, directory: Path, *flags: str, python: str = sys.executable, is_silent: bool = True
 ) -> list[str]:
-    """The lines it printed; it must end well and, if it is a silent one, complain of nothing."""
+    """Run `program` and return its output lines. It must succeed and, if `is_silent`, write nothing to stderr."""
     file = directory / "program.py"
     file.write_text(program, encoding="utf-8")
     environment = {**os.environ, "PYTHONPATH": str(ROOT)}

@@ -1,4 +1,4 @@
-"""A cluster of a program's own, in the states that a test brings about."""
+"""An embedded cluster, with stopped, restarted and partitioned members."""
 
 from __future__ import annotations
 

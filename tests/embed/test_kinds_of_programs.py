@@ -1,5 +1,7 @@
-"""Members and clients in programs of every kind, each a process of its own: what its Python lacks, what it has changed,
-and how it ends. `matrix.py` has those that need packages."""
+"""Embedded members and clients in unusual programs: missing modules, patched runtimes and abrupt exits.
+
+Each program is a separate process. `matrix.py` has those that need extra packages.
+"""
 
 from __future__ import annotations
 

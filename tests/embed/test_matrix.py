@@ -1,4 +1,4 @@
-"""Kinds of programs that need packages: those of the matrix that take a moment, on this Python."""
+"""The quick rows of the program matrix, on the current Python."""
 
 from __future__ import annotations
 

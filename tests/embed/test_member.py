@@ -1,4 +1,4 @@
-"""A member as an object of a program: its life, its options, and that nothing of it is left behind."""
+"""An embedded member: its life cycle, its options and its cleanup."""
 
 from __future__ import annotations
 

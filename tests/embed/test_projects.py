@@ -1,4 +1,4 @@
-"""The three projects of `examples/`, as their users run them, and by mypy's strict rules."""
+"""The projects in `examples/` run as documented and pass `mypy --strict`."""
 
 from __future__ import annotations
 

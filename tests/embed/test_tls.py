@@ -1,4 +1,4 @@
-"""A member that is given files for TLS serves TLS; an option that would do nothing is refused."""
+"""An embedded member with certificate files serves TLS, and TLS options without an effect are refused."""
 
 from __future__ import annotations
 

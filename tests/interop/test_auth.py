@@ -1,7 +1,6 @@
-"""Users, roles and permissions beside a real etcd 3.5.1: the same calls, the same answers, error texts included.
+"""Users, roles and permissions compared with etcd 3.5.1, including error messages.
 
-Where etcd has closed a hole or changed its mind since 3.5.1, the case says what it does now (`now`), and 3.5.1 is not
-asked.
+Where a later etcd has changed its behaviour, the case states the current result (`now`) and skips 3.5.1.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `python -m tests.interop.cluster_crash` looks for after a kill."""
+"""The checks of `python -m tests.interop.cluster_crash` detect lost and resurrected writes."""
 
 from __future__ import annotations
 

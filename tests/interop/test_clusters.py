@@ -1,4 +1,4 @@
-"""The scenarios of clusters, at a small scale (`python -m tests.interop.clusters` runs them at their full size)."""
+"""The cluster scenarios at a small scale. `python -m tests.interop.clusters` runs them at full size."""
 
 from pathlib import Path
 

@@ -1,6 +1,6 @@
-"""Elections and locks over grpcio and JSON: the tested server and etcd are told the same and must answer the same.
+"""Elections and locks over grpcio and JSON, compared with etcd.
 
-Leases have given ids, so that keys are the same on both sides.
+Leases have fixed IDs, so that both servers create the same keys.
 """
 
 from __future__ import annotations

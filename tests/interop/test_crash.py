@@ -1,4 +1,4 @@
-"""A few rounds of kill -9 under load; `python -m tests.interop.crash --rounds 100` does many."""
+"""A few rounds of SIGKILL under load. `python -m tests.interop.crash --rounds 100` runs more."""
 
 from __future__ import annotations
 

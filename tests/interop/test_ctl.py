@@ -1,4 +1,4 @@
-"""`dualmode ctl` prints what etcdctl prints, each on an etcd of its own: what test_etcdctl.py does not compare."""
+"""`dualmode ctl` prints the same as etcdctl, for the commands that test_etcdctl.py does not compare."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What people and scripts expect of a command besides its output: signals, pipes, terminals, completion."""
+"""The behaviour of `dualmode ctl` with signals, pipes, terminals and shell completion."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Commands that run for long go on when a member is killed: at another one, or when it is there again."""
+"""Long-running commands survive a killed member, by failing over or by waiting for its restart."""
 
 from __future__ import annotations
 

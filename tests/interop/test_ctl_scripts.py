@@ -1,4 +1,4 @@
-"""Scripts as operators of etcd have them call `etcdctl`, which is a link to ours here."""
+"""Typical operator scripts work when `etcdctl` is a link to dualmode."""
 
 from __future__ import annotations
 

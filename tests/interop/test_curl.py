@@ -1,4 +1,4 @@
-"""JSON over HTTP/1.1, HTTP/2 without TLS and HTTP/2 with TLS, by curl; what is right is what etcd's gateway answers."""
+"""The JSON gateway, called with curl over HTTP/1.1 and HTTP/2 with and without TLS, compared with etcd's."""
 
 from __future__ import annotations
 

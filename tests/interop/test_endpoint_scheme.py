@@ -1,4 +1,4 @@
-"""How an endpoint without a scheme is spoken to: `dualmode ctl` does with each flag what etcdctl does."""
+"""For an endpoint without a scheme, `dualmode ctl` chooses TLS from the same flags as etcdctl."""
 
 from __future__ import annotations
 

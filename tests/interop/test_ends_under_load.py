@@ -1,4 +1,4 @@
-"""Members that are removed, or stopped in order, while clients write: what these hear, and how the processes end."""
+"""Client errors and exit codes when members are removed or shut down gracefully under load."""
 
 from __future__ import annotations
 

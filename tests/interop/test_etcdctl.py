@@ -1,4 +1,4 @@
-"""etcdctl prints the same on the tested server as on etcd, however it is reached; and `dualmode ctl` prints it too."""
+"""etcdctl prints the same for dualmode as for etcd, directly, with TLS and through a proxy. So does `dualmode ctl`."""
 
 from __future__ import annotations
 

@@ -1,6 +1,7 @@
-"""Every command that etcdctl 3.5.1 and Debian's 3.4 know runs on the tested server and on etcd, side by side.
+"""Every command of etcdctl 3.5.1 and 3.4 runs against both the server under test and etcd.
 
-Most are in scenarios.txt and test_auth.py; here are those that need more than a line, and the proof that none is left.
+Most are in scenarios.txt and test_auth.py. This module has those that need more set-up, and checks that none is
+missing.
 """
 
 from __future__ import annotations

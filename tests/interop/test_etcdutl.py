@@ -1,4 +1,4 @@
-"""Under the name `etcdutl` the program answers as etcdutl does: on snapshots and data dirs, without a server."""
+"""Under the name `etcdutl`, dualmode behaves like etcdutl on snapshots and data directories."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""grpcio, a gRPC implementation that is neither ours nor Go's, against the tested server and etcd side by side."""
+"""grpcio, an independent gRPC implementation, gets the same responses from the server under test and from etcd."""
 
 from __future__ import annotations
 

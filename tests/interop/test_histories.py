@@ -1,4 +1,4 @@
-"""Data dirs of another history than their cluster's: each is kept out, says why, and takes nothing from anybody."""
+"""A data directory from another history of the cluster is refused with a reason, and no data is lost."""
 
 from __future__ import annotations
 

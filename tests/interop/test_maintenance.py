@@ -1,4 +1,4 @@
-"""Quota, alarms and maintenance: the tested server and etcd side by side."""
+"""Quotas, alarms and maintenance calls, compared with etcd."""
 
 from __future__ import annotations
 

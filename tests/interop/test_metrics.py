@@ -1,4 +1,4 @@
-"""The metrics that etcd's Grafana dashboard and alert rules ask for, beside etcd's own page."""
+"""The metrics that etcd's Grafana dashboard and alert rules use, compared with etcd's."""
 
 from __future__ import annotations
 

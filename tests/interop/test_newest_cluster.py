@@ -1,4 +1,4 @@
-"""Members of ours in a cluster of the newest version: who joins, what they say, and the way down again."""
+"""dualmode members at the newest cluster version: joining, reported versions and downgrading."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""TLS between members, ours and etcd's: certificates of one authority, names that are allowed or not, automatic TLS."""
+"""Peer TLS between dualmode and etcd members: a shared CA, allowed names and self-signed certificates."""
 
 import ssl
 from pathlib import Path

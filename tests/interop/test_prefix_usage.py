@@ -1,4 +1,4 @@
-"""Three members, whichever of them is asked to write: all know the same usage."""
+"""Three members report the same prefix usage, whichever of them receives the writes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Ports for servers: each is given to one only, who can listen there."""
+"""`free_port` gives each port to only one caller, which can listen on it."""
 
 import socket
 import sys

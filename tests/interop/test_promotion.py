@@ -1,4 +1,4 @@
-"""A learner is promoted by way of any member, also where an etcd leads and users must log in."""
+"""A learner can be promoted through any member, also with an etcd leader and with authentication enabled."""
 
 from pathlib import Path
 

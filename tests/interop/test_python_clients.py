@@ -1,4 +1,4 @@
-"""The Python clients of etcd's users, as pip brings them, on a running member."""
+"""Third-party Python clients, installed with pip, work with a dualmode member."""
 
 from __future__ import annotations
 

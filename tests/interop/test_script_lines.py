@@ -1,5 +1,4 @@
-"""Lines of scripts store the same bytes, print the same and end with the same codes, whether links named `etcdctl` and
-`etcdutl` lead to etcd's programs or to ours."""
+"""Shell commands store the same bytes, print the same and exit alike with etcd's tools and with dualmode's."""
 
 from __future__ import annotations
 

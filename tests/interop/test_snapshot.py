@@ -1,7 +1,7 @@
-"""Snapshots and data dirs go from etcd to us and from us to etcd, and nothing of the store is lost on the way.
+"""Snapshots and data directories move between etcd and dualmode in both directions without loss.
 
-What is compared is what clients see: hashes and ranges at many revisions, leases with their keys, users. The files
-pass etcd's own check (`etcdutl snapshot status`), and both tools print the same of them.
+The tests compare what clients see: hashes and ranges at many revisions, leases with their keys, and users. The files
+also pass `etcdutl snapshot status`, and both tools print the same status.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""WebSockets on gateway paths: the tested server and etcd are told the same, side by side."""
+"""WebSockets on the JSON gateway's paths, compared with etcd."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The life of a run: signals, first errors, words to systemd, exit codes. Signals are real, to this process."""
+"""Signals, first errors, systemd notifications and exit codes. The tests send real signals to this process."""
 
 from __future__ import annotations
 

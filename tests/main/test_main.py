@@ -1,4 +1,4 @@
-"""The dispatcher, with a runner that only remembers what it was given."""
+"""The dispatcher, with a fake runner that records its arguments."""
 
 from __future__ import annotations
 

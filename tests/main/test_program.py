@@ -1,4 +1,4 @@
-"""The program as a process: exit codes, what is imported, what is left behind."""
+"""The program as a process: its exit codes, its imports and the files that it leaves."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Large libraries are imported while clients are served, and nobody waits for them."""
+"""Importing a large library does not block the event loop."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The log: etcd's field names, levels, outputs; and never a reason to stop."""
+"""Logging: etcd's field names, levels and outputs. A failed write never stops the server."""
 
 from __future__ import annotations
 

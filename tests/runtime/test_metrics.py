@@ -1,4 +1,4 @@
-"""Counters and histograms against what Prometheus defines."""
+"""Counters and histograms follow Prometheus's definitions."""
 
 import pytest
 

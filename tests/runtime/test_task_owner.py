@@ -1,4 +1,4 @@
-"""Tasks that are asked for while, and after, their nursery ends."""
+"""Starting tasks while and after their nursery closes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Varints against protobuf's own."""
+"""The varint codec, compared with protobuf's."""
 
 import pytest
 from hypothesis import example, given

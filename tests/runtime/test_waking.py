@@ -1,4 +1,4 @@
-"""Events that can be waited for again and again."""
+"""Events that can be awaited repeatedly."""
 
 import ast
 from pathlib import Path

@@ -1,1 +1,1 @@
-"""A day's worth of leases and watches on one member, on a clock that does not wait: memory stays flat."""
+"""Soak tests, which check that a member's memory stays flat during a simulated day of leases and watches."""

@@ -1,4 +1,4 @@
-"""Does: the command `python -m tests.soak --hours 24`: a day of leases and watches, and whether memory stayed flat."""
+"""`python -m tests.soak --hours 24`: simulate a day of leases and watches, and report any growth in memory."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ from tests.soak.run import run
 
 
 @click.command()
-@click.option("--hours", default=24.0, show_default=True, help="On the member's clock, which does not wait.")
+@click.option("--hours", default=24.0, show_default=True, help="Simulated duration.")
 @click.option("--seed", default=1, show_default=True)
 def main(hours: float, seed: int) -> None:
-    """Runs a member in this process, with clients that grant, keep alive, watch, stall and go."""
+    """Run a member in this process under a lease and watch load. Exit with status 1 if its memory grows."""
     began = time.monotonic()
     with tempfile.TemporaryDirectory() as directory:
         result = run(Path(directory), hours, seed, lambda figures: print(figures, flush=True))

@@ -1,4 +1,4 @@
-"""Does: a client's connection that forgets what it is sent, and may stop to read."""
+"""A fake client connection that counts and discards responses, and can stop reading."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _HEADERS: Pairs = ((b"content-type", b"application/grpc"), (b"te", b"trailers"))
 
 
 class Stream:
-    """One streaming call over gRPC: the Link of its route, and the client at the other end."""
+    """One streaming gRPC call, acting as both the route's `Link` and the client."""
 
     def __init__(self, nursery: trio.Nursery, route: Route, path: bytes) -> None:
         self.peer = PeerIdentity("192.0.2.1:1", is_tls=False)
@@ -81,7 +81,7 @@ class Stream:
         return self._unsent_bytes
 
     def attach(self, stream_id: int, sink: Sink) -> None:
-        """Nobody does."""
+        """Do nothing: a member's routes never replace their sink."""
 
     def is_awaited(self, stream_id: int) -> bool:
         return not self.is_over

@@ -1,4 +1,4 @@
-"""Does: what clients do in a minute: leases that live, are kept alive and expire; watches that come, stall and go."""
+"""The soak load: leases that are granted, renewed and expire, and watches that start, stall and are cancelled."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.soak.link import Stream
 
 GRANTS: Final = 30
 LEASE_TTL_SECONDS: Final = (30, 60, 120, 600, 1800)
-#: Leases that are renewed each minute, until others take their place.
+#: The number of most recent long-lived leases that are renewed every minute.
 KEPT_ALIVE: Final = 100
 PUTS: Final = 40
 KEYS: Final = 500
@@ -31,7 +31,7 @@ _KEEP_ALIVE: Final = b"/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 class Load:
-    """The clients of one member. `minute` is a minute of theirs, at whatever the clock says."""
+    """The simulated clients of one member."""
 
     def __init__(self, member: MemberServer, nursery: trio.Nursery, seed: int = 1) -> None:
         self._random = Random(seed)
@@ -43,7 +43,7 @@ class Load:
         self._streams: deque[Stream] = deque()
         self.operations = 0
         self.event_bytes = 0
-        # Always there: a stream with many watches, one that is read from for a minute each hour, one for keep-alives.
+        # Permanent streams: one with many watches, one that is read for a minute per hour, and one for renewals.
         self._standing, self._stalled = (Stream(nursery, self._routes[_WATCH], _WATCH) for _ in range(2))
         for number in range(STANDING_WATCHES):
             self._watch(self._standing, key=b"key/%d" % (number % KEYS))
@@ -52,14 +52,14 @@ class Load:
         self._keep_alive = Stream(nursery, self._routes[_KEEP_ALIVE], _KEEP_ALIVE)
 
     async def ask(self, name: str, **fields: Any) -> Any:
-        """The answer of a unary call. Raises `RpcError`."""
+        """Make a unary call and return the response. Raises `RpcError`."""
         self.operations += 1
         method: Any = self._methods[name]
         answer = await call_unary(method.handler, method.request(**fields).SerializeToString())
         return method.response.FromString(answer)
 
     async def minute(self, number: int) -> None:
-        """Everything that clients do in a minute, spread over it."""
+        """Run one simulated minute of load."""
         await self._leases()
         await trio.sleep(20)
         await self._writes()
@@ -68,7 +68,7 @@ class Load:
         await trio.sleep(20)
 
     def leave(self) -> None:
-        """Every client hangs up."""
+        """Disconnect all clients."""
         for stream in (self._standing, self._stalled, self._keep_alive, *self._streams):
             self._end(stream)
         self._streams.clear()
@@ -96,7 +96,7 @@ class Load:
         await self.ask("Txn", success=branch, compare=[pb.Compare(key=self._key(), target=1, result=1)])
         try:
             await self.ask("Range", key=b"\0", range_end=b"\0", limit=10, revision=self._old_revision())
-        except RpcError as error:  # compacted, now and then
+        except RpcError as error:  # the revision is sometimes compacted
             error.forget_raising()
 
     def _watches(self, number: int) -> None:
@@ -146,5 +146,5 @@ class Load:
         return b"key/%d" % self._random.randrange(KEYS)
 
     def _old_revision(self) -> int:
-        """Of about the last hour; sometimes compacted already."""
+        """Return a revision from about the last hour, which may already be compacted."""
         return max(1, self._member.store.revision - self._random.randrange(10_000))

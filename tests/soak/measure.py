@@ -1,4 +1,4 @@
-"""Decides: whether figures taken along a run stay flat. Does: takes them, of this process and a member in it."""
+"""Memory measurements of this process and its member, and the test for growth."""
 
 from __future__ import annotations
 
@@ -13,16 +13,19 @@ from typing import Final
 from dualmode.member.server import MemberServer
 
 _STATUS: Final = Path("/proc/self/status")
-#: The run fills caches and pools at first; what it comes to afterwards it must keep to.
+#: The fraction of a run that is ignored because caches and pools are still filling.
 WARM_UP_SHARE: Final = 0.25
-#: Of the last third against the first one behind the warm-up.
+#: The permitted growth from the first to the last third of a run, after the warm-up.
 GROWTH_ALLOWED: Final = 0.03
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """At one moment. `objects` are those the garbage collector knows, `blocks` all that Python's allocator gave out;
-    `resident_bytes` has the store's memory in it too."""
+    """One sample of memory use and member state.
+
+    `objects` counts what the garbage collector tracks, `blocks` all of Python's allocations, and `resident_bytes` also
+    includes the store's memory.
+    """
 
     hour: float
     objects: int
@@ -58,13 +61,13 @@ class Figures:
 
 
 def resident_bytes() -> int:
-    """What the kernel counts for this process."""
+    """Return the resident set size of this process."""
     (line,) = (line for line in _STATUS.read_text().splitlines() if line.startswith("VmRSS:"))
     return int(line.split()[1]) * 1024
 
 
 def growth(values: Sequence[float]) -> float:
-    """The share by which the last third lies above the first, both behind the warm-up, by their medians."""
+    """Return the relative growth of the median from the first to the last third of `values`, after the warm-up."""
     settled = values[int(len(values) * WARM_UP_SHARE) :]
     third = max(1, len(settled) // 3)
     first, last = median(settled[:third]), median(settled[-third:])
@@ -72,6 +75,6 @@ def growth(values: Sequence[float]) -> float:
 
 
 def faults(figures: Sequence[Figures]) -> list[str]:
-    """What grew, and by how much; none when memory is flat."""
+    """Return one line for each measure that grew too much."""
     grown = {name: growth([getattr(one, name) for one in figures]) for name in ("objects", "blocks", "resident_bytes")}
     return [f"{name} grew by {share:.1%}" for name, share in grown.items() if share > GROWTH_ALLOWED]

@@ -1,4 +1,4 @@
-"""Does: a member and its load on a clock that jumps as soon as everybody waits: a day of it, or rounds with a rest."""
+"""Run a member and its load on a mock clock that jumps whenever all tasks are waiting."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from tests.soak.load import Load
 from tests.soak.measure import Figures
 
 MEASURED_MINUTES: Final = 30
-#: A member remembers the last changes, key count deltas and keep-alives. With the usual bounds it goes on filling those
-#: for hours of this load, which looks like a leak.
+#: A member caches recent changes, key count deltas and keep-alive responses. With the default limits, those caches
+#: would keep filling for hours under this load, which would look like a leak.
 UNDO_LOG_BYTES: Final = 1 << 18
 REMEMBERED: Final = 256
-#: Longer than any lease of the load lives.
+#: Longer than the TTL of any lease in the load.
 REST_SECONDS: Final = 1900
-#: The clock also jumps while a thread syncs a file, so nothing may hang on a second more or less; a log that is cut
-#: often, since a day of it would otherwise not fill the one that a member keeps.
+#: The clock also jumps while a thread syncs a file, so the timeouts are generous. Log snapshots are frequent, because
+#: otherwise the retained log would keep growing all day.
 OPTIONS: Final[dict[str, Any]] = {
     "heartbeat_seconds": 10.0,
     "election_seconds": 100.0,
@@ -50,7 +50,7 @@ def _bound_memories(member: MemberServer) -> None:
 
 
 def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None] = lambda figures: None) -> Result:
-    """Figures are taken twice an hour."""
+    """Run the load for `hours` simulated hours, and take a sample every 30 minutes."""
     result = Result()
 
     async def soak() -> None:
@@ -70,7 +70,7 @@ def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None
 
 
 def run_with_rests(directory: Path, rounds: int, minutes: int, seed: int) -> Result:
-    """Figures are taken after each round, when all clients have left and their leases are over."""
+    """Run the load in rounds, and take a sample after each once all clients have left and all leases have expired."""
     result = Result()
 
     async def soak() -> None:
@@ -82,7 +82,7 @@ def run_with_rests(directory: Path, rounds: int, minutes: int, seed: int) -> Res
                     for minute in range(minutes):
                         await load.minute(minute)
                     load.leave()
-                # Until nothing is left that is to go: leases, the past, the log behind the last snapshot.
+                # Release all that can be released: leases, key history and the log before the last snapshot.
                 await trio.sleep(REST_SECONDS)
                 await load.ask("Compact", revision=member.store.revision, physical=True)
                 member.log_compactor.shorten()

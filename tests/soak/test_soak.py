@@ -1,4 +1,4 @@
-"""Clients that have left, and leases that are over, leave nothing behind. The whole day is `python -m tests.soak`."""
+"""Disconnected clients and expired leases leak no memory. `python -m tests.soak` simulates a whole day."""
 
 from __future__ import annotations
 

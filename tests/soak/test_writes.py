@@ -1,4 +1,4 @@
-"""What counts as growth in an hour of steady writes."""
+"""The growth criteria of the steady-write soak test."""
 
 from __future__ import annotations
 

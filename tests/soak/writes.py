@@ -1,10 +1,10 @@
-"""Does: an hour of steady writes on the real clock, and whether disk, memory and latency stay as they were.
+"""Check that disk use, memory and latency stay flat during an hour of steady writes in real time.
 
     python -m tests.soak.writes [--minutes 60] [--per-second 1000]
 
-One member, as it runs by default but for a compaction of what is older than 10,000 revisions. Half of the requests are
-Puts, half are Ranges, all of any of 20,000 keys with values of 1 KiB: 1.8 million Puts in an hour, as many as a day has
-at 20 a second.
+One member runs with default options, except that it retains only 10,000 revisions. Half of the requests are Puts and
+half are Ranges, on random keys out of 20,000 with values of 1 KiB. That is 1.8 million Puts per hour, or a day's worth
+at 20 per second.
 """
 
 from __future__ import annotations
@@ -30,17 +30,17 @@ from tests.interop.servers import DUALMODE, Server, start_member
 KEYS: Final = 20_000
 VALUE: Final = b"v" * 1024
 FLAGS: Final = ("--auto-compaction-mode=revision", "--auto-compaction-retention=10000")
-#: The end of the member's log, where a request has failed.
+#: How much of the member's log is printed if a request fails.
 _LOG_CHARACTERS: Final = 8000
-#: What may come on top from the second quarter of the time to the last: the first fills caches and levels.
+#: The permitted growth from the second quarter of the run to the last. The first quarter is the warm-up.
 MOST_MORE: Final = {"disk_mib": 0.15, "resident_mib": 0.05, "put_ms": 0.5, "range_ms": 0.5}
-#: The disk has to have room for the most there is: the log gives back 64 MiB at a time.
+#: Measures that are compared by their peaks. Disk use fluctuates, because the WAL is released 64 MiB at a time.
 _PEAKS: Final = frozenset({"disk_mib"})
 
 
 @dataclass(frozen=True)
 class Minute:
-    """What one was like: sizes at its end, medians of latencies."""
+    """The measurements of one minute: the sizes at its end, and median and 99th percentile latencies."""
 
     disk_mib: float
     resident_mib: float
@@ -52,13 +52,13 @@ class Minute:
 
 
 def disk_mib(directory: Path) -> float:
-    """What the file system has given for it."""
+    """Return the disk space that is allocated to the files in `directory`."""
     blocks = 0
     for path in directory.rglob("*"):
         try:
             blocks += path.stat().st_blocks
         except FileNotFoundError:
-            continue  # merged meanwhile
+            continue  # deleted by a RocksDB compaction meanwhile
     return blocks * 512 / 2**20
 
 
@@ -79,7 +79,7 @@ def minute_of(load: SteadyLoad, server: Server) -> Minute:
 
 
 def faults(minutes: list[Minute]) -> list[str]:
-    """What has grown."""
+    """Return one line for each measure that grew too much."""
     quarter = max(len(minutes) // 4, 1)
     found = []
     for name, most_more in MOST_MORE.items():
@@ -97,7 +97,7 @@ def faults(minutes: list[Minute]) -> list[str]:
 @click.option("--minutes", "count", default=60, show_default=True)
 @click.option("--per-second", default=1000, show_default=True)
 def main(count: int, per_second: int) -> None:
-    """Ends with 1 when something has grown."""
+    """Write steadily to one member. Exit with status 1 if its disk use, memory or latency grows."""
     dice, minutes = Random(1), []
     keys = [b"steady/%05d" % number for number in range(KEYS)]
     with (

@@ -17,7 +17,7 @@ import pytest
 from dualmode.errors import NoSpaceError
 from dualmode.storage.backend import Backend
 
-#: RocksDB looks every five seconds whether there is room.
+#: RocksDB checks for free space every five seconds.
 RECOVERY_SECONDS = 20.0
 
 
@@ -36,15 +36,15 @@ def main(disk: Path) -> None:
         while True:
             file.write(bytes(1 << 16))
     with pytest.raises(Exception, match="No space left"):
-        backend._database.flush(True)  # the disk was filled behind the last look
+        backend._database.flush(True)  # the disk filled up after the last check
     assert not backend.flushing.has_recovered
     other.unlink()
     deadline = time.monotonic() + RECOVERY_SECONDS
     while not backend.flushing.can_write:
         with contextlib.suppress(NoSpaceError):
-            backend.flush()  # as whoever keeps the log short does, again and again
+            backend.flush()  # as the log compactor does repeatedly
         assert time.monotonic() < deadline, "the store does not go on, though there is room"
-        time.sleep(0.1)  # between two looks
+        time.sleep(0.1)
     write(backend, b"after")
     backend.close()
     backend = Backend.open(disk / "store")

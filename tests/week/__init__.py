@@ -1,1 +1,1 @@
-"""A cluster meets every trouble of docs/operations.md while clients write: docs/testing.md, "A week in an hour"."""
+"""A campaign in which a cluster under load goes through the incidents of the manual's runbooks."""

@@ -1,7 +1,6 @@
-"""Does: `python -m tests.week --seconds 3600`, on a disk of its own, which can fill up.
+"""`python -m tests.week --seconds 3600`: run the incident campaign on a private disk that can fill up.
 
-The program is copied first: members start again and again, and all of them must be of one version, whatever somebody
-does to the working tree meanwhile.
+The source is copied first, so that restarted members run the same version even if the working tree changes.
 """
 
 from __future__ import annotations
@@ -23,17 +22,17 @@ _OWN_DISK = ("unshare", "--map-root-user", "--mount")
 
 
 @click.command()
-@click.option("--seconds", default=3600.0, show_default=True, help="How long new troubles come.")
-@click.option("--folder", type=click.Path(path_type=Path), help="Where everything goes; else a temporary one.")
-@click.option("--disk-mib", default=1500, show_default=True, help="A disk in memory of this size; 0: none.")
+@click.option("--seconds", default=3600.0, show_default=True, help="Time during which new incidents are injected.")
+@click.option("--folder", type=click.Path(path_type=Path), help="Working directory (default: a temporary one).")
+@click.option("--disk-mib", default=1500, show_default=True, help="Size of the in-memory disk; 0 uses none.")
 def main(seconds: float, folder: Path | None, disk_mib: int) -> None:
-    """A cluster that meets every trouble of docs/operations.md, one after the other, while clients write."""
+    """Inject one incident after another into a cluster under load, and resolve each with the manual's runbook."""
     folder = (folder or Path(tempfile.mkdtemp(prefix="week-"))).absolute()
     folder.mkdir(exist_ok=True)
     if disk_mib:
         again = [sys.executable, "-m", "tests.week", f"--seconds={seconds}", f"--folder={folder}", "--disk-mib=0"]
         mount = f"mount -t tmpfs -o size={disk_mib}m tmpfs {folder}"
-        # What is read afterwards is copied out of the disk, which ends with its namespace.
+        # The logs are copied off the disk, which disappears with its mount namespace.
         keep = f"mkdir -p {folder}.kept; cp {folder}/*.log {folder}/story.txt {folder}/transcript {folder}.kept"
         script = f'{mount} && "$@"; code=$?; {keep}; exit $code'
         program = Path(tempfile.mkdtemp(prefix="week-program-"))
@@ -43,9 +42,9 @@ def main(seconds: float, folder: Path | None, disk_mib: int) -> None:
             done = subprocess.run([*_OWN_DISK, "sh", "-c", script, "sh", *again], cwd=program, check=False)
         finally:
             shutil.rmtree(program)
-        print(f"logs, and the story of it: {folder}.kept")
+        print(f"logs and timeline: {folder}.kept")
         sys.exit(done.returncode)
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit("told to end"))  # and all that was started with it
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))  # the cleanup then stops all child processes
     began = time.monotonic()
     figures = week(folder, seconds, lambda text: print(f"{time.monotonic() - began:6.0f} s  {text}", flush=True))
     for name, figure in figures.items():

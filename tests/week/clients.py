@@ -1,4 +1,4 @@
-"""Does: the clients of the week: they write keys of their own, each once, and note what was acknowledged."""
+"""The campaign's clients, which write unique keys and record the acknowledged ones."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from tests.week.ledger import Ledger
 
 PREFIX = "written/"
 USER, PASSWORD = "app", "secret"
-#: Between two writes of a client; and before it begins anew after one that failed.
+#: The pause between a client's writes, and before it reconnects after a failure.
 PAUSE_SECONDS = 0.1
 
 
 class Clients:
-    """Half of them write at the members, known by their certificate, half through the proxy, with a password."""
+    """Writer threads. Half connect to the members with a certificate, and half to the proxy with a password."""
 
     def __init__(self, folder: Path, members: list[str], proxy: str, ledger: Ledger, threads: Threads) -> None:
         self._certificates = folder / "certs"
@@ -26,13 +26,13 @@ class Clients:
         self._proxy = proxy
         self._ledger = ledger
         self._threads = threads
-        #: Writes that had no good answer.
+        #: The number of writes that failed or timed out.
         self.failed = 0
         self._longest_pause_seconds = 0.0
         self._acknowledged_at = time.monotonic()
 
     def _client(self, through_proxy: bool, timeout: float) -> Any:
-        """Anew after each failure: certificates change."""
+        """Return a new client. One is created after each failure, because certificates may have been rotated."""
         files = self._certificates
         if through_proxy:
             return dualmode.Client(self._proxy, ca_file=files / "ca.pem", user=USER, password=PASSWORD, timeout=timeout)
@@ -40,7 +40,7 @@ class Clients:
         return dualmode.Client(*self._members, ca_file=files / "ca.pem", timeout=timeout, **pair)
 
     def start(self, number: int) -> None:
-        """So many."""
+        """Start `number` writers."""
         self._acknowledged_at = time.monotonic()
         for one in range(number):
             self._threads.start(self._write, one)
@@ -65,12 +65,12 @@ class Clients:
         self._ledger.acknowledged(key, revision)
 
     def take_longest_pause(self) -> float:
-        """Seconds without a write that was acknowledged, since this was asked before."""
+        """Return the longest time in seconds without an acknowledged write since the previous call."""
         taken, self._longest_pause_seconds = self._longest_pause_seconds, 0.0
         return taken
 
     def present(self) -> set[str]:
-        """The keys that the cluster has, once it answers."""
+        """Return the writers' keys that the cluster has, waiting until it responds."""
         until = time.monotonic() + 120
         while True:
             try:

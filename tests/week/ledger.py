@@ -1,8 +1,7 @@
-"""Decides: whether a store still has what it acknowledged.
+"""The check that a cluster still has the writes that it acknowledged.
 
-Every write is a key of its own, so a store that has lost one lacks it. Where a trouble ends the cluster's history (a
-backup is restored, the majority is gone for good) its last writes are lost, and nothing else: of what was acknowledged
-before, the store has all up to some revision.
+Every write creates a unique key, so a lost write is a missing key. Restoring a backup or recovering from quorum loss
+starts a new history and may lose the latest writes, but all writes up to some revision must remain.
 """
 
 from __future__ import annotations
@@ -12,16 +11,16 @@ from collections.abc import Collection
 
 
 class LostWriteError(Exception):
-    """A write that was acknowledged is not there."""
+    """An acknowledged write is missing."""
 
 
 class Ledger:
-    """Written by several threads."""
+    """A thread-safe record of acknowledged writes."""
 
     def __init__(self) -> None:
         self._revisions: dict[str, int] = {}
         self._one_at_a_time = threading.Lock()
-        #: Given up with the end of a history.
+        #: The number of writes that were legitimately lost when a new history began.
         self.lost = 0
 
     def __len__(self) -> int:
@@ -32,20 +31,23 @@ class Ledger:
             self._revisions[key] = revision
 
     def written(self) -> dict[str, int]:
-        """Key -> revision, of all that must be there in whatever the store is asked for from now on."""
+        """Return the revision of every key that later reads must find."""
         with self._one_at_a_time:
             return dict(self._revisions)
 
     def check(self, before: dict[str, int], present: Collection[str]) -> None:
-        """`before` was `written` before the store was asked. Raises LostWriteError."""
+        """Raise LostWriteError unless `present` has all keys of `before`, an earlier result of `written`."""
         missing = sorted(before.keys() - set(present), key=before.__getitem__)
         if missing:
             named = ", ".join(f"{key} (revision {before[key]})" for key in missing[:5])
-            raise LostWriteError(f"{len(missing)} of {len(before)} acknowledged writes are not there: {named}")
+            raise LostWriteError(f"{len(missing)} of {len(before)} acknowledged writes are missing: {named}")
 
     def check_end_of_history(self, before: dict[str, int], present: Collection[str], kept_revision: int = 0) -> int:
-        """`before` was `written` when the history ended, and `present` is of the one that followed it: it has all up to
-        some revision, which is no less than `kept_revision`. The rest is forgotten; gives how many writes."""
+        """Check the keys `present` in a new history against those written `before` the old one ended.
+
+        All writes up to some revision, at least `kept_revision`, must be present. Later ones are removed from the
+        ledger, and their number is returned.
+        """
         missing = before.keys() - set(present)
         kept_revision = max(kept_revision, max((before[key] for key in before.keys() - missing), default=0))
         self.check({key: revision for key, revision in before.items() if revision <= kept_revision}, present)

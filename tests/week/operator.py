@@ -1,4 +1,4 @@
-"""Does: somebody at a shell: types commands into one bash, one after the other, and reads what comes of them."""
+"""A simulated operator, who runs commands one after another in a single bash session."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ import subprocess
 import time
 from pathlib import Path
 
-#: For one piece of work. A member that joins, or a snapshot that is restored, takes seconds.
+#: The time limit for one group of commands. Joining a member or restoring a snapshot takes only seconds.
 PATIENCE_SECONDS = 600.0
 
 
 class StuckError(Exception):
-    """Commands did not end."""
+    """Commands did not finish in time."""
 
 
 class Operator:
-    """A context manager: what it has started ends with it."""
+    """A bash session. As a context manager, it kills the shell and the processes with PID files on exit."""
 
     def __init__(self, folder: Path, environment: dict[str, str]) -> None:
         self._folder = folder
@@ -29,7 +29,7 @@ class Operator:
         self._typed = 0
 
     def types(self, commands: str) -> str:
-        """Gives what was printed. Raises StuckError."""
+        """Run `commands` and return their output. Raises StuckError."""
         begin = self._said.stat().st_size
         self._typed += 1
         end = f"--- {self._typed} done"
@@ -42,8 +42,8 @@ class Operator:
             if f"{end}\n" in printed:
                 return printed.partition(f"{end}\n")[0]
             if time.monotonic() > until or self._shell.poll() is not None:
-                raise StuckError(f"these commands did not end:\n{commands}\n{printed[-3000:]}")
-            time.sleep(0.1)  # between two looks; the loop is bounded by the deadline above
+                raise StuckError(f"these commands did not finish:\n{commands}\n{printed[-3000:]}")
+            time.sleep(0.1)
 
     def __enter__(self) -> Operator:
         return self

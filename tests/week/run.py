@@ -1,4 +1,4 @@
-"""Does: the week: a cluster set up as docs/operations.md has it, clients, a proxy, and one trouble after the other."""
+"""The incident campaign: a cluster set up as in docs/operations.md, a proxy, clients, and a cycle of incidents."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.week.story import story
 from tests.week.troubles import TROUBLES, Trouble
 
 SET_UP = "Setting up a secure cluster"
-#: Small, so that it can be reached.
+#: A quota that is small enough to reach.
 QUOTA_BYTES = 60_000_000
 
 _PROXY = f"""
@@ -32,7 +32,7 @@ echo $! >proxy.pid
 
 
 class Week:
-    """One run in `folder`. `tell` hears of each step."""
+    """One run of the campaign in `folder`. Each step is reported through a callback."""
 
     def __init__(self, folder: Path, operator: Operator, tell: Callable[[str], None]) -> None:
         self._folder = folder
@@ -40,7 +40,7 @@ class Week:
         self._tell = tell
         self._address = own_address()
         self._blocks = blocks()
-        #: For the story: when, and what happened.
+        #: The time and description of each step, for the timeline.
         self._notes: list[tuple[str, str]] = []
         self._longest_pause_seconds = 0.0
         self.ledger = Ledger()
@@ -52,7 +52,7 @@ class Week:
         return self._operator.types(moved(commands, self._address))
 
     def run(self, seconds: float, clients: int = 6) -> dict[str, object]:
-        """Gives the figures. Raises LostWriteError, StuckError."""
+        """Inject incidents for `seconds` and return a summary. Raises LostWriteError or StuckError."""
         until = time.monotonic() + seconds
         self._note("== the cluster is set up")
         self._type(self._blocks[SET_UP].replace("--every 1h", "--every 1m") + _PROXY)
@@ -65,7 +65,7 @@ class Week:
                 self._meet(trouble)
                 met += 1
         except Exception as error:
-            self._note(f"-- the week ends with a fault: {error}")
+            self._note(f"-- the campaign failed: {error}")
             raise
         finally:
             self._threads.is_over.set()
@@ -74,11 +74,11 @@ class Week:
         before = self.ledger.written()
         self.ledger.check(before, self._clients.present())
         return {
-            "troubles": met,
-            "acknowledged writes, all there": len(before),
-            "lost with the end of a history": self.ledger.lost,
-            "writes without a good answer": self._clients.failed,
-            "longest time without one, s": round(self._longest_pause_seconds, 1),
+            "incidents": met,
+            "acknowledged writes, all present": len(before),
+            "writes lost by restores and quorum recoveries": self.ledger.lost,
+            "failed writes": self._clients.failed,
+            "longest gap between acknowledged writes, s": round(self._longest_pause_seconds, 1),
         }
 
     def _note(self, text: str) -> None:
@@ -94,7 +94,7 @@ class Week:
         commands = self._blocks[trouble.heading] if trouble.heading else ""
         backup_revision = 0
         if trouble.ends_history:
-            # The first line is the end. Whatever is acknowledged behind it is of the history that follows.
+            # The runbook's first line causes the loss. Writes acknowledged after it belong to the new history.
             last_words, _, commands = commands.partition("\n")
             self._type(last_words + "\nsleep 1")
             before = self.ledger.written()
@@ -104,15 +104,15 @@ class Week:
         present = self._clients.present()
         if trouble.ends_history:
             lost = self.ledger.check_end_of_history(before, present, backup_revision)
-            self._note(f"-- {lost} writes went with the old history")
+            self._note(f"-- {lost} writes were lost with the old history")
         else:
             self.ledger.check(before, present)
         self._threads.check()
         pause_seconds = self._clients.take_longest_pause()
         self._longest_pause_seconds = max(self._longest_pause_seconds, pause_seconds)
         self._note(
-            f"-- over after {time.monotonic() - began:.0f} s, {pause_seconds:.0f} s of them without a write that was "
-            f"acknowledged; all {len(self.ledger)} that were before are there"
+            f"-- resolved after {time.monotonic() - began:.0f} s; longest write gap {pause_seconds:.0f} s; "
+            f"all {len(self.ledger)} acknowledged writes are present"
         )
 
     def _backups(self) -> list[str]:
@@ -124,7 +124,7 @@ class Week:
 
 
 def week(folder: Path, seconds: float, tell: Callable[[str], None]) -> dict[str, object]:
-    """Sets up, runs, and ends everything."""
+    """Set up a cluster, run the campaign, stop all processes, and return the summary."""
     environment = operators_environment(folder) | {"DUALMODE_QUOTA_BACKEND_BYTES": str(QUOTA_BYTES)}
     with Operator(folder, environment) as operator:
         return Week(folder, operator, tell).run(seconds)

@@ -1,4 +1,4 @@
-"""Decides: what the logs of several members tell somebody who was not there: what went wrong, and what ended it."""
+"""Merge the members' logs into one timeline of warnings and recoveries, to show whether they explain an incident."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ import re
 from collections.abc import Iterable
 
 INTRODUCTION = """\
-Three members, m1 to m3, a proxy in front of them, and clients that write. `==` is what befell them, `--` how it ended;
-between these stands what their logs say of it, by time (UTC). What one has said already is not repeated until the next.
+Three members, m1 to m3, a proxy and writing clients. `==` marks an incident and `--` its outcome.
+The lines in between are from the logs, in order of time (UTC). A repeated message is shown once per incident.
 """
-#: The same with other numbers says nothing more.
+#: Messages that differ only in their numbers count as repeats.
 _DIGITS = re.compile(r"\d+")
 _MEMBER_ID = re.compile(r"\b[0-9a-f]{12,16}\b")
 _TROUBLES = ("warn", "error", "fatal")
-#: What ends a trouble is no warning.
+#: Informational messages that mark a recovery or a change of state.
 _TURNS = frozenset(
     (
         "added member",
@@ -36,7 +36,7 @@ _KNOWN = frozenset(("level", "ts", "logger", "caller", "msg", "stacktrace"))
 
 
 def story(logs: dict[str, str], notes: Iterable[tuple[str, str]]) -> str:
-    """`logs`: member -> JSON lines; `notes`: (ISO time, what happened), as they are to be read."""
+    """Return the timeline of `logs` (JSON lines by member name) and `notes` (pairs of ISO time and text)."""
     lines = [(time, "", text) for time, text in notes]
     names: dict[str, str] = {}
     for name, text in logs.items():

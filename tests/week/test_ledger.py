@@ -1,4 +1,4 @@
-"""What a ledger forgives: the end of a history, and no hole in it."""
+"""The ledger accepts the loss of the latest writes when a history ends, but no gap before them."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def ledger(*keys: str) -> Ledger:
 def test_a_write_that_is_not_there() -> None:
     written = ledger("a", "b")
     written.check(written.written(), ["a", "b", "not acknowledged"])
-    with pytest.raises(LostWriteError, match=r"1 of 2 acknowledged writes are not there: a \(revision 2\)"):
+    with pytest.raises(LostWriteError, match=r"1 of 2 acknowledged writes are missing: a \(revision 2\)"):
         written.check(written.written(), ["b"])
 
 

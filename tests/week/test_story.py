@@ -1,4 +1,4 @@
-"""What somebody who was not there reads."""
+"""The timeline that is merged from the members' logs."""
 
 from __future__ import annotations
 

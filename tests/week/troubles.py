@@ -7,19 +7,21 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True)
 class Trouble:
-    """`cause` is what happens; the page's commands below `heading` end it, but for their first line where that is the
-    cause itself."""
+    """An incident that the commands in `cause` inject and the manual's commands under `heading` resolve.
+
+    If `ends_history` is set, the first line of the manual's commands is part of the cause.
+    """
 
     name: str
     cause: str = ""
     heading: str = ""
-    #: Whether the cluster's history ends with the cause: its last writes may be lost.
+    #: Whether the cluster starts a new history, so that its latest writes may be lost.
     ends_history: bool = False
-    #: What is typed behind the page's commands.
+    #: Commands to run after those of the manual.
     more: str = ""
 
 
-#: Finds its name, m1 to m3, by its port.
+#: Sets `leader` to the leader's name, m1 to m3, which follows from its port.
 _LEADER = r"""leader=
 until [ "$leader" ]; do
     leader=$(dualmode ctl endpoint status | sed -n 's/^[^,]*:\([123]\)2379, .*, true, false, .*/m\1/p')
@@ -28,13 +30,13 @@ done
 _FULL_SECONDS = 15
 
 TROUBLES = (
-    Trouble("a member's disk is gone", heading="Replacing a failed member"),
+    Trouble("a member loses its disk", heading="Replacing a failed member"),
     Trouble(
         "the leader hangs for 20 s", _LEADER + "pid=$(cat $leader.pid); kill -STOP $pid; sleep 20; kill -CONT $pid"
     ),
     Trouble("the leader is killed", _LEADER + "kill -9 $(cat $leader.pid); start $leader ${leader#m}2"),
-    Trouble("most members are gone", heading="Recovering from quorum loss", ends_history=True),
-    Trouble("another authority", "rm -rf new", "Rotating certificates"),
+    Trouble("the quorum is lost", heading="Recovering from quorum loss", ends_history=True),
+    Trouble("the CA is rotated", "rm -rf new", "Rotating certificates"),
     Trouble(
         "the disk is full for a while",
         f"cat /dev/zero >filler; sleep {_FULL_SECONDS}; rm filler",
@@ -50,15 +52,15 @@ END""",
         "Recovering from a full quota",
     ),
     Trouble(
-        "the whole cluster is gone, and one of the old members comes back",
-        # From a backup of now: an older one would bring the last trouble back, an alarm, say.
+        "the cluster is restored from a backup, and an old member returns",
+        # Wait for a new backup, because an older one could bring back the previous incident, such as an alarm.
         """now=$(date -u +%Y%m%dT%H%M%SZ); until [[ $(ls backups | grep db$ | tail -n 1) > $now ]]; do sleep 1; done
 kill $(cat m3.pid); wait $(cat m3.pid); cp -r m3.etcd m3.old; start m3 32; healthy""",
         "Restoring a cluster",
         ends_history=True,
         more="""
 kill -9 $(cat m3.pid); rm -r m3.etcd; mv m3.old m3.etcd
-start m3 32; wait $(cat m3.pid); echo "the old member ended with $?"
+start m3 32; wait $(cat m3.pid); echo "the old member exited with $?"
 until dualmode ctl member remove $(id_of m3); do sleep 1; done
 join m3 32
 """,
