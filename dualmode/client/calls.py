@@ -8,9 +8,9 @@ from typing import Final, TypeVar
 
 import trio
 
-from dualmode import limits
 from dualmode.client import status
 from dualmode.client.connection import UpstreamConnection
+from dualmode.client.core.session import CLIENT_MESSAGE_BYTES
 from dualmode.client.status import CallError
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import ErrorCode, Fields, Pairs
@@ -35,7 +35,7 @@ class _Call:
         self.trailers: Pairs = ()
         self.is_ended = False
         self.error: CallError | None = None
-        self._unframer = Unframer(None, limits.CLIENT_MESSAGE_BYTES)
+        self._unframer = Unframer(None, CLIENT_MESSAGE_BYTES)
         self._changed = Signal()
 
     def on_head(self, http_status: int, fields: Pairs) -> None:

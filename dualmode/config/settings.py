@@ -10,6 +10,16 @@ from typing import Final
 from dualmode import limits
 from dualmode.urls import Url
 
+#: The default maximum number of rows in a compaction step. The actual number adapts to the duration of the steps.
+COMPACTION_STEP_ROWS: Final = 1000
+#: The default minimum pause between two compaction steps.
+COMPACTION_PAUSE_SECONDS: Final = 0.002
+#: The interval between lease checkpoints, as in etcd.
+LEASE_CHECKPOINT_INTERVAL_SECONDS: Final = 300.0
+#: The default of `--snapshot-count`. A log snapshot flushes the store, which happens anyway after about 30,000 small
+#: puts. That many entries take 12 MB of memory and half a second to replay after a crash.
+LOG_SNAPSHOT_ENTRIES: Final = 30_000
+
 #: The storage quota if `--quota-backend-bytes` is 0, as in etcd.
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024 * 1024 * 1024
 
@@ -192,15 +202,15 @@ class CoreSettings:
     fsync: bool = True
     free_space_bytes: int = limits.FREE_SPACE_BYTES  # writes are refused if less disk space is free
     disk_full_retry_seconds: float = limits.DISK_FULL_RETRY_SECONDS
-    snapshot_count: int = limits.LOG_SNAPSHOT_ENTRIES
+    snapshot_count: int = LOG_SNAPSHOT_ENTRIES
     snapshot_bytes: int = limits.LOG_SNAPSHOT_BYTES
     snapshot_catch_up_entries: int = 5_000
     wal_segments_kept: int = limits.WAL_SEGMENTS_KEPT  #: 0: all
     auto_compaction_mode: str = "periodic"  # periodic or revision
     auto_compaction_seconds: float = 0.0  # retention in periodic mode; 0: disabled
     auto_compaction_revisions: int = 0  # retention in revision mode; 0: disabled
-    compaction_step_rows: int = limits.COMPACTION_STEP_ROWS
-    compaction_pause_seconds: float = limits.COMPACTION_PAUSE_SECONDS
+    compaction_step_rows: int = COMPACTION_STEP_ROWS
+    compaction_pause_seconds: float = COMPACTION_PAUSE_SECONDS
 
     # Membership and corruption checks.
     max_learners: int = limits.MAX_LEARNERS
@@ -214,7 +224,7 @@ class CoreSettings:
 
     lease_expiry_interval_seconds: float = limits.LEASE_EXPIRY_INTERVAL_SECONDS
     lease_checkpoint: bool = False
-    lease_checkpoint_interval_seconds: float = limits.LEASE_CHECKPOINT_INTERVAL_SECONDS
+    lease_checkpoint_interval_seconds: float = LEASE_CHECKPOINT_INTERVAL_SECONDS
     lease_checkpoint_persist: bool = False
     auth: AuthSettings = AuthSettings()
 

@@ -15,6 +15,9 @@ from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
 
+#: The time limit from accepting a connection to the end of its TLS handshake.
+HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
+
 #: File descriptors reserved for files, peers and the store, as in etcd.
 RESERVED_DESCRIPTORS: Final = 150
 
@@ -53,7 +56,7 @@ class ServerOptions:
     #: The interval at which timers are checked.
     tick_seconds: float = limits.TICK_SECONDS
     #: The time allowed from accept until the protocol is known, including the TLS handshake.
-    handshake_timeout_seconds: float = limits.HANDSHAKE_TIMEOUT_SECONDS
+    handshake_timeout_seconds: float = HANDSHAKE_TIMEOUT_SECONDS
     #: How long to wait for the peer to close after the last byte has been sent.
     linger_seconds: float = limits.LINGER_SECONDS
     #: How long accepting pauses when the process is out of descriptors.

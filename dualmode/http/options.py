@@ -7,6 +7,17 @@ from typing import Final, NamedTuple
 
 from dualmode import limits
 
+#: An oversized header list fails its call. One that exceeds the limit by this factor (1 MiB, as in Go) closes the
+#: connection.
+HTTP2_DROPPED_HEADER_LISTS: Final = 16
+#: The maximum number of consecutive frames that make no progress (PING, SETTINGS, PRIORITY, empty DATA, WINDOW_UPDATE
+#: on closed streams). It defends against the HTTP/2 floods published in 2019.
+HTTP2_IDLE_FRAMES_BUDGET: Final = 10_000
+#: A stream's producer is resumed when the data that flow control holds back falls below this size.
+HTTP2_LOW_WATER_BYTES: Final = 64 * 1024
+#: The maximum size of the debug text in a GOAWAY frame.
+HTTP2_DEBUG_BYTES: Final = 256
+
 #: The smallest permitted maximum frame size (RFC 9113 section 4.2). Larger frames gain nothing on a LAN.
 HTTP2_FRAME_BYTES: Final = 16 * 1024
 #: The receive window of a stream, large enough for a whole request.

@@ -14,7 +14,7 @@ import trio
 from dualmode import limits
 from dualmode.errors import OtherHistoryError, RpcError
 from dualmode.http.routing import Mux
-from dualmode.member.cluster.autopilot import AutopilotTask
+from dualmode.member.cluster.autopilot import AUTOPILOT_SECONDS, AutopilotTask
 from dualmode.member.cluster.corruption import CorruptionChecks
 from dualmode.member.cluster.etcd_members import EtcdMembers
 from dualmode.member.cluster.legacy_entries import LegacyEntryCompactor
@@ -142,7 +142,7 @@ class Peering:
                     await self._member.cluster.promote_or_forward(own_id)
                 except RpcError as error:
                     _log.info("this learner has not been promoted yet", reason=error.message)
-            await trio.sleep(limits.AUTOPILOT_SECONDS)
+            await trio.sleep(AUTOPILOT_SECONDS)
 
     async def hand_over(self) -> None:
         """Before a leader stops, transfer leadership to the voter that has been connected the longest.

@@ -11,7 +11,6 @@ from dataclasses import replace
 
 import trio
 
-from dualmode import limits
 from dualmode.config.option import Mode
 from dualmode.config.settings import ClusterSettings, MemberSettings
 from dualmode.datadir import claim, prepare_snapshot_dir
@@ -27,7 +26,7 @@ from dualmode.member.cluster.joining import (
     join,
 )
 from dualmode.member.peering import Peering
-from dualmode.member.replica.free_space import segment_bytes
+from dualmode.member.replica.free_space import WAL_SMALLEST_SEGMENT_BYTES, segment_bytes
 from dualmode.member.replica.open_member import Bootstrap, open_member
 from dualmode.member.replica.start_checks import check_has_never_run
 from dualmode.member.routes import MemberRoutes
@@ -81,7 +80,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         is_forced = tracker.should_force(cluster.force_new_cluster)
         urls_alone = tuple(map(str, cluster.advertise_peer_urls)) if is_forced else None
         wanted_bytes = settings.wal_segment_bytes
-        size = max(wanted_bytes, limits.WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
+        size = max(wanted_bytes, WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
         opened = open_member(settings.member_dir, wal_dir, bootstrap, urls_alone, size, lock)
     except BaseException:
         serving.abandon()

@@ -14,9 +14,8 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-from dualmode import limits
 from dualmode.errors import PeerError
-from dualmode.peer.codec import decode_entry, decode_message, encode_message
+from dualmode.peer.codec import PEER_MESSAGE_BYTES, decode_entry, decode_message, encode_message
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from dualmode.runtime.varints import LOW_BITS, SMALL, varint
 from dualmode.storage.raft_entries import drop_cached_encodings, encode_entries
@@ -220,5 +219,5 @@ def _number(source: bytes | bytearray, position: int) -> int | None:
 
 
 def _check_size(size: int) -> None:
-    if size > limits.PEER_MESSAGE_BYTES:
-        raise PeerError(f"an append of {size} bytes exceeds the limit of {limits.PEER_MESSAGE_BYTES}")
+    if size > PEER_MESSAGE_BYTES:
+        raise PeerError(f"an append of {size} bytes exceeds the limit of {PEER_MESSAGE_BYTES}")

@@ -26,6 +26,9 @@ from dualmode.raft import (
 from dualmode.runtime.varints import varint
 from dualmode.storage.raft_entries import encode_entries
 
+#: The maximum size of a message on a peer stream, as in etcd.
+PEER_MESSAGE_BYTES: Final = 512 * 1024 * 1024
+
 #: The size of the cache of encoded member IDs.
 CACHED_MEMBER_IDS: Final = 256
 

@@ -21,6 +21,7 @@ from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.http.interface import Pairs
 from dualmode.peer.chunked_body import ChunkedBody
 from dualmode.peer.inbound_stream import Body
+from dualmode.peer.interface import PEER_BODY_BYTES
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url
 
@@ -74,7 +75,7 @@ class OpenedStream:
         """Read the short body of an error response. Raises `PeerError`, `OSError` or `trio.TooSlowError`."""
         content = self.body.feed(self.buffered)
         with trio.fail_after(limits.PEER_READ_SECONDS):
-            while len(content) < limits.PEER_BODY_BYTES and not self.body.is_over:
+            while len(content) < PEER_BODY_BYTES and not self.body.is_over:
                 data = await self.socket_stream.receive()
                 if data is None:
                     break

@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol
+from typing import Final, Protocol
 
 from dualmode.peer.data_dir_identity import KnownDataDirs
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import ClientWatches, MemberState
 from dualmode.raft import Message
+
+#: The maximum body size of a unary peer request or response, such as those for leases and hashes.
+PEER_BODY_BYTES: Final = 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)

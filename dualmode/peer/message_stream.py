@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode import limits
 from dualmode.errors import PeerError, UnknownMessageError
-from dualmode.peer.codec import decode_message, encode_message
+from dualmode.peer.codec import PEER_MESSAGE_BYTES, decode_message, encode_message
 from dualmode.raft import Message, MessageType
 
 _LENGTH: Final = 8
@@ -40,8 +39,8 @@ class MessageDecoder:
         position, end = 0, len(buffer)
         while end - position >= _LENGTH:
             size = int.from_bytes(buffer[position : position + _LENGTH], "big")
-            if size > limits.PEER_MESSAGE_BYTES:
-                raise PeerError(f"a message of {size} bytes exceeds the limit of {limits.PEER_MESSAGE_BYTES}")
+            if size > PEER_MESSAGE_BYTES:
+                raise PeerError(f"a message of {size} bytes exceeds the limit of {PEER_MESSAGE_BYTES}")
             start = position + _LENGTH
             if end - start < size:
                 break

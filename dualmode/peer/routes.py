@@ -20,7 +20,7 @@ from dualmode.peer import renewal_batches
 from dualmode.peer.codec import decode_message
 from dualmode.peer.data_dir_identity import MISMATCH
 from dualmode.peer.identity_headers import addressee_of, parse_id, response_fields, sender_of
-from dualmode.peer.interface import PeerService
+from dualmode.peer.interface import PEER_BODY_BYTES, PeerService
 from dualmode.peer.member import Member
 from dualmode.peer.member_state import STATE_PATH, WATCHES_PATH
 from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
@@ -178,7 +178,7 @@ Handler = Callable[[RequestHead, bytes], Awaitable[tuple[int, bytes, str]]]
 class _Endpoint:
     """The route of a request-response endpoint, whose handler runs in a task."""
 
-    body_limit = limits.PEER_BODY_BYTES
+    body_limit = PEER_BODY_BYTES
 
     def __init__(self, handler: Handler, method: bytes = b"GET", fields: Callable[[], Pairs] = tuple) -> None:
         self._handler = handler

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import lru_cache
 
-from dualmode import limits
 from dualmode.edge.mux import FixedRoute, is_grpc, text_route
 from dualmode.http.interface import Fields, Pairs, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.rpc.gateway.websocket_handshake import wants_websocket
+from dualmode.rpc.grpc.status import CACHED_STATUSES
 from dualmode.rpc.http_access import AccessRules
 
 
-@lru_cache(maxsize=limits.REMEMBERED_STATUSES)
+@lru_cache(maxsize=CACHED_STATUSES)
 def _with_pairs(head: Fields, pairs: Pairs) -> Fields:
     """Return a response head with extra fields. Most heads are constants, so the result is cached."""
     return head.plus(*pairs)

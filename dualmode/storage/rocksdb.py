@@ -19,7 +19,9 @@ from rocksdict import (
     WriteOptions,
 )
 
-from dualmode import limits
+#: A record of at least this size is stored only under its revision, and its head row refers to it. Following the
+#: reference costs about as much as copying this many bytes.
+LARGE_RECORD_BYTES: Final = 16 * 1024
 
 #: The names of the column families other than the main one; see `column_families.py`.
 RECORDS: Final = "records"
@@ -139,7 +141,7 @@ def options_for(read_only: bool, cache: Cache | None = None) -> Options:
     options.set_level_compaction_dynamic_level_bytes(True)
     # Large records go to blob files, which compactions do not rewrite except to collect garbage.
     options.set_enable_blob_files(True)
-    options.set_min_blob_size(limits.STORE_ONCE_BYTES)
+    options.set_min_blob_size(LARGE_RECORD_BYTES)
     options.set_enable_blob_gc(True)
     # Lease churn and queues leave runs of tombstones that slow down scans, so such files are compacted early.
     options.add_compact_on_deletion_collector_factory(STORE_DELETION_WINDOW_ROWS, STORE_DELETION_WINDOW_ROWS // 2, 0.0)

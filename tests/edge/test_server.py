@@ -26,6 +26,7 @@ from dualmode.edge.server import Server, serve
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.errors import StartError
 from dualmode.http.engines import ENGINES
+from dualmode.http.h1.connection import HTTP1_UNREAD_BYTES
 from dualmode.http.interface import Classifier, ErrorCode, RequestHead
 from dualmode.http.native import Http2Options, ServerConnection
 from dualmode.http.routing import Link, Mux, Sink
@@ -532,7 +533,7 @@ async def test_an_upload_over_http1_is_not_read_faster_than_it_is_taken() -> Non
         await trio.testing.wait_all_tasks_blocked(0.01)
         (sink,) = sinks
         waiting_bytes = sum(map(len, sink.heard))
-        assert limits.HTTP1_UNREAD_BYTES <= waiting_bytes <= limits.HTTP1_UNREAD_BYTES + limits.RECEIVE_BYTES
+        assert HTTP1_UNREAD_BYTES <= waiting_bytes <= HTTP1_UNREAD_BYTES + limits.RECEIVE_BYTES
         acknowledged = 0
         while "end" not in sink.heard:
             taken = sum(len(piece) for piece in sink.heard if piece != "end")

@@ -24,7 +24,12 @@ from dualmode.http.interface import (
     StreamReset,
 )
 from dualmode.http.native.flow import HTTP2_QUEUED_PIECE_BYTES
-from dualmode.http.options import HTTP2_SETTINGS_TIMEOUT_SECONDS, HTTP2_UNWANTED_BODY_SECONDS, Http2Options
+from dualmode.http.options import (
+    HTTP2_LOW_WATER_BYTES,
+    HTTP2_SETTINGS_TIMEOUT_SECONDS,
+    HTTP2_UNWANTED_BODY_SECONDS,
+    Http2Options,
+)
 from tests.http.wire import (
     ACK,
     DATA,
@@ -199,7 +204,7 @@ def test_our_reset(engine: str) -> None:
 
 def test_waiting_for_windows_and_draining(engine: str) -> None:
     wire = Wire(engine, answers=False)
-    low = limits.HTTP2_LOW_WATER_BYTES
+    low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 10)), headers(1))
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(low + 10))

@@ -9,9 +9,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.http.h1 import Http1ServerConnection
-from dualmode.http.h1.connection import HALF_CLOSED_SECONDS, HTTP1_IDLE_TIMEOUT_SECONDS
+from dualmode.http.h1.connection import (
+    HALF_CLOSED_SECONDS,
+    HEADER_TIMEOUT_SECONDS,
+    HTTP1_HEADER_BYTES,
+    HTTP1_IDLE_TIMEOUT_SECONDS,
+    HTTP1_UNREAD_BYTES,
+)
 from dualmode.http.interface import (
     STREAMED,
     BodyTooLarge,
@@ -382,8 +387,8 @@ REFUSED = [
     ("chunk size that is no number", 400, CHUNKED + b"zz\r\n"),
     ("chunk size with a sign", 400, CHUNKED + b"+5\r\nhello\r\n0\r\n\r\n"),
     ("chunk that is too long", 400, CHUNKED + b"1\r\nab\r\n0\r\n\r\n"),
-    ("head too large", 431, b"GET /" + b"x" * (limits.HTTP1_HEADER_BYTES + 10)),
-    ("complete head too large", 431, request(HOST, b"X: " + b"y" * limits.HTTP1_HEADER_BYTES)),
+    ("head too large", 431, b"GET /" + b"x" * (HTTP1_HEADER_BYTES + 10)),
+    ("complete head too large", 431, request(HOST, b"X: " + b"y" * HTTP1_HEADER_BYTES)),
 ]
 
 
@@ -432,7 +437,7 @@ def test_too_much_sent_ahead() -> None:
 
 def test_a_streamed_body_that_is_not_consumed() -> None:
     wire = Wire(body_limit=STREAMED, answers=False)
-    length = 10 * limits.HTTP1_UNREAD_BYTES
+    length = 10 * HTTP1_UNREAD_BYTES
     wire.feed(b"POST /x HTTP/1.1\r\nHost: here\r\nContent-Length: %d\r\n\r\n" % length)
     while wire.server.wants_input:
         wire.feed(bytes(60_000))
@@ -535,14 +540,14 @@ def test_the_end_of_the_input() -> None:
 
 def test_a_head_that_does_not_come() -> None:
     silent = Wire()
-    assert silent.server.tick(limits.HEADER_TIMEOUT_SECONDS - 0.1) == []
-    assert silent.server.tick(limits.HEADER_TIMEOUT_SECONDS) == [ConnectionEnded("", 0)]
+    assert silent.server.tick(HEADER_TIMEOUT_SECONDS - 0.1) == []
+    assert silent.server.tick(HEADER_TIMEOUT_SECONDS) == [ConnectionEnded("", 0)]
     assert silent.server.take_output() == b""
     slow = Wire()
     slow.feed(GET[:5], now=10.0)
     slow.feed(GET[5:9], now=30.0)
-    assert slow.server.tick(10.0 + limits.HEADER_TIMEOUT_SECONDS - 0.1) == []
-    assert slow.server.tick(10.0 + limits.HEADER_TIMEOUT_SECONDS) != []
+    assert slow.server.tick(10.0 + HEADER_TIMEOUT_SECONDS - 0.1) == []
+    assert slow.server.tick(10.0 + HEADER_TIMEOUT_SECONDS) != []
     assert slow.server.take_output().startswith(b"HTTP/1.1 408 Request Timeout\r\n")
 
 
@@ -557,8 +562,8 @@ def test_a_body_that_stops() -> None:
     wire = Wire()
     wire.feed(POST[:-3], now=10.0)
     wire.feed(POST[-3:-2], now=20.0)
-    assert wire.server.tick(19.0 + limits.HEADER_TIMEOUT_SECONDS) == []
-    assert wire.server.tick(20.0 + limits.HEADER_TIMEOUT_SECONDS) != []
+    assert wire.server.tick(19.0 + HEADER_TIMEOUT_SECONDS) == []
+    assert wire.server.tick(20.0 + HEADER_TIMEOUT_SECONDS) != []
     assert wire.server.take_output().startswith(b"HTTP/1.1 408 ")
 
 

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import itertools
 from typing import Any
+from unittest import mock
 
 import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.http.h1 import Http1ServerConnection
+from dualmode.http.h1.head_cache import HTTP1_CACHED_HEADS
+from dualmode.http.h1.messages import HTTP1_CACHED_HEAD_BYTES
 from dualmode.http.interface import Fields, RequestHead, RequestReceived, RequestStarted, StreamEnded
 
 JSON_HEAD = Fields((b":status", b"200"), (b"content-type", b"application/json"))
@@ -91,11 +93,8 @@ def talk(pieces: list[bytes]) -> tuple[list[Any], bytes]:
 
 
 def the_long_way(pieces: list[bytes]) -> tuple[list[Any], bytes]:
-    known, limits.HTTP1_KNOWN_HEAD_BYTES = limits.HTTP1_KNOWN_HEAD_BYTES, 0  # type: ignore[misc]
-    try:
+    with mock.patch("dualmode.http.h1.messages.HTTP1_CACHED_HEAD_BYTES", 0):
         return talk(pieces)
-    finally:
-        limits.HTTP1_KNOWN_HEAD_BYTES = known  # type: ignore[misc]
 
 
 @pytest.mark.parametrize("name", REQUESTS)
@@ -124,15 +123,15 @@ def test_any_conversation_in_any_pieces(names: list[str], last: str, cuts: list[
 def test_what_is_remembered_is_bounded() -> None:
     server = Http1ServerConnection(lambda head: 1000)
     server.start(0.0)
-    for number in range(3 * limits.HTTP1_KNOWN_HEADS):
-        for size in (10, limits.HTTP1_KNOWN_HEAD_BYTES):
+    for number in range(3 * HTTP1_CACHED_HEADS):
+        for size in (10, HTTP1_CACHED_HEAD_BYTES):
             head = b"GET /%d HTTP/1.1\r\nHost: here\r\nX: %b\r\n\r\n" % (number, b"x" * size)
             (event,) = server.receive(head, 0.0)
             assert isinstance(event, RequestReceived)
             server.respond(event.stream_id, JSON_HEAD, b"")
     known = server._known._known
-    assert 0 < len(known) <= limits.HTTP1_KNOWN_HEADS
-    assert all(len(head) <= limits.HTTP1_KNOWN_HEAD_BYTES for head in known)
+    assert 0 < len(known) <= HTTP1_CACHED_HEADS
+    assert all(len(head) <= HTTP1_CACHED_HEAD_BYTES for head in known)
 
 
 def test_the_short_way_is_taken() -> None:

@@ -31,7 +31,10 @@ from dualmode.http.native.server import JOINED_DATA_BYTES
 from dualmode.http.native.stream_table import HTTP2_REMEMBERED_RESETS
 from dualmode.http.options import (
     HTTP2_CONNECTION_WINDOW_BYTES,
+    HTTP2_DEBUG_BYTES,
     HTTP2_HEADER_LIST_BYTES,
+    HTTP2_IDLE_FRAMES_BUDGET,
+    HTTP2_LOW_WATER_BYTES,
     HTTP2_SETTINGS_TIMEOUT_SECONDS,
     HTTP2_STREAM_WINDOW_BYTES,
 )
@@ -418,7 +421,7 @@ def test_a_stream_whose_window_shrank_loses_its_turn_until_it_is_credited() -> N
 
 def test_the_driver_hears_when_little_is_left() -> None:
     wire = Wire(answers=False)
-    low = limits.HTTP2_LOW_WATER_BYTES
+    low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 0)), headers(1))
     wire.server.start_response(1, HEAD)
     wire.server.send_data(1, bytes(low + 100))
@@ -583,7 +586,7 @@ def test_closing_with_a_code_is_one_goaway() -> None:
     wire.feed(headers(1))
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"d" * 1000)
     (goaway,) = wire.collect()
-    assert goaway.payload == u32(1) + u32(11) + b"d" * limits.HTTP2_DEBUG_BYTES
+    assert goaway.payload == u32(1) + u32(11) + b"d" * HTTP2_DEBUG_BYTES
     assert not wire.server.is_finished
     wire.feed(headers(3))
     assert len(wire.events_of(RequestReceived)) == 1
@@ -746,14 +749,14 @@ def test_finished_calls_and_time_refill_the_reset_budget() -> None:
 def test_frames_that_carry_nothing(idle: bytes) -> None:
     wire = Wire(answers=False)
     wire.feed(OPEN, headers(3), reset(3), headers(5, end=False), data(5, b"x"))
-    wire.feed(idle * limits.HTTP2_IDLE_FRAMES_BUDGET)
+    wire.feed(idle * HTTP2_IDLE_FRAMES_BUDGET)
     assert wire.ended is None
     wire.feed(idle)
     assert_calm_down(wire)
 
 
 def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
-    half = window_update(0, 1) * (limits.HTTP2_IDLE_FRAMES_BUDGET // 2)
+    half = window_update(0, 1) * (HTTP2_IDLE_FRAMES_BUDGET // 2)
     wire = Wire(answers=False)
     wire.feed(headers(1), OPEN.replace(u32(1), u32(3), 1))
     wire.server.start_response(1, HEAD)
@@ -771,7 +774,7 @@ def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
 def test_a_settings_frame_that_moves_many_windows_costs_more() -> None:
     wire = Wire(answers=False)
     wire.feed(*(headers(1 + 2 * number) for number in range(6400)))
-    frames = (settings((4, 1)) + settings((4, 2))) * (limits.HTTP2_IDLE_FRAMES_BUDGET // 200)
+    frames = (settings((4, 1)) + settings((4, 2))) * (HTTP2_IDLE_FRAMES_BUDGET // 200)
     wire.feed(frames)
     assert_calm_down(wire)
 

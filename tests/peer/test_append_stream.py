@@ -6,10 +6,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.errors import PeerError
 from dualmode.peer.append_stream import PEER_APPEND_ENTRIES, AppendDecoder, AppendEncoder, EntryBlocks
-from dualmode.peer.codec import decode_entry, encode_message
+from dualmode.peer.codec import PEER_MESSAGE_BYTES, decode_entry, encode_message
 from dualmode.peer.message_stream import HEARTBEAT
 from dualmode.raft import Entry, EntryType, Message, MessageType
 from dualmode.runtime.varints import varint
@@ -243,8 +242,8 @@ def unit(entries: list[bytes]) -> bytes:
         (b"\x01" + (1).to_bytes(8, "big") + (1 << 40).to_bytes(8, "big"), "exceeds the limit"),
         (b"\x02" + (1).to_bytes(8, "big") + b"\xff", "not a Raft message"),
         (b"\x02" + HEARTBEAT, "unexpected MsgHeartbeat on the append stream"),
-        (b"\x02" + (limits.PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"), "exceeds the limit"),
-        (b"\x01" + (1).to_bytes(8, "big") + (limits.PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"), "exceeds the limit"),
+        (b"\x02" + (PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"), "exceeds the limit"),
+        (b"\x01" + (1).to_bytes(8, "big") + (PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"), "exceeds the limit"),
         (b"\x02" + (2).to_bytes(8, "big") + b"\xff\xff", "not a Raft message"),
         (b"\x01" + (1).to_bytes(8, "big") + (2).to_bytes(8, "big") + b"\xff\xff" + bytes(8), "not a Raft entry"),
         (
@@ -260,7 +259,7 @@ def test_rubbish_is_refused(data: bytes, fault: str) -> None:
 
 def test_more_entries_than_an_append_can_hold_are_refused_before_they_have_come() -> None:
     with pytest.raises(PeerError, match="entries"):
-        AppendDecoder(ME, PEER).feed(b"\x01" + (limits.PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
+        AppendDecoder(ME, PEER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
     with pytest.raises(PeerError, match="entries"):
         AppendDecoder(ME, PEER).feed(b"\x01" + b"\xff" * 8)
     # The most that can come is waited for, and takes no memory meanwhile.

@@ -4,8 +4,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.errors import PeerError
+from dualmode.peer.codec import PEER_MESSAGE_BYTES
 from dualmode.peer.message_stream import HEARTBEAT, MessageDecoder, MessageEncoder
 from dualmode.raft import Message, MessageType, Snapshot
 from tests.peer import captures, strategies
@@ -40,8 +40,8 @@ def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[in
 
 def test_a_message_that_is_too_long_is_refused_before_it_has_come() -> None:
     with pytest.raises(PeerError, match="exceeds the limit"):
-        MessageDecoder().feed((limits.PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"))
-    assert MessageDecoder().feed(limits.PEER_MESSAGE_BYTES.to_bytes(8, "big")) == []
+        MessageDecoder().feed((PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"))
+    assert MessageDecoder().feed(PEER_MESSAGE_BYTES.to_bytes(8, "big")) == []
 
 
 def test_a_snapshot_without_its_database_is_refused() -> None:

@@ -11,12 +11,12 @@ import httpx
 import pytest
 import trio
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import leasepb
 from dualmode.peer.codec import encode_message
 from dualmode.peer.identity_headers import request_fields
-from dualmode.peer.interface import PeerIdentity
+from dualmode.peer.interface import PEER_BODY_BYTES, PeerIdentity
 from dualmode.peer.snapshot_route import PEER_SNAPSHOT_MESSAGE_BYTES
 from dualmode.raft import Message, MessageType, Snapshot, SnapshotMetadata
 from tests.peer.fakes import CLUSTER, End, speaking
@@ -272,7 +272,7 @@ async def test_leases_that_are_refused(end: End, path: str) -> None:
     assert (await call(end, "GET", path)).status_code == 405
     answer = await call(end, "POST", path, b"\xff")
     assert (answer.status_code, answer.text) == (400, "error unmarshalling request\n")
-    assert (await call(end, "POST", path, bytes(limits.PEER_BODY_BYTES + 1))).status_code == 400
+    assert (await call(end, "POST", path, bytes(PEER_BODY_BYTES + 1))).status_code == 400
     for refusal, status, text in (
         (errors.LEASE_NOT_FOUND, 404, "lease not found\n"),
         (errors.NOT_LEADER, 400, "not a primary lessor\n"),

@@ -28,6 +28,12 @@ if TYPE_CHECKING:
     from dualmode.client.core.link import Flag, Link, Stream
     from dualmode.client.core.tracing import Trace
 
+#: The first and the longest delay between two rounds of attempts on all endpoints.
+CLIENT_RETRY_SECONDS: Final = 0.05
+CLIENT_LONGEST_RETRY_SECONDS: Final = 1.0
+#: The default timeout of a call, including its retries. It is longer than an election.
+CLIENT_CALL_SECONDS: Final = 10.0
+
 Result = TypeVar("Result")
 Pairs = tuple[tuple[str, str], ...]
 
@@ -59,7 +65,7 @@ def jitter() -> float:
 
 def retry_backoff() -> Backoff:
     """Return the delays between a client's retries."""
-    return Backoff(limits.CLIENT_RETRY_SECONDS, limits.CLIENT_LONGEST_RETRY_SECONDS, jitter)
+    return Backoff(CLIENT_RETRY_SECONDS, CLIENT_LONGEST_RETRY_SECONDS, jitter)
 
 
 class Cluster:

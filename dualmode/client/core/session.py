@@ -13,7 +13,6 @@ import math
 from collections import deque
 from typing import TYPE_CHECKING, Final, Protocol
 
-from dualmode import limits
 from dualmode.client import status
 from dualmode.client.status import CallError
 from dualmode.errors import Code, DualmodeError, PeerError, RpcError
@@ -36,6 +35,9 @@ from dualmode.rpc.grpc.framing import PREFIX_BYTES, Unframer
 
 if TYPE_CHECKING:
     from dualmode.client.core.endpoints import Server
+
+#: The maximum size of a response message, as in etcd's client.
+CLIENT_MESSAGE_BYTES: Final = 2**31 - 1
 
 #: A connection that has been silent for this long is probed before it carries another request.
 IDLE_SECONDS: Final = 1.0
@@ -152,7 +154,7 @@ class Exchange:
             if size >= 0 and data[0] == 0 and int.from_bytes(data[1:PREFIX_BYTES], "big") == size:
                 self.messages.append(data[PREFIX_BYTES:])
                 return
-            self.unframer = Unframer(None, limits.CLIENT_MESSAGE_BYTES)
+            self.unframer = Unframer(None, CLIENT_MESSAGE_BYTES)
         self.unframer.feed(data)
         while (message := self.unframer.take()) is not None:
             self.messages.append(message)

@@ -9,10 +9,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from os import PathLike, fspath
 from typing import Any, Final, Self, SupportsIndex, TypeVar
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import concurrency
 from dualmode.api import etcdserverpb as pb
-from dualmode.client.core.cluster import Cluster
+from dualmode.client.core.cluster import CLIENT_CALL_SECONDS, Cluster
 from dualmode.client.core.endpoints import call_seconds, check_arguments, servers_of
 from dualmode.client.core.link import Link
 from dualmode.client.core.renewals import renewal
@@ -85,7 +85,7 @@ class AsyncClient:
         key_file: str | PathLike[str] = "",
         server_name: str = "",
         insecure: bool = False,
-        timeout: float | None = limits.CLIENT_CALL_SECONDS,
+        timeout: float | None = CLIENT_CALL_SECONDS,
         namespace: Text = "",
         auto_sync_interval: float | None = None,
         trace: Trace | None = None,

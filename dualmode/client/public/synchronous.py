@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from os import PathLike
 from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
 
-from dualmode import limits
+from dualmode.client.core.cluster import CLIENT_CALL_SECONDS
 from dualmode.client.core.link import finish
 from dualmode.client.core.tracing import Trace
 from dualmode.client.drivers.blocking import BlockingLink
@@ -336,7 +336,7 @@ class Client(_Wrapper[AsyncClient]):
         key_file: str | PathLike[str] = "",
         server_name: str = "",
         insecure: bool = False,
-        timeout: float | None = limits.CLIENT_CALL_SECONDS,
+        timeout: float | None = CLIENT_CALL_SECONDS,
         namespace: Text = "",
         auto_sync_interval: float | None = None,
         trace: Trace | None = None,

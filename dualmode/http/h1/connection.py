@@ -54,6 +54,15 @@ if TYPE_CHECKING:
 else:
     h11 = lazily("h11")
 
+#: The maximum size of a request line and its headers.
+HTTP1_HEADER_BYTES: Final = 64 * 1024
+#: The maximum size of the pipelined requests that wait behind the current one.
+HTTP1_PIPELINED_BYTES: Final = 256 * 1024
+#: Reading pauses while more than this much of a streamed body is unconsumed.
+HTTP1_UNREAD_BYTES: Final = 1024 * 1024
+#: The time limit for receiving a request's headers, which defends against slowloris attacks.
+HEADER_TIMEOUT_SECONDS: Final = 30.0
+
 #: The timeout for an idle HTTP/1.1 connection. As in etcd, HTTP/2 connections have none.
 HTTP1_IDLE_TIMEOUT_SECONDS: Final = 300.0
 
@@ -106,7 +115,7 @@ class Http1ServerConnection:
     def _parser_of(self, exchange: Exchange) -> h11.Connection:
         """Return the exchange's parser. For a cached head, create it now and replay the request into it."""
         if exchange.parser is None:
-            parser = exchange.parser = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.HTTP1_HEADER_BYTES)
+            parser = exchange.parser = h11.Connection(h11.SERVER, max_incomplete_event_size=HTTP1_HEADER_BYTES)
             for piece in exchange.raw:
                 parser.receive_data(piece)
             while not isinstance(parser.next_event(), h11.EndOfMessage):
@@ -183,16 +192,16 @@ class Http1ServerConnection:
 
     def _check_waiting(self, waited_seconds: float) -> None:
         if self._is_head_begun:
-            if waited_seconds >= limits.HEADER_TIMEOUT_SECONDS:
+            if waited_seconds >= HEADER_TIMEOUT_SECONDS:
                 self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request head"))
             return
         is_first = self._next_id == 1
-        bound_seconds = limits.HEADER_TIMEOUT_SECONDS if is_first else self._idle_timeout_seconds
+        bound_seconds = HEADER_TIMEOUT_SECONDS if is_first else self._idle_timeout_seconds
         if waited_seconds >= bound_seconds:
             self._end("", ErrorCode.NO_ERROR)
 
     def _check_body(self, silent_seconds: float) -> None:
-        if silent_seconds >= limits.HEADER_TIMEOUT_SECONDS:
+        if silent_seconds >= HEADER_TIMEOUT_SECONDS:
             self._refuse(RefusedRequestError(HTTPStatus.REQUEST_TIMEOUT, "timed out reading the request body"))
 
     def _on_half_closed(self) -> None:
@@ -241,9 +250,7 @@ class Http1ServerConnection:
             return False
         if exchange is None:
             return True
-        return (
-            exchange.unacknowledged < limits.HTTP1_UNREAD_BYTES and len(self._input) < limits.HTTP1_PIPELINED_BYTES // 2
-        )
+        return exchange.unacknowledged < HTTP1_UNREAD_BYTES and len(self._input) < HTTP1_PIPELINED_BYTES // 2
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
         """Return whether the client still appears to be waiting.
@@ -295,7 +302,7 @@ class Http1ServerConnection:
         if not exchange.request_done:
             self._read_body(exchange)
             return exchange.request_done
-        if len(self._input) > limits.HTTP1_PIPELINED_BYTES:
+        if len(self._input) > HTTP1_PIPELINED_BYTES:
             self._end("too much pipelined data before a response", ErrorCode.ENHANCE_YOUR_CALM)
         return False
 
@@ -306,8 +313,8 @@ class Http1ServerConnection:
         if len(self._input) < len(_LEADING_LINE_END):
             return False
         at = self._input.find(HEAD_END, max(0, self._scanned - 3))
-        if at < 0 or at > limits.HTTP1_HEADER_BYTES:
-            check_partial_head(self._input, self._scanned, limits.HTTP1_HEADER_BYTES)
+        if at < 0 or at > HTTP1_HEADER_BYTES:
+            check_partial_head(self._input, self._scanned, HTTP1_HEADER_BYTES)
             self._scanned = len(self._input)
             return False
         head = bytes(self._input[: at + len(HEAD_END)])
@@ -323,7 +330,7 @@ class Http1ServerConnection:
             self._open_known(raw_head, known)
             return
         body_bytes = check_head(raw_head)
-        parser = h11.Connection(h11.SERVER, max_incomplete_event_size=limits.HTTP1_HEADER_BYTES)
+        parser = h11.Connection(h11.SERVER, max_incomplete_event_size=HTTP1_HEADER_BYTES)
         parser.receive_data(raw_head)
         request = parser.next_event()
         assert isinstance(request, h11.Request), "a whole head is a request"
@@ -383,7 +390,7 @@ class Http1ServerConnection:
     def _on_body(self, exchange: Exchange, data: bytes) -> None:
         if exchange.body_limit == STREAMED:
             exchange.unacknowledged += len(data)
-            if exchange.unacknowledged > limits.HTTP1_UNREAD_BYTES + limits.HTTP1_PIPELINED_BYTES:
+            if exchange.unacknowledged > HTTP1_UNREAD_BYTES + HTTP1_PIPELINED_BYTES:
                 self._end("the body came faster than it was consumed", ErrorCode.ENHANCE_YOUR_CALM)
                 return
             self._events.append(DataReceived(exchange.stream_id, data, len(data)))

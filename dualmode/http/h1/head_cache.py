@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
-from dualmode import limits
 from dualmode.http.h1.messages import is_plain
 from dualmode.http.interface import RequestHead
+
+#: The number of request heads cached per connection. A client sends nearly the same head each time.
+HTTP1_CACHED_HEADS: Final = 32
 
 
 class KnownHead(NamedTuple):
@@ -35,6 +37,6 @@ class KnownHeads:
         """Cache a head if it has no connection-specific fields and its body is buffered and of known length."""
         if known.body_bytes < 0 or known.body_limit < 0 or not is_plain(raw_head):
             return
-        if len(self._known) >= limits.HTTP1_KNOWN_HEADS:
+        if len(self._known) >= HTTP1_CACHED_HEADS:
             self._known.clear()
         self._known[raw_head] = known

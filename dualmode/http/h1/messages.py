@@ -11,9 +11,11 @@ from functools import lru_cache
 from http import HTTPStatus
 from typing import Final
 
-from dualmode import limits
 from dualmode.errors import PeerError
 from dualmode.http.interface import Fields, Pairs, RequestHead
+
+#: The largest request head that is cached. A typical one has about 200 bytes.
+HTTP1_CACHED_HEAD_BYTES: Final = 4 * 1024
 
 #: The end of a request head.
 HEAD_END: Final = b"\r\n\r\n"
@@ -153,7 +155,7 @@ def status_of(head: Fields) -> int:
 def is_plain(head: bytes) -> bool:
     """Return whether a request head can be cached: it is short, is HTTP/1.1, and does not affect the connection."""
     lines = head.lower().split(b"\r\n")
-    if len(head) > limits.HTTP1_KNOWN_HEAD_BYTES or not lines[0].endswith(b" http/1.1"):
+    if len(head) > HTTP1_CACHED_HEAD_BYTES or not lines[0].endswith(b" http/1.1"):
         return False
     return not any(line.startswith(_ABOUT_CONNECTION) and line != b"connection: keep-alive" for line in lines)
 

@@ -28,7 +28,7 @@ from dualmode.http.native.budgets import Budgets
 from dualmode.http.native.errors import Http2ConnectionError
 from dualmode.http.native.flow import SendQueue
 from dualmode.http.native.frames import MAX_STREAM_ID, build_goaway
-from dualmode.http.options import Http2Options
+from dualmode.http.options import HTTP2_DEBUG_BYTES, HTTP2_IDLE_FRAMES_BUDGET, HTTP2_LOW_WATER_BYTES, Http2Options
 from dualmode.http.validation import MalformedError, trailer_fields
 
 #: The payload of a ping identifies its purpose.
@@ -180,7 +180,7 @@ class Connection:
 
     def _send_goaway(self, error_code: int, debug: bytes) -> None:
         self._goaway_last = 0 if self._is_client else self._highest
-        self._write_raw(build_goaway(self._goaway_last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
+        self._write_raw(build_goaway(self._goaway_last, error_code, debug[:HTTP2_DEBUG_BYTES]))
 
     def _write_raw(self, frame: bytes) -> None:
         """Write a frame directly, because h2 refuses to continue after it has sent GOAWAY itself."""
@@ -281,7 +281,7 @@ class Connection:
                 self._note_useful_output()
             if stream.we_ended:
                 continue
-            if before >= limits.HTTP2_LOW_WATER_BYTES > self.unsent_bytes(stream.stream_id):
+            if before >= HTTP2_LOW_WATER_BYTES > self.unsent_bytes(stream.stream_id):
                 self._events.append(StreamDrained(stream.stream_id))
 
     def _our_half_ended(self, stream: Stream) -> None:
@@ -294,7 +294,7 @@ class Connection:
             self._send_reset(stream.stream_id, ErrorCode.NO_ERROR)
 
     def _note_useful_output(self) -> None:
-        self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+        self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
 
     # --- Receiving -----------------------------------------------------------------------------------------------
 
@@ -370,7 +370,7 @@ class Connection:
             self._credit(event.stream_id, flow_bytes)
             return
         if event.data:
-            self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+            self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         else:
             self._budgets.charge_idle_frame()
         self._on_body(stream, event.data, flow_bytes)

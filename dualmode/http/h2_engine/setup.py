@@ -7,8 +7,7 @@ import h2.connection
 import h2.settings
 import hpack
 
-from dualmode import limits
-from dualmode.http.options import Http2Options
+from dualmode.http.options import HTTP2_DROPPED_HEADER_LISTS, Http2Options
 
 
 class _Encoder(hpack.Encoder):
@@ -43,7 +42,7 @@ def set_up(options: Http2Options, is_client: bool) -> h2.connection.H2Connection
     connection = h2.connection.H2Connection(config)
     connection.local_settings = h2.settings.Settings(client=is_client, initial_values=_settings(options, is_client))
     connection.encoder = _Encoder()
-    connection.decoder.max_header_list_size = options.header_list_bytes * limits.HTTP2_DROPPED_HEADER_LISTS
+    connection.decoder.max_header_list_size = options.header_list_bytes * HTTP2_DROPPED_HEADER_LISTS
     return connection
 
 

@@ -16,6 +16,7 @@ from typing import Final
 from dualmode import limits
 from dualmode.http.interface import ErrorCode
 from dualmode.http.native.errors import Http2ConnectionError
+from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET
 
 #: The refill rate for resets, as in nghttp2. It keeps a client that only cancels watches connected.
 HTTP2_RESETS_PER_SECOND: Final = 33
@@ -30,7 +31,7 @@ class Budgets:
 
     def __init__(self) -> None:
         self.resets_left = limits.HTTP2_RESET_BUDGET
-        self.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+        self.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         self.refilled_at = 0.0
 
     def charge_reset(self) -> None:
@@ -53,6 +54,6 @@ class Budgets:
         self.refilled_at = now
         self.resets_left = min(limits.HTTP2_RESET_BUDGET, self.resets_left + int(seconds * HTTP2_RESETS_PER_SECOND))
         self.idle_frames_left = min(
-            limits.HTTP2_IDLE_FRAMES_BUDGET,
+            HTTP2_IDLE_FRAMES_BUDGET,
             self.idle_frames_left + int(seconds * HTTP2_IDLE_FRAMES_PER_SECOND),
         )

@@ -66,7 +66,13 @@ from dualmode.http.native.outgoing import Outgoing
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, IDLE, OPEN, RESET_BY_PEER, RESET_BY_US
 from dualmode.http.native.stream import Stream
 from dualmode.http.native.stream_table import StreamTable
-from dualmode.http.options import Http2Options
+from dualmode.http.options import (
+    HTTP2_DEBUG_BYTES,
+    HTTP2_DROPPED_HEADER_LISTS,
+    HTTP2_IDLE_FRAMES_BUDGET,
+    HTTP2_LOW_WATER_BYTES,
+    Http2Options,
+)
 
 #: A frame or header block must be complete within this time of its start, which stops slow-sending attacks.
 HTTP2_FRAME_TIMEOUT_SECONDS: Final = 30.0
@@ -235,7 +241,7 @@ class Connection:
         if has_ended:
             self._our_half_ended(stream)
             return
-        if before >= limits.HTTP2_LOW_WATER_BYTES > after:
+        if before >= HTTP2_LOW_WATER_BYTES > after:
             self._events.append(StreamDrained(stream.stream_id))
 
     def _our_half_ended(self, stream: Stream) -> None:
@@ -244,7 +250,7 @@ class Connection:
 
     def _note_useful_output(self) -> None:
         """Refill the idle-frame budget, because output gives the peer a reason to send window updates and pings."""
-        self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+        self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
 
     # --- Window updates ------------------------------------------------------------------------------------------
 
@@ -317,7 +323,7 @@ class Connection:
         last = 0 if self._is_client else max(self._table.highest, 0)
         self._goaway_last = last
         self._decoder.memory.clear()  # later blocks must take the path that checks for GOAWAY
-        self._outgoing.parts.append(build_goaway(last, error_code, debug[: limits.HTTP2_DEBUG_BYTES]))
+        self._outgoing.parts.append(build_goaway(last, error_code, debug[:HTTP2_DEBUG_BYTES]))
 
     def _fail(self, error: Http2ConnectionError) -> None:
         """Send GOAWAY for a connection error, and end all streams."""
@@ -591,7 +597,7 @@ class Connection:
         block.frames += 1
         block.size_bytes += len(payload)
         is_flood = block.frames > HTTP2_CONTINUATION_FRAMES + block.size_bytes // HTTP2_FILLED_FRAME_BYTES
-        if is_flood or block.size_bytes > self._options.header_list_bytes * limits.HTTP2_DROPPED_HEADER_LISTS:
+        if is_flood or block.size_bytes > self._options.header_list_bytes * HTTP2_DROPPED_HEADER_LISTS:
             raise Http2ConnectionError(ErrorCode.ENHANCE_YOUR_CALM, "header block too long")
         block.parts.append(payload)
         if flags & END_HEADERS:
@@ -627,7 +633,7 @@ class Connection:
         if flags & PADDED:
             payload = strip_padding(DATA, payload)
         if payload:
-            self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+            self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         elif not flags & END_STREAM:
             self._budgets.charge_idle_frame()
         size_bytes = stream.received = stream.received + len(payload)

@@ -31,6 +31,7 @@ from dualmode import limits
 from dualmode.http.interface import ErrorCode, Fields, Pairs
 from dualmode.http.native.errors import Http2ConnectionError, Http2StreamError
 from dualmode.http.native.frames import END_HEADERS, END_STREAM, HEADERS, frame_start
+from dualmode.http.options import HTTP2_DROPPED_HEADER_LISTS
 
 #: The largest block that is cached. With the number of cached blocks, it bounds the memory per connection.
 HTTP2_REMEMBERED_BLOCK_BYTES: Final = 1024
@@ -142,7 +143,7 @@ class HeaderDecoder(Generic[Meaning]):
         self._decoder: hpack.Decoder | None = None
         self._list_bytes = header_list_bytes
         #: An oversized list is still decoded up to this size, so that only its stream fails.
-        self._most_bytes = header_list_bytes * limits.HTTP2_DROPPED_HEADER_LISTS
+        self._most_bytes = header_list_bytes * HTTP2_DROPPED_HEADER_LISTS
         self._table = _WatchedTable()
         #: Maps a block to its meaning. Valid only while the table is unchanged.
         self.memory: dict[bytes, Meaning] = {}

@@ -33,7 +33,7 @@ from dualmode.http.native.frames import DATA, END_STREAM, HEADERS, frame_start
 from dualmode.http.native.header_blocks import HTTP2_REMEMBERED_BLOCK_BYTES, HeaderDecoder, block_of, date_field
 from dualmode.http.native.states import HALF_CLOSED_LOCAL, HALF_CLOSED_REMOTE, OPEN, RESET_BY_US
 from dualmode.http.native.stream import Stream
-from dualmode.http.options import HTTP2_UNWANTED_BODY_SECONDS, Http2Options
+from dualmode.http.options import HTTP2_IDLE_FRAMES_BUDGET, HTTP2_UNWANTED_BODY_SECONDS, Http2Options
 from dualmode.http.validation import MalformedError, request_head, trailer_fields
 
 #: Consecutive DATA frames of one stream in one read are joined into one event, up to this size.
@@ -88,7 +88,7 @@ class ServerConnection(Connection):
         )
         stream.is_head_method = head.method == b"HEAD"
         self._streams[stream_id] = stream
-        self._budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+        self._budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         if body_limit == WHOLE_OR_STREAMED:
             stream.fresh = RequestReceived(stream_id, head, b"")
             stream.fresh_in = self._reads
@@ -270,7 +270,7 @@ class ServerConnection(Connection):
         self._incoming.consumed += stream.unacknowledged
         self._enforcement.forgiven = True
         budgets = self._budgets
-        budgets.idle_frames_left = limits.HTTP2_IDLE_FRAMES_BUDGET
+        budgets.idle_frames_left = HTTP2_IDLE_FRAMES_BUDGET
         if budgets.resets_left < limits.HTTP2_RESET_BUDGET:
             budgets.resets_left += 1
 

@@ -14,7 +14,6 @@ from typing import Final
 
 import trio
 
-from dualmode import limits
 from dualmode.config.settings import AutopilotSettings
 from dualmode.errors import RpcError
 from dualmode.member.cluster.reconfiguration import ConnectedSince, is_caught_up
@@ -22,6 +21,9 @@ from dualmode.member.cluster.service import ClusterService
 from dualmode.member.replica.replica import Replica
 from dualmode.peer.member import Member
 from dualmode.runtime import log
+
+#: The interval between the autopilot's checks.
+AUTOPILOT_SECONDS: Final = 1.0
 
 #: A removal must leave at least this many voters.
 _MIN_VOTERS: Final = 3
@@ -137,7 +139,7 @@ class AutopilotTask:
     async def run(self) -> None:
         """Evaluate the cluster periodically while this member is the leader, until cancelled."""
         while True:
-            await trio.sleep(limits.AUTOPILOT_SECONDS)
+            await trio.sleep(AUTOPILOT_SECONDS)
             if self._replica.is_leader:
                 await self.evaluate()
 

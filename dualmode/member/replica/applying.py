@@ -11,12 +11,12 @@ from typing import Final
 
 import trio
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import RpcError
 from dualmode.member.replica.large_deletions import LargeDeletions
 from dualmode.member.replica.log_snapshot import LogSnapshot
-from dualmode.member.replica.proposals import ProposedChanges, WaitingProposals
+from dualmode.member.replica.proposals import PROPOSALS_PER_BATCH, ProposedChanges, WaitingProposals
 from dualmode.member.replica.reads import LinearizableReads
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
@@ -151,7 +151,7 @@ class ApplyScheduler:
         """Apply `entries` if they fit into one batch and nothing has to be waited for; return whether they did."""
         count = len(entries)
         if (
-            count > limits.PROPOSALS_PER_BATCH
+            count > PROPOSALS_PER_BATCH
             or self.large_deletions.batch_length(entries) < count
             or not self._store.backend.can_write
         ):
@@ -168,7 +168,7 @@ class ApplyScheduler:
         while start < len(entries):
             if start:
                 await trio.lowlevel.checkpoint()
-            piece = entries[start : start + limits.PROPOSALS_PER_BATCH]
+            piece = entries[start : start + PROPOSALS_PER_BATCH]
             count = self.large_deletions.batch_length(piece)
             if not count and not self.large_deletions.is_prepared(piece[0]):
                 return piece[0].index - 1

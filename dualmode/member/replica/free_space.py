@@ -16,6 +16,9 @@ from dualmode import limits
 from dualmode.runtime import log
 from dualmode.storage.disk_space import free_bytes
 
+#: The smallest WAL segment size, used on small disks.
+WAL_SMALLEST_SEGMENT_BYTES: Final = 4_000_000
+
 #: On a small disk, the reserve and a log segment are these fractions of its size.
 _RESERVE_DIVISOR: Final = 10
 _SEGMENT_DIVISOR: Final = 16
@@ -45,7 +48,7 @@ def segment_bytes(wal_dir: Path, statvfs: StatVfs = os.statvfs) -> int:
         wal_dir = wal_dir.parent
     status = statvfs(wal_dir)
     part_bytes = status.f_blocks * status.f_frsize // _SEGMENT_DIVISOR
-    return max(limits.WAL_SMALLEST_SEGMENT_BYTES, min(part_bytes, limits.WAL_SEGMENT_BYTES))
+    return max(WAL_SMALLEST_SEGMENT_BYTES, min(part_bytes, limits.WAL_SEGMENT_BYTES))
 
 
 class FreeSpace:

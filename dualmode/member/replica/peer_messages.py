@@ -10,9 +10,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
 
-from dualmode import limits
 from dualmode.errors import OtherHistoryError
 from dualmode.member.replica.peers import Peers
+from dualmode.member.replica.raft_node import APPEND_BYTES
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, ProposalDropped, RaftError, RawNode
@@ -261,7 +261,7 @@ def _merge_pair(first: Message, second: Message) -> Message | None:
     if not second.entries:
         return _append(first, entries, second)
     size = sum([len(entry.data) for entry in entries]) + sum([len(entry.data) for entry in second.entries])
-    if size > limits.APPEND_BYTES:
+    if size > APPEND_BYTES:
         return None
     return _append(first, [*entries, *second.entries], second)
 

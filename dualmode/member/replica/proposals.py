@@ -13,10 +13,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dualmode import limits
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.raft import ConfChange, ConfChangeType
 from dualmode.rpc.calls import Reply
+
+#: The maximum number of proposals in a batch, so that applying one blocks the event loop for about 10 ms at most.
+PROPOSALS_PER_BATCH: Final = 512
 
 #: The time after which a membership change is proposed again, in case the leader dropped it for another one.
 MEMBER_CHANGE_RETRY_SECONDS: Final = 1.0
@@ -61,7 +63,7 @@ class IncomingProposals:
 
     def __init__(
         self,
-        per_batch: int = limits.PROPOSALS_PER_BATCH,
+        per_batch: int = PROPOSALS_PER_BATCH,
         bytes_per_batch: int = PROPOSED_BYTES_PER_BATCH,
     ) -> None:
         self._per_batch = per_batch

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Final
 
-from dualmode import limits
 from dualmode.member.replica.log_snapshot import LogSnapshot
 from dualmode.raft import Config, Entry, EntryType, HardState, MemoryStorage, RawNode, Snapshot, SnapshotMetadata
 from dualmode.runtime import log
 from dualmode.storage.wal import Recovered
+
+#: The maximum size of the entries in one append message (etcd's maxSizePerMsg).
+APPEND_BYTES: Final = 1024 * 1024
 
 
 def raft_storage(recovered: Recovered, log_snapshot: LogSnapshot, applied: LogSnapshot) -> MemoryStorage:
@@ -40,7 +43,7 @@ def make_node(
         election_ticks=election_ticks,
         heartbeat_ticks=1,
         applied=applied_index,
-        max_message_bytes=limits.APPEND_BYTES,
+        max_message_bytes=APPEND_BYTES,
         max_inflight_messages=512,
         check_quorum=True,
         pre_vote=pre_vote,

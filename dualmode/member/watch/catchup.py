@@ -25,13 +25,15 @@ from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import Final, Protocol
 
-from dualmode import limits
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Change, Commit
 from dualmode.member.watch.index import WatchIndex
 from dualmode.member.watch.large_revision import LargeRevision
 from dualmode.member.watch.watcher import DEFAULT_BOUNDS, WatchBounds, Watcher, WatchStream
 from dualmode.storage.mvcc.changes import LargeCommit
+
+#: The amount of history that one catch-up step reads.
+WATCH_SLICE_BYTES: Final = 1024 * 1024
 
 #: The range of all keys, in the form that requests use.
 _FIRST_KEY: Final = b"\0"
@@ -181,7 +183,7 @@ class CatchUp:
             commits.append(commit)
             changes += len(commit.changes)
             size += sum(len(change.kv) for change in commit.changes)
-            if changes >= self._bounds.slice_changes or size >= limits.WATCH_SLICE_BYTES:
+            if changes >= self._bounds.slice_changes or size >= WATCH_SLICE_BYTES:
                 return commits, commit.revision
         return commits, high
 

@@ -13,9 +13,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, Protocol
 
-from dualmode import limits
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc import keyvalue
+
+#: The size limit of a response with events of several revisions. The events of one revision stay together.
+WATCH_RESPONSE_BYTES: Final = 512 * 1024
 
 #: The option bits of a watcher, which select the encoding of an event or filter it out.
 WITH_PREVIOUS: Final = 1
@@ -129,7 +131,7 @@ class Batch:
         self.body = events[0] if len(events) == 1 else b"".join(events)
 
 
-def batches(events: Iterable[Event], wants: int, response_bytes: int = limits.WATCH_RESPONSE_BYTES) -> list[Batch]:
+def batches(events: Iterable[Event], wants: int, response_bytes: int = WATCH_RESPONSE_BYTES) -> list[Batch]:
     """Group events, given in revision order, into batches of up to `response_bytes`.
 
     The events of one revision always stay together. The result is empty if the filters exclude every event.

@@ -9,11 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Protocol
 
-from dualmode import limits
 from dualmode.member.watch.delivery import Delivery
 from dualmode.member.watch.encoding import Change, Event, LookBack
 from dualmode.member.watch.index import Group, WatchIndex
-from dualmode.member.watch.watcher import Watcher
+from dualmode.member.watch.watcher import WATCH_LARGE_SLICE_CHANGES, Watcher
 
 
 class RevisionReader(Protocol):
@@ -32,7 +31,7 @@ class LargeRevision:
         revision: int,
         watchers: Iterable[Watcher],
         look_back: LookBack,
-        step_changes: int = limits.WATCH_LONG_SLICE_CHANGES,
+        step_changes: int = WATCH_LARGE_SLICE_CHANGES,
     ) -> None:
         self._step_changes = step_changes
         self.revision = revision

@@ -16,11 +16,16 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from dualmode import limits
-from dualmode.member.watch.encoding import watch_id_field
+from dualmode.member.watch.encoding import WATCH_RESPONSE_BYTES, watch_id_field
 from dualmode.rpc.calls import ClientCall, ServerStream
 
 if TYPE_CHECKING:
     from dualmode.rpc.grpc.streaming import GrpcStream
+
+#: A revision with more changes than this is delivered separately, in slices.
+WATCH_LARGE_REVISION_CHANGES: Final = 1000
+#: The number of changes in one slice of a large revision.
+WATCH_LARGE_SLICE_CHANGES: Final = 512
 
 #: Bytes sent on one stream per event-loop iteration. Whether the client reads them shows only after the iteration. The
 #: limit still lets 1,000 watchers on one stream receive an event of 4 KiB together.
@@ -37,7 +42,7 @@ class WatchBounds:
     """Limits on the work and the memory that watches use. Tests override the defaults."""
 
     watchers_per_stream: int = limits.WATCHERS_PER_STREAM
-    response_bytes: int = limits.WATCH_RESPONSE_BYTES
+    response_bytes: int = WATCH_RESPONSE_BYTES
     #: Limits per stream: bytes that its client has not read, and bytes sent per event-loop iteration.
     unsent_bytes: int = limits.WATCH_STREAM_UNSENT_BYTES
     turn_bytes: int = WATCH_STREAM_TURN_BYTES
@@ -46,8 +51,8 @@ class WatchBounds:
     slice_changes: int = WATCH_SLICE_CHANGES
     slice_watchers: int = WATCH_SLICE_WATCHERS
     #: The number of changes from which a revision counts as large, and how many of them one slice encodes.
-    long_revision_changes: int = limits.WATCH_LONG_REVISION_CHANGES
-    long_slice_changes: int = limits.WATCH_LONG_SLICE_CHANGES
+    long_revision_changes: int = WATCH_LARGE_REVISION_CHANGES
+    long_slice_changes: int = WATCH_LARGE_SLICE_CHANGES
 
 
 DEFAULT_BOUNDS: Final = WatchBounds()

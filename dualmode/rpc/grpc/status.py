@@ -6,10 +6,12 @@ from functools import lru_cache
 from typing import Final
 from urllib.parse import unquote_to_bytes
 
-from dualmode import limits
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import Fields
 from dualmode.rpc.retry_hints import grpc_hints
+
+#: The number of error messages with cached header blocks. etcd has about sixty; others include client input.
+CACHED_STATUSES: Final = 256
 
 CONTENT_TYPE: Final = (b"content-type", b"application/grpc")
 
@@ -40,12 +42,12 @@ def _pairs(code: Code, message: str) -> tuple[tuple[bytes, bytes], ...]:
     return (status, (b"grpc-message", encode_message(message))) if message else (status,)
 
 
-@lru_cache(maxsize=limits.REMEMBERED_STATUSES)
+@lru_cache(maxsize=CACHED_STATUSES)
 def _error_only(code: Code, message: str, http_status: int) -> Fields:
     return Fields((b":status", b"%d" % http_status), CONTENT_TYPE, *_pairs(code, message))
 
 
-@lru_cache(maxsize=limits.REMEMBERED_STATUSES)
+@lru_cache(maxsize=CACHED_STATUSES)
 def _error_trailers(code: Code, message: str) -> Fields:
     return Fields(*_pairs(code, message))
 

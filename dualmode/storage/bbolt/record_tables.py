@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.runtime import platform
 from dualmode.runtime.varints import varint
@@ -26,6 +25,7 @@ from dualmode.storage.bbolt.leaf_reader import Data, LeafLocation, read_leaf
 from dualmode.storage.bbolt.reader import BboltFile
 from dualmode.storage.bbolt.summary import are_puts, revision_of
 from dualmode.storage.mvcc import keyvalue, large_records, rows
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from dualmode.storage.table_files import TableFiles
 
 Row = tuple[bytes, bytes]
@@ -102,7 +102,7 @@ class RecordRows:
             if recorded_revision != revision:
                 raise _revision_mismatch(name, record)
             heads[key] = number
-            if len(record) >= limits.STORE_ONCE_BYTES:
+            if len(record) >= LARGE_RECORD_BYTES:
                 self._names[number] = name
             if lease:
                 self.has_leases = True

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import Final
 
-from dualmode import limits
 from dualmode.storage.backend import Reader
 from dualmode.storage.mvcc import rows
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 
 _MARK: Final = 0
 _REVISION_END: Final = 17
@@ -23,7 +23,7 @@ class TooManyLargeRecordsError(Exception):
 
 def head_of(kv: bytes, main: int, sub: int, key: bytes) -> bytes:
     """Return the value of the head row for a record: the record itself, or a reference if it is large."""
-    if len(kv) < limits.STORE_ONCE_BYTES:
+    if len(kv) < LARGE_RECORD_BYTES:
         return kv
     return b"\x00%b%b%b" % (main.to_bytes(8, "big"), sub.to_bytes(8, "big"), key)
 

@@ -20,7 +20,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api.key_range import prefix_end
 from dualmode.errors import NoSpaceError
 from dualmode.runtime.varints import varint
@@ -35,6 +35,7 @@ from dualmode.storage.mvcc.hashing import HashRun, StoreHash
 from dualmode.storage.mvcc.head_cache import HeadCache, head_row_of, head_rows
 from dualmode.storage.mvcc.large_deletion import LargeDeletion
 from dualmode.storage.mvcc.pending_writes import PendingRows, values_of
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from dualmode.storage.view import View
 
 #: The size of etcd's empty database: five pages. Some clients treat a size of 0 as a missing response.
@@ -377,7 +378,7 @@ class Store:
                 heads.forget(row)
             elif row[0] == 0x4B:
                 heads.remember(row, value)  # only head rows are cached
-                put(row, value if len(value) < limits.STORE_ONCE_BYTES else self._large[row])
+                put(row, value if len(value) < LARGE_RECORD_BYTES else self._large[row])
             else:
                 put(row, value)
         state = self.state
@@ -468,7 +469,7 @@ class Store:
             kv = change.kv
             batch.put(rows.revision_row(main, sub), kv)
             size_bytes += len(kv) + _RECORD_KEY_BYTES
-            if len(kv) >= limits.STORE_ONCE_BYTES:
+            if len(kv) >= LARGE_RECORD_BYTES:
                 self._large[b"K" + change.key] = large_records.head_of(kv, main, sub, change.key)
         put = batch.rows.put
         for sub, change in enumerate(puts, first_sub):

@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from dualmode import limits
 from dualmode.member.replica.peer_messages import merged
+from dualmode.member.replica.raft_node import APPEND_BYTES
 from dualmode.raft import Entry, Message, MessageType
 
 
@@ -66,7 +66,7 @@ def test_the_last_acknowledgement_speaks_for_all() -> None:
 
 
 def test_an_append_does_not_grow_beyond_what_one_may_be() -> None:
-    large = [Entry(term=2, index=6, data=bytes(limits.APPEND_BYTES))]
+    large = [Entry(term=2, index=6, data=bytes(APPEND_BYTES))]
     assert len(merged([append(5, large, 5), append(6, entries(7, 7), 5)])) == 2
 
 

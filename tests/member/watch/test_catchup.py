@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from dualmode import limits
+from dualmode.member.watch.catchup import WATCH_SLICE_BYTES
 from dualmode.member.watch.watcher import WATCH_SLICE_CHANGES, WATCH_SLICE_REVISIONS, WATCH_SLICE_WATCHERS, WatchBounds
 from dualmode.storage.mvcc.changes import LargeCommit
 from tests.member.watch.fakes import Scene
@@ -123,7 +124,7 @@ def test_a_slice_is_bounded(watchers: int) -> None:
 def test_a_slice_reads_no_more_bytes_than_it_may() -> None:
     scene = Scene()
     for _ in range(8):
-        scene.history.write((b"a", b"v" * (limits.WATCH_SLICE_BYTES // 2)))
+        scene.history.write((b"a", b"v" * (WATCH_SLICE_BYTES // 2)))
     scene.hub.replace_history(scene.history)
     _fake, stream = scene.open()
     scene.create(stream, key=b"b", start_revision=2)

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from dualmode import limits
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import keyvalue, large_records, rows
 from dualmode.storage.mvcc.store import Store
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 
-LARGE = b"v" * limits.STORE_ONCE_BYTES
+LARGE = b"v" * LARGE_RECORD_BYTES
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def test_a_record_that_is_missing_is_damage_and_is_said_to_be(backend: Backend) 
 
 def test_only_what_is_large_is_referred_to() -> None:
     kv = keyvalue.encode_first(b"key", b"\x07", LARGE, 0)
-    assert large_records.head_of(kv[: limits.STORE_ONCE_BYTES - 1], 7, 2, b"key") == kv[: limits.STORE_ONCE_BYTES - 1]
+    assert large_records.head_of(kv[: LARGE_RECORD_BYTES - 1], 7, 2, b"key") == kv[: LARGE_RECORD_BYTES - 1]
     reference = large_records.head_of(kv, 7, 2, b"key")
     assert large_records.is_reference(reference)
     assert not large_records.is_reference(kv)
@@ -69,7 +69,7 @@ def test_a_page_of_long_keys_with_empty_values_reports_that_more_follow(tmp_path
     store = Store(Backend.open(tmp_path / "long-keys"))
     store.begin_pass()
     for number in range(74):
-        store.put(b"%02d" % number + bytes(limits.STORE_ONCE_BYTES), b"")
+        store.put(b"%02d" % number + bytes(LARGE_RECORD_BYTES), b"")
     store.end_pass(1, 1)
     head_bytes = sum(map(len, store.backend.values(b"K", b"L", 64)))
     found, has_more = store.select_page(b"0", b"\0", 1000, head_bytes)

@@ -14,13 +14,14 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import Fields, fields
 from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
+from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeSeen, Model
 
@@ -28,7 +29,7 @@ ALL_KEYS = [b"\x00", b"a", b"a\x00", b"a\x00\xff", b"a\x01", b"ab", b"b", b"b\xf
 KEYS = st.sampled_from(ALL_KEYS)
 RANGE_ENDS = st.one_of(st.sampled_from([b"", b"\x00"]), KEYS)
 #: One of them makes a record that is stored once.
-VALUES = st.one_of(st.binary(max_size=3), st.binary(max_size=3), st.builds(bytes, st.just(limits.STORE_ONCE_BYTES)))
+VALUES = st.one_of(st.binary(max_size=3), st.binary(max_size=3), st.builds(bytes, st.just(LARGE_RECORD_BYTES)))
 LEASES = st.sampled_from([0, 0, 0, 5, 300])
 ALL = (b"\x00", b"\x00")
 VALUES_BY_KEY = st.dictionaries(KEYS, VALUES, min_size=1, max_size=5)
