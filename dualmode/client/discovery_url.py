@@ -14,6 +14,7 @@ import trio
 
 from dualmode import limits
 from dualmode.errors import PeerError, reason_of
+from dualmode.http.httpx_clients import new_client
 from dualmode.runtime.lazy_imports import lazily
 from dualmode.urls import Url, parse_url
 
@@ -31,7 +32,7 @@ async def registered_peers(url: str) -> list[Url]:
     try:
         with trio.fail_after(limits.CONNECT_TIMEOUT_SECONDS):
             context = ssl.create_default_context() if url.startswith("https:") else False
-            async with httpx.AsyncClient(verify=context, timeout=None, trust_env=False) as client:
+            async with new_client(context) as client:
                 size, members = [await _node(client, f"{url.rstrip('/')}{place}") for place in ("/_config/size", "")]
     except trio.TooSlowError:
         raise PeerError(f"no response within {limits.CONNECT_TIMEOUT_SECONDS:g} s") from None

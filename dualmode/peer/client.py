@@ -15,6 +15,7 @@ from dualmode.api import etcdserverpb, leasepb
 from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
+from dualmode.http.httpx_clients import new_client
 from dualmode.peer import renewal_batches
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
@@ -76,13 +77,7 @@ class PeerClient:
         self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
-        self._connections = ReloadingPool(
-            lambda context: httpx.AsyncClient(
-                transport=httpx.AsyncHTTPTransport(verify=context, trust_env=False, local_address=local_address),
-                timeout=None,
-                trust_env=False,
-            )
-        )
+        self._connections = ReloadingPool(lambda context: new_client(context, local_address=local_address))
         self._timeout_seconds = timeout_seconds
 
     async def close(self) -> None:

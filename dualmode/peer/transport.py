@@ -19,6 +19,7 @@ from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
+from dualmode.http.httpx_clients import new_client
 from dualmode.peer.append_stream import EntryBlocks
 from dualmode.peer.clock_difference import clock_difference
 from dualmode.peer.codec import encode_message
@@ -292,11 +293,7 @@ class PeerTransport:
         return self._connections.for_call(context)
 
     def _make_client(self, context: Any) -> httpx.AsyncClient:
-        kept = httpx.Limits(max_connections=None, max_keepalive_connections=PEER_IDLE_CONNECTIONS)
-        return httpx.AsyncClient(
-            transport=httpx.AsyncHTTPTransport(
-                verify=context, trust_env=False, limits=kept, local_address=self._local_address
-            ),
-            timeout=httpx.Timeout(self._read_seconds, write=self._write_seconds, connect=limits.PEER_DIAL_SECONDS),
-            trust_env=False,
+        timeout = httpx.Timeout(self._read_seconds, write=self._write_seconds, connect=limits.PEER_DIAL_SECONDS)
+        return new_client(
+            context, timeout=timeout, idle_connections=PEER_IDLE_CONNECTIONS, local_address=self._local_address
         )

@@ -21,6 +21,8 @@ OPENING = {
     "AsyncHTTPTransport",
     "HTTPTransport",
     "AsyncClient",
+    "new_client",
+    "new_transport",
     "AsyncConnectionPool",
 }
 

@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 import trio
 
+from dualmode import limits
 from dualmode.api.key_range import prefix_end
 from dualmode.client.etcd import EtcdClient
 from dualmode.ctl.command_line.commands import Command
@@ -23,6 +24,7 @@ from dualmode.ctl.concurrent_session import ConcurrentSession, concurrent_comman
 from dualmode.ctl.errors import CommandError, Exit
 from dualmode.ctl.progress import PROGRESS_SECONDS, print_status
 from dualmode.edge.tls import ClientTls
+from dualmode.http.httpx_clients import new_client
 
 _KEY_BYTES: Final = 256
 _VALUE_BYTES: Final = 1024
@@ -171,7 +173,7 @@ async def _resident_bytes(session: ConcurrentSession) -> int:
 
     url = session.url_of(session.endpoints[0])
     verify: Any = ClientTls(session.tls).context(trio.current_time()) if url.startswith("https://") else False
-    async with httpx.AsyncClient(verify=verify, trust_env=False) as http:
+    async with new_client(verify, timeout=limits.CONNECT_TIMEOUT_SECONDS) as http:
         try:
             text = (await http.get(f"{url}/metrics")).text
         except httpx.HTTPError as error:

@@ -24,6 +24,7 @@ from dualmode.config.settings import UpstreamTls
 from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
+from dualmode.http.httpx_clients import new_transport
 from dualmode.http.interface import HttpClientConnection
 from dualmode.proxy.endpoints.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
 from dualmode.proxy.endpoints.extra_connections import limit_cancellations
@@ -208,8 +209,4 @@ class HttpTransports:
 
 
 def _transport(target: Url, context: ssl.SSLContext) -> httpx.AsyncHTTPTransport:
-    return httpx.AsyncHTTPTransport(
-        verify=context,
-        limits=httpx.Limits(max_connections=None, max_keepalive_connections=PROXY_IDLE_HTTP_CONNECTIONS),
-        uds=target.path or None,
-    )
+    return new_transport(context, idle_connections=PROXY_IDLE_HTTP_CONNECTIONS, unix_path=target.path or None)
