@@ -1,12 +1,17 @@
 """The stage that applies rate limits to gRPC and JSON calls.
 
 Members and proxies use the same stage and differ only in how they identify the caller.
+
+Key, lease and lock operations count, as do logins. Keep-alives, health and status checks and member lists do not,
+because clients and clusters need them to stay up. Neither do calls that only root may make.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from typing import Final
 
+from dualmode.api.methods import ROWS, Caller
 from dualmode.config.settings import RateSettings
 from dualmode.edge.mux import is_grpc
 from dualmode.errors import LimitReached
@@ -14,17 +19,52 @@ from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
 from dualmode.rpc.gateway import responses as answers
+from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.grpc.status import error_only
 from dualmode.rpc.metadata import metadata_of
+from dualmode.rpc.resolved_paths import resolved
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.rpc_metrics import Bindings
-from dualmode.throttling.counted_calls import brings_events, is_counted
 from dualmode.throttling.refusal_log import RefusalLog
 from dualmode.throttling.token_buckets import TokenBuckets
 
+#: Anyone may log in, but it counts, because it costs a member about 0.1 s of CPU time.
+_LOGIN: Final = "etcdserverpb.Auth/Authenticate"
+_KEEP_ALIVE: Final = "etcdserverpb.Lease/LeaseKeepAlive"
+_FREE: Final = tuple(
+    row for row in ROWS if row.name == _KEEP_ALIVE or (row.caller is not Caller.HANDLER and row.name != _LOGIN)
+)
+_FREE_CALLS: Final = frozenset(f"/{row.name}".encode() for row in _FREE)
+#: The exempt JSON paths, normalised by `resolved` and without the gateway prefix.
+_FREE_PATHS: Final = frozenset(path.partition("/v3")[2].lower().encode() for row in _FREE for path in row.json_paths)
+#: These streams deliver other clients' writes, so their bytes are not charged to the receiver.
+_EVENTS: Final = frozenset((b"/etcdserverpb.Watch/Watch", b"/v3electionpb.Election/Observe"))
+_EVENT_PATHS: Final = frozenset((b"/watch", b"/election/observe"))
+
 #: Returns the key under which a call is counted, or None if its client is exempt.
 NameOf = Callable[[Metadata, PeerIdentity], str | None]
+
+
+def is_counted(head: RequestHead) -> bool:
+    """Return whether a request counts toward its client's limit. Plain HTTP endpoints and CORS preflights do not."""
+    if is_grpc(head):
+        return head.path not in _FREE_CALLS
+    path_suffix = _gateway_path(head)
+    return path_suffix is not None and head.method != b"OPTIONS" and path_suffix not in _FREE_PATHS
+
+
+def brings_events(head: RequestHead) -> bool:
+    """Return whether a request opens an event stream, whose bytes are not counted."""
+    return head.path in _EVENTS if is_grpc(head) else _gateway_path(head) in _EVENT_PATHS
+
+
+def _gateway_path(head: RequestHead) -> bytes | None:
+    path = resolved(head.path)
+    for prefix in GATEWAY_PREFIXES:
+        if path.startswith(prefix):
+            return path[len(prefix) - 1 :]
+    return None
 
 
 class ClientLimits:

@@ -13,7 +13,7 @@ from dualmode import errors
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import mvccpb
 from dualmode.errors import RpcError
-from dualmode.member.concurrency.local_watch import LocalWatch
+from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change, promote_change, remove_change

@@ -9,7 +9,7 @@ import trio
 import trio.lowlevel
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.concurrency.local_watch import LocalWatch
+from dualmode.member.concurrency.local_client import LocalWatch
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.applier import LONG_REQUEST_KEYS
