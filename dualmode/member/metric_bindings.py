@@ -59,7 +59,7 @@ def _server(member: MemberServer) -> Bindings:
         "etcd_server_id": lambda: _labelled((own_id,)),
         "etcd_cluster_version": lambda: _cluster_version(applier.membership.cluster_version),
         "etcd_debugging_server_alarms": lambda: _labelled(
-            *((f"{one.memberID:x}", alarm_name(one.alarm)) for one in applier.alarms.raised())
+            *((f"{alarm.memberID:x}", alarm_name(alarm.alarm)) for alarm in applier.alarms.raised())
         ),
         "etcd_disk_wal_fsync_duration_seconds": lambda: member.wal_sync_seconds,
         "etcd_disk_wal_write_bytes_total": lambda: member.log_writer.written_bytes,

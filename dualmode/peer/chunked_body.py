@@ -37,15 +37,15 @@ class ChunkedBody:
             start, end_of_content = whole.end(), len(data) - 2
             if 0 < int(whole[1], 16) == end_of_content - start and data.endswith(_END):
                 return data[start:end_of_content]  # The usual case: exactly one chunk.
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         position = 0
         while not self.is_over:
             if self._is_in_chunk:
-                piece = data[position : position + self._remaining_bytes]
-                if piece:
-                    pieces.append(piece)
-                    position += len(piece)
-                    self._remaining_bytes -= len(piece)
+                chunk = data[position : position + self._remaining_bytes]
+                if chunk:
+                    chunks.append(chunk)
+                    position += len(chunk)
+                    self._remaining_bytes -= len(chunk)
                 if self._remaining_bytes:
                     break
                 end = data[position : position + 2]
@@ -64,7 +64,7 @@ class ChunkedBody:
             self._remaining_bytes = int(head[1], 16)
             self._is_in_chunk = self._remaining_bytes > 0
             self.is_over = not self._is_in_chunk
-        return pieces[0] if len(pieces) == 1 else b"".join(pieces)
+        return chunks[0] if len(chunks) == 1 else b"".join(chunks)
 
     def _wait_for(self, rest: bytes, may_become_right: bool) -> None:
         if not may_become_right:

@@ -10,7 +10,7 @@ from typing import Final
 CLOCK_DIFFERENCE_SECONDS: Final = 1.0
 
 
-def clock_difference(response: bytes, asked_at: float, answered_at: float) -> float:
+def clock_difference(response: bytes, requested_at: float, responded_at: float) -> float:
     """Return how many seconds the peer's clock is ahead (negative if behind), or 0 if it is within tolerance.
 
     The two times are this member's Unix times before and after the probe.
@@ -19,5 +19,5 @@ def clock_difference(response: bytes, asked_at: float, answered_at: float) -> fl
         theirs = datetime.fromisoformat(json.loads(response)["Now"]).timestamp()
     except (ValueError, KeyError, TypeError, RecursionError, OverflowError):
         return 0.0
-    difference = theirs - (asked_at + answered_at) / 2
-    return difference if abs(difference) > CLOCK_DIFFERENCE_SECONDS + (answered_at - asked_at) / 2 else 0.0
+    difference = theirs - (requested_at + responded_at) / 2
+    return difference if abs(difference) > CLOCK_DIFFERENCE_SECONDS + (responded_at - requested_at) / 2 else 0.0

@@ -146,14 +146,14 @@ class _IncomingSnapshot:
         return message, data[_LENGTH + size :]
 
     async def _at_least(self, data: bytes, size: int) -> bytes:
-        pieces, total = [data], len(data)
+        chunks, total = [data], len(data)
         while total < size:
-            piece = await self._next()
-            if not piece:
+            chunk = await self._next()
+            if not chunk:
                 raise PeerError("unexpected EOF")
-            pieces.append(piece)
-            total += len(piece)
-        return b"".join(pieces)
+            chunks.append(chunk)
+            total += len(chunk)
+        return b"".join(chunks)
 
     async def _write_file(self, message: Message, rest: bytes) -> Path:
         assert message.snapshot is not None
@@ -169,13 +169,13 @@ class _IncomingSnapshot:
             raise
         return path
 
-    async def _fill(self, temporary: Path, piece: bytes) -> None:
+    async def _fill(self, temporary: Path, chunk: bytes) -> None:
         descriptor = await trio.to_thread.run_sync(os.open, temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         try:
-            piece = piece or await self._next()
-            while piece:
-                await trio.to_thread.run_sync(_write_all, descriptor, piece)
-                piece = await self._next()
+            chunk = chunk or await self._next()
+            while chunk:
+                await trio.to_thread.run_sync(_write_all, descriptor, chunk)
+                chunk = await self._next()
             await trio.to_thread.run_sync(platform.sync_file, descriptor)
         finally:
             os.close(descriptor)

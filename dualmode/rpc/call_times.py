@@ -98,8 +98,8 @@ class _TimedCall:
         self.note(is_good=True)
         self._call.reply(message)
 
-    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
-        await self._call.reply_long(size_bytes, pieces, turn)
+    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
+        await self._call.reply_long(size_bytes, chunks, turn)
         self.note(is_good=True)
 
     def fail(self, error: RpcError) -> None:

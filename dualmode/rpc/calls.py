@@ -81,7 +81,7 @@ class UnaryCall(Reply, Protocol):
         If it is spawned after the handler has returned, it is not cancelled when the client leaves.
         """
 
-    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
+    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         """Respond with a message of `size_bytes` in chunks, at the client's pace. Call this from a spawned task.
 
         `turn` is awaited between chunks, so that other clients are served.
@@ -107,7 +107,7 @@ class ServerStream(Protocol):
         Raises `RpcError` CANCELLED if the client has left.
         """
 
-    def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
         """Offer messages that arrive while `receive` is waiting to `answer` first, which avoids waking the handler.
 
         `answer` returns how many messages it handled, counting from the first, and must not raise. The rest are

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 #: How long a client may read nothing of its response. This outlasts a transient network outage.
 PATIENCE_SECONDS: Final = 60.0
 
-#: Messages of at least this size are sent in chunks of `_PIECE_BYTES`. Smaller ones take at most a millisecond.
+#: Messages of at least this size are sent in chunks of `_CHUNK_BYTES`. Smaller ones take at most a millisecond.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
-_PIECE_BYTES: Final = 256 * 1024
+_CHUNK_BYTES: Final = 256 * 1024
 
 UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not reading its response")
 
@@ -44,7 +44,7 @@ class LongBody(Protocol):
     def start(self) -> None:
         """Send the start of the response."""
 
-    def send(self, piece: bytes) -> None:
+    def send(self, chunk: bytes) -> None:
         """Send the next chunk of the message."""
 
     def end(self, error: RpcError | None) -> None:
@@ -53,8 +53,8 @@ class LongBody(Protocol):
 
 def cut(message: bytes) -> Iterator[bytes]:
     """Yield a complete message in chunks."""
-    for start in range(0, len(message), _PIECE_BYTES):
-        yield message[start : start + _PIECE_BYTES]
+    for start in range(0, len(message), _CHUNK_BYTES):
+        yield message[start : start + _CHUNK_BYTES]
 
 
 class LargeResponse:
@@ -71,15 +71,15 @@ class LargeResponse:
         #: Whether the client has reset the stream or disconnected.
         self.is_gone = False
 
-    async def send(self, body: LongBody, pieces: Iterator[bytes], turn: Turn) -> None:
+    async def send(self, body: LongBody, chunks: Iterator[bytes], turn: Turn) -> None:
         """Send all chunks, awaiting `turn` after each. Returns early if the client leaves."""
         link, stream_id = self._link, self._stream_id
         link.attach(stream_id, self)
         with self._scope:
             body.start()
-            for piece in pieces:
-                if piece:
-                    body.send(piece)
+            for chunk in chunks:
+                if chunk:
+                    body.send(chunk)
                 if link.unsent_bytes(stream_id) > limits.STREAM_UNSENT_BYTES:
                     await self._wait_for_room()
                 await turn()

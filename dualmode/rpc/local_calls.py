@@ -73,10 +73,10 @@ class LocalCall(AwaitableReply):
 
         trio.lowlevel.spawn_system_task(run)
 
-    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
+    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         """Collect all chunks and respond with the complete message."""
         found = []
-        for piece in pieces:
-            found.append(piece)
+        for chunk in chunks:
+            found.append(chunk)
             await turn()
         self.reply(b"".join(found))

@@ -15,7 +15,7 @@ import trio
 from dualmode.rpc.fair_queue import FairQueue, Party
 
 #: The number of large responses built concurrently. Each holds a view of the store and up to about 8 MiB.
-LONG_ANSWERS_AT_ONCE: Final = 16
+MAX_CONCURRENT_LARGE_RESPONSES: Final = 16
 
 
 async def _no_wait() -> None:
@@ -28,7 +28,9 @@ class LongWork:
     At most `places` jobs are in progress, and further ones wait in `place`. `give_way` is awaited before each step.
     """
 
-    def __init__(self, places: int = LONG_ANSWERS_AT_ONCE, give_way: Callable[[], Awaitable[None]] = _no_wait) -> None:
+    def __init__(
+        self, places: int = MAX_CONCURRENT_LARGE_RESPONSES, give_way: Callable[[], Awaitable[None]] = _no_wait
+    ) -> None:
         self._give_way = give_way
         self._waiting: FairQueue[trio.lowlevel.Task] = FairQueue()
         #: Whether a step is scheduled for this iteration or the next.

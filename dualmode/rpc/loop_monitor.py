@@ -50,7 +50,7 @@ class LoopMonitor(trio.abc.Instrument):
 
     def longest_seconds(self) -> float:
         """Return the duration of the longest iteration in the last minute or two."""
-        self._look_at_period(self._clock())
+        self._check_period(self._clock())
         return max(self._longest, self._longest_before)
 
     def note(self, took_seconds: float, **work: object) -> None:
@@ -73,7 +73,7 @@ class LoopMonitor(trio.abc.Instrument):
         if not self._has_begun:
             return
         if took > self._longest or now > self._period_ends:
-            self._look_at_period(now)
+            self._check_period(now)
             self._longest = max(took, self._longest)
         if took > LOGGED_TURN_SECONDS and now - self._logged_at > LOGGED_EVERY_SECONDS:
             self._logged_at = now
@@ -85,7 +85,7 @@ class LoopMonitor(trio.abc.Instrument):
         if self._work_seconds:
             self._work_seconds, self._work = 0.0, {}
 
-    def _look_at_period(self, now: float) -> None:
+    def _check_period(self, now: float) -> None:
         if now > self._period_ends:
             is_last = now - self._period_ends < LONGEST_OF_SECONDS
             self._longest_before, self._longest = self._longest if is_last else 0.0, 0.0

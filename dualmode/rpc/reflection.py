@@ -82,11 +82,11 @@ def _files(file: Any) -> dict[str, Any]:
     """Return a response with a file and everything that it imports, dependencies first."""
     found: dict[str, bytes] = {}
 
-    def add(one: Any) -> None:
-        if one.name not in found:
-            for dependency in one.dependencies:
+    def add(descriptor: Any) -> None:
+        if descriptor.name not in found:
+            for dependency in descriptor.dependencies:
                 add(dependency)
-            found[one.name] = one.serialized_pb
+            found[descriptor.name] = descriptor.serialized_pb
 
     add(file)
     return {"file_descriptor_response": {"file_descriptor_proto": list(found.values())}}

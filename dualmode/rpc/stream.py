@@ -113,7 +113,7 @@ class StreamBase:
             self.entry.counters.received_one(len(message))
         return message
 
-    def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
         received = self.entry.counters.received_many
 
         def offered(messages: list[bytes]) -> int:

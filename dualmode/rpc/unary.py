@@ -21,7 +21,7 @@ from dualmode.rpc.tasks import run_call, scope_for
 if TYPE_CHECKING:
     from dualmode.edge.connection import Connection
 
-_NO_ANSWER: Final = RpcError(Code.INTERNAL, "the handler returned without a response")
+_NO_RESPONSE: Final = RpcError(Code.INTERNAL, "the handler returned without a response")
 
 
 class UnaryBase:
@@ -106,11 +106,11 @@ class UnaryBase:
             error = await run_call(scope, f"{method.service}/{method.name}", function, *args)
             if error == errors.DEADLINE_EXCEEDED:
                 error = self._error_when_late()
-            self.fail(_NO_ANSWER if error is None else error)
+            self.fail(_NO_RESPONSE if error is None else error)
 
         self.link.spawn(run)
 
-    async def reply_long(self, size_bytes: int, pieces: Iterator[bytes], turn: Turn) -> None:
+    async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         if self.is_over:
             return
         self.end()
@@ -121,7 +121,7 @@ class UnaryBase:
         )
         error: RpcError | None = self._error_when_late()  # stays if the task is cancelled
         try:
-            await sending.send(body, pieces, turn)
+            await sending.send(body, chunks, turn)
             error = None
         except Exception as exception:
             error = status_of(exception, self.entry.method.path.decode())

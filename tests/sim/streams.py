@@ -89,7 +89,7 @@ class ClientStream:
         except trio.EndOfChannel:
             return None
 
-    def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
         """Decline the fast path, so that the handler receives requests normally."""
 
     def send_frames(self, data: bytes, count: int) -> None:

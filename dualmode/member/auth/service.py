@@ -168,10 +168,10 @@ class AuthService:
                 if error != errors.AUTH_NOT_ENABLED:
                     _log.warning("invalid authentication was requested", user=name, error=error.message)
                 raise
-            answer = await self._token_for(name, checked)
+            response = await self._token_for(name, checked)
             # The password may have changed during the check, or while the entry was being committed.
             if checked == self._accounts.revision:
-                call.reply(answer)
+                call.reply(response)
                 return
 
     async def _check_password(self, name: str, password: str) -> None:
@@ -204,7 +204,7 @@ class AuthService:
     def _header_field(self) -> bytes:
         return self._replica.applier.headers.field(self._replica.store.revision)
 
-    def _answer(self, call: Reply, answer: Any) -> None:
+    def _respond(self, call: Reply, answer: Any) -> None:
         call.reply(self._header_field() + answer.SerializeToString())
 
     def status(self, call: UnaryCall, message: bytes) -> None:
@@ -212,7 +212,7 @@ class AuthService:
         decode(etcdserverpb.AuthStatusRequest, message)
         accounts = self._accounts
         self._replica.pending.when_readable(
-            lambda: self._answer(
+            lambda: self._respond(
                 call,
                 etcdserverpb.AuthStatusResponse(enabled=accounts.is_enabled, authRevision=accounts.revision),
             ),
@@ -222,21 +222,21 @@ class AuthService:
     def user_get(self, call: UnaryCall, message: bytes) -> None:
         """Respond with the roles of a user."""
         request = decode(etcdserverpb.AuthUserGetRequest, message)
-        self._replica.pending.when_readable(lambda: self._answer_user(call, request.name), call)
+        self._replica.pending.when_readable(lambda: self._respond_with_user(call, request.name), call)
 
-    def _answer_user(self, call: UnaryCall, name: str) -> None:
+    def _respond_with_user(self, call: UnaryCall, name: str) -> None:
         self._access.check_user_get(call, name)
         user = self._accounts.user(name)
         if user is None:
             raise errors.USER_NOT_FOUND
-        self._answer(call, etcdserverpb.AuthUserGetResponse(roles=user.roles))
+        self._respond(call, etcdserverpb.AuthUserGetResponse(roles=user.roles))
 
     def role_get(self, call: UnaryCall, message: bytes) -> None:
         """Respond with the permissions of a role."""
         request = decode(etcdserverpb.AuthRoleGetRequest, message)
-        self._replica.pending.when_readable(lambda: self._answer_role(call, request.role), call)
+        self._replica.pending.when_readable(lambda: self._respond_with_role(call, request.role), call)
 
-    def _answer_role(self, call: UnaryCall, name: str) -> None:
+    def _respond_with_role(self, call: UnaryCall, name: str) -> None:
         self._access.check_role_get(call, name)
         role = self._accounts.role(name)
         if role is None:
@@ -244,13 +244,13 @@ class AuthService:
         # The root role has every permission, whatever was granted to it. etcd 3.6 reports it this way too.
         everything = [authpb.Permission(permType=READWRITE, range_end=FROM_KEY)]
         permissions = everything if name == ROOT else role.keyPermission
-        self._answer(call, etcdserverpb.AuthRoleGetResponse(perm=permissions))
+        self._respond(call, etcdserverpb.AuthRoleGetResponse(perm=permissions))
 
     def user_list(self, call: UnaryCall, message: bytes) -> None:
         """Respond with the names of all users."""
         decode(etcdserverpb.AuthUserListRequest, message)
         self._replica.pending.when_readable(
-            lambda: self._answer(call, etcdserverpb.AuthUserListResponse(users=_names(self._accounts.users()))),
+            lambda: self._respond(call, etcdserverpb.AuthUserListResponse(users=_names(self._accounts.users()))),
             call,
         )
 
@@ -258,7 +258,7 @@ class AuthService:
         """Respond with the names of all roles."""
         decode(etcdserverpb.AuthRoleListRequest, message)
         self._replica.pending.when_readable(
-            lambda: self._answer(call, etcdserverpb.AuthRoleListResponse(roles=_names(self._accounts.roles()))),
+            lambda: self._respond(call, etcdserverpb.AuthRoleListResponse(roles=_names(self._accounts.roles()))),
             call,
         )
 
@@ -275,7 +275,7 @@ def _for_all(request: Any) -> bytes:
 
 
 def _names(named: list[Any]) -> list[str]:
-    return [one.name.decode() for one in named]
+    return [item.name.decode() for item in named]
 
 
 def _messages(method: str) -> tuple[Any, Any]:

@@ -15,12 +15,12 @@ from dualmode.errors import PeerError, RpcError
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import missing_checks, requests
 from dualmode.member.state.missing_checks import (
-    NESTED_RIGHTS,
+    NESTED_PERMISSIONS,
     NESTED_SPACE,
+    PERMISSIONS_UNDER_ALARM,
     PERMITTED_KEYS,
-    PUT_RIGHTS,
+    PUT_PERMISSIONS,
     RANGES,
-    RIGHTS_UNDER_ALARM,
     UPDATED_LEARNERS,
 )
 from dualmode.peer.client import PeerClient
@@ -32,10 +32,10 @@ from dualmode.runtime import log
 #: For each check, the first patch release that has it in each minor version. Earlier minor versions never have the
 #: check, and later ones always do.
 _SINCE: Final[dict[int, tuple[tuple[int, int, int], ...]]] = {
-    NESTED_RIGHTS: ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
-    PUT_RIGHTS: ((3, 4, 44), (3, 5, 30), (3, 6, 11)),
+    NESTED_PERMISSIONS: ((3, 4, 42), (3, 5, 28), (3, 6, 9)),
+    PUT_PERMISSIONS: ((3, 4, 44), (3, 5, 30), (3, 6, 11)),
     NESTED_SPACE: ((3, 5, 33), (3, 6, 14), (3, 7, 1)),
-    RIGHTS_UNDER_ALARM: ((3, 6, 0),),
+    PERMISSIONS_UNDER_ALARM: ((3, 6, 0),),
     RANGES: ((3, 7, 0),),
     PERMITTED_KEYS: ((3, 4, 25), (3, 5, 8)),
     UPDATED_LEARNERS: ((3, 5, 31), (3, 6, 12)),

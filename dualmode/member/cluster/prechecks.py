@@ -17,7 +17,7 @@ from dualmode.member.state.auth.authorization import Authorizer
 from dualmode.member.state.auth.caller import NOBODY, Caller
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import parse_transaction
-from dualmode.member.state.missing_checks import RANGES, RIGHTS_UNDER_ALARM
+from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
 from dualmode.member.state.quota import cost_bytes
 from dualmode.rpc.calls import Reply
 
@@ -58,7 +58,7 @@ class PrecheckingProposer:
         """Run all permission and alarm checks on the current state, including those that are skipped at apply time."""
         applier = self._applier
         is_known = kind != requests.ALARM or 0 <= request.alarm <= CORRUPT
-        if not is_known and applier.missing_checks.checks & RIGHTS_UNDER_ALARM:
+        if not is_known and applier.missing_checks.checks & PERMISSIONS_UNDER_ALARM:
             raise _UNKNOWN_ALARM
         if applier.accounts.is_enabled:
             self._authorizer.check(kind, request, caller)

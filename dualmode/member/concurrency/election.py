@@ -135,10 +135,10 @@ class ElectionService:
         self, client: LocalClient, prefix: bytes
     ) -> tuple[etcdserverpb.ResponseHeader, mvccpb.KeyValue]:
         """Return the header and key of the current leader, waiting for the first candidate if there is none."""
-        answer = await client.range(concurrency.oldest(prefix))
-        if answer.kvs:
-            return answer.header, answer.kvs[0]
-        with client.watch(concurrency.watch_line(prefix, answer.header.revision + 1)) as watch:
+        result = await client.range(concurrency.oldest(prefix))
+        if result.kvs:
+            return result.header, result.kvs[0]
+        with client.watch(concurrency.watch_line(prefix, result.header.revision + 1)) as watch:
             while True:
                 response = await watch.next()
                 for event in response.events:

@@ -241,12 +241,12 @@ class IncrementalRange:
 
     def measure(self) -> bool:
         """Do one step and return whether `size_bytes` is final."""
-        piece = next(self._measuring, None)
-        if piece is None:
+        chunk = next(self._measuring, None)
+        if chunk is None:
             return True
-        self.size_bytes += len(piece)
+        self.size_bytes += len(chunk)
         if self._kept is not None:
-            self._kept.append(piece)
+            self._kept.append(chunk)
             if self.size_bytes > self._kept_bytes:
                 self._kept = None
         return False
@@ -270,11 +270,11 @@ class IncrementalRange:
                 kvs = kvs[: self._limit - sent]
             sent += len(kvs)
             parts = ranges.elements(kvs)
-            piece = without_values(parts) if self._request.keys_only else b"".join(parts)
-            sent_bytes += len(piece)
+            chunk = without_values(parts) if self._request.keys_only else b"".join(parts)
+            sent_bytes += len(chunk)
             self._check(sent, sent_bytes)
             self.sent_keys, self.sent_bytes = sent, sent_bytes
-            yield piece
+            yield chunk
 
     def ending(self) -> bytes:
         """Return the `more` and `count` fields. They are only valid once `records` is exhausted."""

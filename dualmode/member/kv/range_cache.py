@@ -94,7 +94,7 @@ class RangeCache:
         is_past = 0 < revision < self._store.revision
         self._begin()
         maximum = limit or sys.maxsize
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         total = response_bytes = 0
         rest = None
         position: bytes | None = low
@@ -111,12 +111,12 @@ class RangeCache:
                 if page is not None:
                     return self._framed(page, limit)
             if is_past:
-                piece, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
+                chunk, count, rest = self._old_part_of(segment, position, high, maximum - total, revision)
             else:
-                piece, count, rest = self._part_of(segment, position, high, maximum - total)
+                chunk, count, rest = self._part_of(segment, position, high, maximum - total)
             self.size_bytes += segment.size_bytes - size_bytes
-            pieces.append(piece)
-            response_bytes += len(piece)
+            chunks.append(chunk)
+            response_bytes += len(chunk)
             total += count
             position = segment.high
             # Keep page boundaries as segment boundaries, because the next list will use the same ones.
@@ -127,7 +127,7 @@ class RangeCache:
             self._range_limit.check(total, response_bytes)
         if rest is not None and not is_past:
             self._views.begin(limit)
-        return CachedPage(pieces, total, rest)
+        return CachedPage(chunks, total, rest)
 
     def _framed(self, page: list[bytes], limit: int) -> CachedPage:
         """Frame the records of a pinned view as a page. `page` may hold one record more than `limit`."""
@@ -136,10 +136,10 @@ class RangeCache:
             page = page[:limit]
             rest = keyvalue.key_of(page[-1]) + b"\0"
         parts = elements(page)
-        pieces = [without_values(parts)] if self._keys_only else parts
+        chunks = [without_values(parts)] if self._keys_only else parts
         if self._range_limit.is_on:
-            self._range_limit.check(len(page), sum(map(len, pieces)))
-        return CachedPage(pieces, len(page), rest)
+            self._range_limit.check(len(page), sum(map(len, chunks)))
+        return CachedPage(chunks, len(page), rest)
 
     def ranked(
         self, low: bytes, high: bytes | None, limit: int, revision: int, tag: int, is_descending: bool
@@ -332,10 +332,10 @@ class RangeCache:
         parts = elements(kvs)
         made = []
         for first in range(0, len(parts) or 1, step):
-            piece = parts[first : first + step]
+            chunk = parts[first : first + step]
             end = keyvalue.key_of(parts[first + step + 1]) if first + step < len(parts) else high
-            joined = without_values(piece) if self._keys_only else b"".join(piece)
-            made.append(Segment(low, end, joined, len(piece) // 2, self._store.revision))
+            joined = without_values(chunk) if self._keys_only else b"".join(chunk)
+            made.append(Segment(low, end, joined, len(chunk) // 2, self._store.revision))
             low = end or b""
         return made
 

@@ -123,20 +123,20 @@ class Segment:
         at, end = self.places(low, high)
         keys, lengths, elements = self._keys, self._lengths, self.elements
         count, start = end - at, sum(lengths[:at])
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         for key, kv in changes.items():
             place = bisect_left(keys, key, at, end)
             stop = start + sum(lengths[at:place])
-            pieces.append(elements[start:stop])
+            chunks.append(elements[start:stop])
             at, start = place, stop
             if place < end and keys[place] == key:
                 at, start = place + 1, stop + lengths[place]
                 count -= 1
             if kv:
-                pieces.append(element_of(kv))
+                chunks.append(element_of(kv))
                 count += 1
-        pieces.append(elements[start : start + sum(lengths[at:end])])
-        return b"".join(pieces), count
+        chunks.append(elements[start : start + sum(lengths[at:end])])
+        return b"".join(chunks), count
 
     def places(self, low: bytes, high: bytes | None) -> tuple[int, int]:
         """Return the start and end index of the keys in [low, high)."""
@@ -186,14 +186,14 @@ class Segment:
         keys: list[bytes] = []
         lengths: list[int] = []
         numbers: dict[int, list[int]] = {tag: [] for tag in previous._numbers}
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         at = start = 0  # the index and offset up to which the old records have been copied
         for key in sorted(changes):
             place = bisect_left(old_keys, key, at)
             end = start + sum(old_lengths[at:place])
             keys += old_keys[at:place]
             lengths += old_lengths[at:place]
-            pieces.append(old_elements[start:end])
+            chunks.append(old_elements[start:end])
             for tag, found in numbers.items():
                 found += previous._numbers[tag][at:place]
             at, start = place, end
@@ -204,14 +204,14 @@ class Segment:
                 element = element_of(kv)
                 keys.append(key)
                 lengths.append(len(element))
-                pieces.append(element)
+                chunks.append(element)
                 for tag, found in numbers.items():
                     found.append(keyvalue.number_of(kv, tag))
         for tag, found in numbers.items():
             found += previous._numbers[tag][at:]
-        pieces.append(old_elements[start:])
+        chunks.append(old_elements[start:])
         self._keys, self._lengths, self._numbers = keys + old_keys[at:], lengths + old_lengths[at:], numbers
-        self.elements = b"".join(pieces)
+        self.elements = b"".join(chunks)
         self.count = len(self._keys)
         self._update_size()
 

@@ -51,11 +51,11 @@ class ClusterLeader:
         return self._replica.store.applied_index >= self._replica.node.committed
 
     async def confirm(self) -> None:
-        asked_at, term = trio.current_time(), self._replica.node.term
+        requested_at, term = trio.current_time(), self._replica.node.term
         await self._replica.pending.wait_until_readable()
         if not self._replica.is_leader or self._replica.node.term != term:
             raise errors.LEADER_CHANGED
-        self._confirmed_at, self._confirmed_term = asked_at, term
+        self._confirmed_at, self._confirmed_term = requested_at, term
 
     async def keep_alive(self, lease_ids: list[int]) -> list[int]:
         results: list[int] = await self._forward(lambda url: self._client.keep_alive(url, lease_ids))

@@ -104,7 +104,7 @@ class LeaseExpiry:
     def _propose_checkpoints(self) -> None:
         due = self._lessor.due_checkpoints(self._now(), LEASE_CHECKPOINTS_PER_BATCH)
         if due:
-            checkpoints = [etcdserverpb.LeaseCheckpoint(ID=one, remaining_TTL=remaining) for one, remaining in due]
+            checkpoints = [etcdserverpb.LeaseCheckpoint(ID=lease, remaining_TTL=remaining) for lease, remaining in due]
             self._start(requests.LEASE_CHECKPOINT, etcdserverpb.LeaseCheckpointRequest(checkpoints=checkpoints))
 
     def _start(self, kind: int, request: Message) -> None:

@@ -131,7 +131,8 @@ class Lessor:
         self.demote()
         minimum = self._minimum_ttl_seconds
         self._leases = {
-            one.lease_id: Lease(one.lease_id, max(one.ttl_seconds, minimum), one.remaining_seconds) for one in stored
+            record.lease_id: Lease(record.lease_id, max(record.ttl_seconds, minimum), record.remaining_seconds)
+            for record in stored
         }
 
     def grant(self, lease_id: int, ttl_seconds: int, now: float) -> Lease:

@@ -121,7 +121,7 @@ class LeaseService:
         """Send one response per request, in order. A lease that does not exist is reported with TTL 0."""
         renewals = StreamRenewals(stream, self._renewals, self._max_stream_renewals)
         # Most requests are accepted in this callback. The task only wakes up for errors and for back-pressure.
-        stream.answer_at_once(lambda messages: self._accept(stream, renewals, messages, False))
+        stream.respond_immediately(lambda messages: self._accept(stream, renewals, messages, False))
         with self._leader_streams.holding(stream):
             failure: RpcError | None = None
             try:

@@ -29,14 +29,14 @@ class LimitsService:
         response = dualmodepb.PrefixUsageResponse(
             prefixes=[
                 dualmodepb.PrefixUsage(
-                    prefix=one.limit.prefix,
-                    keys=one.keys,
-                    max_keys=one.limit.max_keys,
-                    bytes=one.size_bytes,
-                    max_bytes=one.limit.max_bytes,
-                    is_being_counted=one.counted_to is not None,
+                    prefix=usage.limit.prefix,
+                    keys=usage.keys,
+                    max_keys=usage.limit.max_keys,
+                    bytes=usage.size_bytes,
+                    max_bytes=usage.limit.max_bytes,
+                    is_being_counted=usage.counted_to is not None,
                 )
-                for one in usages
+                for usage in usages
             ]
         )
         call.reply(self._headers.field(self._store.revision) + response.SerializeToString())
@@ -47,13 +47,13 @@ def quota_bindings(quotas: PrefixQuotas) -> Bindings:
 
     def by_prefix(number: str) -> dict[Labels, int]:
         found: dict[Labels, int] = {}
-        for one in quotas.usages:
-            name = one.limit.prefix.decode("utf-8", "backslashreplace")
+        for usage in quotas.usages:
+            name = usage.limit.prefix.decode("utf-8", "backslashreplace")
             found[(name,)] = {
-                "keys": one.keys,
-                "bytes": one.size_bytes,
-                "max_keys": one.limit.max_keys,
-                "max_bytes": one.limit.max_bytes,
+                "keys": usage.keys,
+                "bytes": usage.size_bytes,
+                "max_keys": usage.limit.max_keys,
+                "max_bytes": usage.limit.max_bytes,
             }[number]
         return found
 

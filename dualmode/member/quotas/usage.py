@@ -77,7 +77,7 @@ class Usages:
 
     def __init__(self, limits: Iterable[PrefixLimit]) -> None:
         self.all = [Usage(limit) for limit in limits]
-        self._by_prefix = {one.limit.prefix: one for one in self.all}
+        self._by_prefix = {usage.limit.prefix: usage for usage in self.all}
         #: A key is looked up once per distinct prefix length, regardless of the number of prefixes.
         self._lengths = sorted({len(prefix) for prefix in self._by_prefix})
 

@@ -54,7 +54,7 @@ class Alarms:
     def load(self) -> None:
         """Read the alarms from the store, at start-up or after a snapshot."""
         stored = (etcdserverpb.AlarmMember.FromString(key) for key, _ in self._rows.bucket_rows(_BUCKET))
-        self._raised = {(one.memberID, one.alarm) for one in stored}
+        self._raised = {(entry.memberID, entry.alarm) for entry in stored}
         self.types = frozenset(alarm for _, alarm in self._raised)
         last = self._rows.bucket_get(*_IN_FORCE)
         self.in_force = self.types if last is None else frozenset((int(last),)) - {_ANY}
@@ -66,7 +66,7 @@ class Alarms:
 
     def raised(self, alarm: int = _ANY) -> list[etcdserverpb.AlarmMember]:
         """Return the AlarmMembers of one type, or of all types by default."""
-        return [_alarm_member(*one) for one in sorted(self._raised) if alarm in (_ANY, one[1])]
+        return [_alarm_member(*entry) for entry in sorted(self._raised) if alarm in (_ANY, entry[1])]
 
     def is_raised(self, alarm: int) -> bool:
         """Return whether any member has raised this type of alarm."""

@@ -28,7 +28,7 @@ from dualmode.member.state.kv.ranges import ReadView
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, Operation, Transaction
 from dualmode.member.state.kv.writes import WriteView
 from dualmode.member.state.leases import LeaseRegistry
-from dualmode.member.state.missing_checks import NESTED_SPACE, PERMITTED_KEYS, RIGHTS_UNDER_ALARM, MissingChecks
+from dualmode.member.state.missing_checks import NESTED_SPACE, PERMISSIONS_UNDER_ALARM, PERMITTED_KEYS, MissingChecks
 from dualmode.member.state.quota import UNLIMITED, Quota, cost_bytes
 from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.large_deletion import LargeDeletion
@@ -169,7 +169,9 @@ class Applier:
             return bool(request.range_end) and self.store.backend.count_page(*interval, maximum)[0] >= maximum
         if kind == requests.TXN:
             branches = transaction_run.only_deletion(request.success), transaction_run.only_deletion(request.failure)
-            return any(one is not None and self.is_long(requests.DELETE_RANGE, one) for one in branches)
+            return any(
+                operation is not None and self.is_long(requests.DELETE_RANGE, operation) for operation in branches
+            )
         return kind == requests.LEASE_REVOKE and self.store.leases.has_many(request.ID, maximum)
 
     def prepare(self, kind: int, request: Any, caller: Caller) -> bool:
@@ -324,7 +326,7 @@ class Applier:
     def _check(self, kind: int, request: Any, caller: Caller) -> None:
         """Raise `RpcError` if an alarm or the caller's permissions forbid the request."""
         disabled_checks, alarms = self.missing_checks.checks, self.alarms
-        is_before_3_6 = disabled_checks & RIGHTS_UNDER_ALARM
+        is_before_3_6 = disabled_checks & PERMISSIONS_UNDER_ALARM
         types = alarms.in_force if is_before_3_6 else alarms.types
         if types:
             grows = cost_bytes(kind, request, not disabled_checks & NESTED_SPACE) > 0

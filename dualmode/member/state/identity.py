@@ -27,7 +27,7 @@ def member_id(peer_urls: Iterable[str], cluster_token: str, unix_seconds: int | 
 
 def cluster_id(member_ids: Sequence[int]) -> int:
     """Return a cluster's ID, which is a hash of its initial members' IDs."""
-    return _first_eight_bytes(b"".join(one.to_bytes(8, "big") for one in sorted(member_ids)))
+    return _first_eight_bytes(b"".join(member_id.to_bytes(8, "big") for member_id in sorted(member_ids)))
 
 
 class RequestIds:

@@ -110,8 +110,8 @@ def apply_checkpoint(
     book: LeaseRegistry, rows: LeaseRows | None, request: etcdserverpb.LeaseCheckpointRequest, header_field: HeaderField
 ) -> bytes:
     """Apply a LeaseCheckpointRequest, skipping unknown leases. Without `rows`, the checkpoints are not persisted."""
-    for one in request.checkpoints:
-        ttl_seconds = book.checkpoint(one.ID, one.remaining_TTL)
+    for checkpoint in request.checkpoints:
+        ttl_seconds = book.checkpoint(checkpoint.ID, checkpoint.remaining_TTL)
         if ttl_seconds is not None and rows is not None:
-            rows.save(one.ID, ttl_seconds, one.remaining_TTL)
+            rows.save(checkpoint.ID, ttl_seconds, checkpoint.remaining_TTL)
     return header_field()

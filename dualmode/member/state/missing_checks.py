@@ -16,13 +16,13 @@ from dualmode.member.state.buckets import BucketRows
 from dualmode.runtime.varints import read_varint, varint
 
 #: Authorization of the operations in a nested transaction.
-NESTED_RIGHTS: Final = 1
+NESTED_PERMISSIONS: Final = 1
 #: Authorization of `prev_kv` and of the lease for a put in a transaction.
-PUT_RIGHTS: Final = 2
+PUT_PERMISSIONS: Final = 2
 #: Refusal of a put in a nested transaction while NOSPACE is raised.
 NESTED_SPACE: Final = 4
 #: Authorization while an alarm is raised, and enforcement of more than one alarm type at a time (see `alarms`).
-RIGHTS_UNDER_ALARM: Final = 8
+PERMISSIONS_UNDER_ALARM: Final = 8
 #: Validation of a writing transaction's ranges, which etcd does only on the responding member. No behaviour matches all
 #: etcd members, so this flag does not change how entries are applied; it enables `kv.nested_ranges`.
 RANGES: Final = 16
@@ -32,7 +32,13 @@ PERMITTED_KEYS: Final = 32
 UPDATED_LEARNERS: Final = 64
 
 _ALL: Final = (
-    NESTED_RIGHTS | PUT_RIGHTS | NESTED_SPACE | RIGHTS_UNDER_ALARM | RANGES | PERMITTED_KEYS | UPDATED_LEARNERS
+    NESTED_PERMISSIONS
+    | PUT_PERMISSIONS
+    | NESTED_SPACE
+    | PERMISSIONS_UNDER_ALARM
+    | RANGES
+    | PERMITTED_KEYS
+    | UPDATED_LEARNERS
 )
 
 _BUCKET: Final = b"cluster"

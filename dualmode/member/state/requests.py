@@ -191,9 +191,9 @@ def decode(data: bytes) -> Decoded:
     simple = _decode_simple(data)
     if simple is not None:
         return simple
-    said = missing_checks.read(data)
-    if said is not None:
-        return Decoded(MISSING_CHECKS_SET, *said)
+    recorded_checks = missing_checks.read(data)
+    if recorded_checks is not None:
+        return Decoded(MISSING_CHECKS_SET, *recorded_checks)
     if legacy_requests.is_legacy(data):
         return _of_legacy(*legacy_requests.translate(data))
     transaction = None

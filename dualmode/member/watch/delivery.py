@@ -116,8 +116,8 @@ class Delivery:
                 for watcher in tuple(equal.watchers):
                     own = responses
                     if watcher.from_revision > first_revision:
-                        heard = [event for event in events if event.revision >= watcher.from_revision]
-                        own = self._prepare(heard, wants, covered_revision)
+                        new_events = [event for event in events if event.revision >= watcher.from_revision]
+                        own = self._prepare(new_events, wants, covered_revision)
                     self._send_to_one(watcher, own)
             elif responses:
                 if not at_once and not stream.outgoing:

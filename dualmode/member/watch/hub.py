@@ -172,8 +172,8 @@ class WatchHub:
         if self.user_of is not None and not stream.user:
             stream.user = self.user_of(stream.call)  # now, while its token is known to be valid
         wants = encoding.WITH_PREVIOUS if request.prev_kv else 0
-        for one in request.filters:
-            wants |= _FILTERS.get(one, 0)
+        for event_filter in request.filters:
+            wants |= _FILTERS.get(event_filter, 0)
         watch_id = request.watch_id or stream.free_watch_id()
         start_revision = request.start_revision or self.revision + 1
         watcher = Watcher(stream, watch_id, low, high, wants, start_revision)
@@ -200,7 +200,7 @@ class WatchHub:
         if watcher is not None:
             self._forget(watcher)
             stream.send(encoding.canceled(self._header_field(self.revision), watcher.id_field, reason))
-            self._answer_progress_if_synced(stream)
+            self._send_progress_if_synced(stream)
 
     def request_progress(self, stream: WatchStream) -> None:
         """Handle a WatchProgressRequest.
@@ -209,7 +209,7 @@ class WatchHub:
         or has one that starts at a future revision.
         """
         stream.is_progress_asked = True
-        self._answer_progress_if_synced(stream)
+        self._send_progress_if_synced(stream)
 
     # --- Progress ----------------------------------------------------------------------------------------------
 
@@ -231,7 +231,7 @@ class WatchHub:
                     stream.send(header_field + watcher.id_field)
                 watcher.is_quiet = True
 
-    def _answer_progress_if_synced(self, stream: WatchStream) -> None:
+    def _send_progress_if_synced(self, stream: WatchStream) -> None:
         if not stream.is_progress_asked or stream.lagging:
             return
         stream.is_progress_asked = False
@@ -283,7 +283,7 @@ class WatchHub:
         """Move a watcher that has caught up to the synced index."""
         self._cease_lagging(watcher)
         self.synced.add(watcher)
-        self._answer_progress_if_synced(watcher.stream)
+        self._send_progress_if_synced(watcher.stream)
 
     def _end_compacted(self, watcher: Watcher) -> None:
         """Cancel a watcher whose next revision has been compacted, and report the revision that it can restart from.

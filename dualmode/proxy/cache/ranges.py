@@ -14,8 +14,8 @@ from typing import Final
 from dualmode.api import etcdserverpb
 
 #: The maximum number of entries, each of which has a watch at the member, and the maximum size of one.
-PROXY_CACHED_ANSWERS: Final = 10_000
-PROXY_CACHED_ANSWER_BYTES: Final = 1024 * 1024
+PROXY_CACHED_RESPONSES: Final = 10_000
+PROXY_CACHED_RESPONSE_BYTES: Final = 1024 * 1024
 
 #: The caller's credentials. Entries are never shared between identities.
 Identity = Hashable
@@ -44,7 +44,7 @@ class RangeCache:
     def __init__(self, size_limit_bytes: int, on_drop: Callable[[CacheEntry], None]) -> None:
         self._size_limit_bytes = size_limit_bytes
         #: The size of the largest response that is cached.
-        self.answer_limit_bytes = min(size_limit_bytes, PROXY_CACHED_ANSWER_BYTES)
+        self.response_limit_bytes = min(size_limit_bytes, PROXY_CACHED_RESPONSE_BYTES)
         self._on_drop = on_drop
         self._entries: OrderedDict[tuple[Identity, bytes], CacheEntry] = OrderedDict()
         self._by_watch: dict[tuple[Identity, int], CacheEntry] = {}
@@ -79,7 +79,7 @@ class RangeCache:
         """
         key = identity, request
         entry = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
-        if entry.size_bytes > self.answer_limit_bytes:
+        if entry.size_bytes > self.response_limit_bytes:
             return None
         self._next_watch_id += 1
         before = self._entries.get(key)
@@ -87,7 +87,7 @@ class RangeCache:
             self._drop(before)
         self._entries[key] = self._by_watch[identity, entry.watch_id] = entry
         self.size_bytes += entry.size_bytes
-        while self.size_bytes > self._size_limit_bytes or len(self._entries) > PROXY_CACHED_ANSWERS:
+        while self.size_bytes > self._size_limit_bytes or len(self._entries) > PROXY_CACHED_RESPONSES:
             self._drop(next(iter(self._entries.values())))
         return entry
 

@@ -65,7 +65,7 @@ class CachedRangeRoute:
         if answer is not None:
             link.respond(stream_id, HEAD, answer, OK_TRAILERS)
             return None
-        limit_bytes = self.cache.answer_limit_bytes
+        limit_bytes = self.cache.response_limit_bytes
         capturing = ResponseCapturingLink(link, limit_bytes, lambda answer: self._keep(identity, request, body, answer))
         return pass_on(self._forward, capturing, stream_id, head, body)
 
@@ -74,8 +74,8 @@ class CachedRangeRoute:
 
     def _keep(self, identity: Identity, request: etcdserverpb.RangeRequest, body: bytes, framed: bytes) -> None:
         """Cache a response that has just been sent to the client, and watch its range."""
-        answer = _message(etcdserverpb.RangeResponse, framed)
-        if answer is None:
+        response = _message(etcdserverpb.RangeResponse, framed)
+        if response is None:
             return
         listener = self._listeners.get(identity)
         if listener is None:
@@ -84,7 +84,7 @@ class CachedRangeRoute:
                 return
         entry = self.cache.put(identity, body, framed, trio.current_time(), PROXY_CACHE_SECONDS)
         if entry is not None:
-            listener.listen(watch_of(request, answer, entry.watch_id))
+            listener.listen(watch_of(request, response, entry.watch_id))
 
     def _listen_for(self, identity: Identity) -> _Listener | None:
         """Create the listener of `identity`.

@@ -53,7 +53,9 @@ class ExtraConnections:
 
     def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Return another connection to the endpoint of `full` that can open a stream now, if there is one."""
-        return next((one for one in self._connections.get(full.target, ()) if one.can_open_stream), None)
+        return next(
+            (connection for connection in self._connections.get(full.target, ()) if connection.can_open_stream), None
+        )
 
     def when_room(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when a connection to the endpoint of `full` may have capacity. Opens one if allowed."""
@@ -62,11 +64,13 @@ class ExtraConnections:
         if waiting is not None:
             waiting.append(call)
             return
-        kept = self._connections[target] = [one for one in self._connections.get(target, ()) if one.is_open]
+        kept = self._connections[target] = [
+            candidate for candidate in self._connections.get(target, ()) if candidate.is_open
+        ]
         if not full.is_open or len(kept) + 1 >= self._at_most:
             once = _Once(call)
-            for one in (full, *kept):
-                one.when_room(once)
+            for candidate in (full, *kept):
+                candidate.when_room(once)
             return
         self._waiting[target] = [call]
         self._connect_again(target, lambda connection: self._made(full, connection))

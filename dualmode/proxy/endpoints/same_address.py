@@ -43,10 +43,12 @@ async def _is_same(endpoint: Url, listener: Url, resolve: Resolve) -> bool:
         return endpoint.address == listener.address and endpoint.is_unix == listener.is_unix
     if endpoint.port != listener.port:
         return False
-    theirs, ours = await _addresses(endpoint, resolve), await _addresses(listener, resolve)
-    if theirs & ours:
+    endpoint_addresses, listener_addresses = await _addresses(endpoint, resolve), await _addresses(listener, resolve)
+    if endpoint_addresses & listener_addresses:
         return True
-    return any(ipaddress.ip_address(address).is_unspecified for address in ours) and any(map(_is_local, theirs))
+    return any(ipaddress.ip_address(address).is_unspecified for address in listener_addresses) and any(
+        map(_is_local, endpoint_addresses)
+    )
 
 
 async def _addresses(url: Url, resolve: Resolve) -> set[str]:

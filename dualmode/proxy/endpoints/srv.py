@@ -78,7 +78,7 @@ async def by_records(settings: ProxySettings, lookup: RecordLookup) -> list[Remo
         except PeerError as error:
             problems.append(str(error))
         else:
-            found += [_remote(scheme, one) for one in records]
+            found += [_remote(scheme, record) for record in records]
     if not found:
         hint = "" if settings.allows_insecure_srv else " (--insecure-discovery also accepts records for plain HTTP)"
         raise StartError("; ".join(problems or [f"no SRV records for {settings.srv_domain}"]) + hint)

@@ -32,12 +32,12 @@ async def log_in(calls: Calls, user: str, password: str) -> str:
     """Log in and return the token, or an empty string if authentication is disabled. Raises CallError."""
     request = etcdserverpb.AuthenticateRequest(name=user, password=password)
     try:
-        answer = await calls.unary(_AUTHENTICATE, request.SerializeToString(), timeout=PROXY_LOGIN_SECONDS)
+        response = await calls.unary(_AUTHENTICATE, request.SerializeToString(), timeout=PROXY_LOGIN_SECONDS)
     except CallError as error:
         if error.message == errors.AUTH_NOT_ENABLED.message:
             return ""
         raise
-    return str(etcdserverpb.AuthenticateResponse.FromString(answer).token)
+    return str(etcdserverpb.AuthenticateResponse.FromString(response).token)
 
 
 def is_wrong_password(error: CallError) -> bool:

@@ -115,50 +115,50 @@ def _no_keys(space: KeySpace, message: Any) -> None:
     """Leave a message that contains no keys unchanged."""
 
 
-def _own(space: KeySpace, message: Any) -> None:
+def _strip_key(space: KeySpace, message: Any) -> None:
     """Remove the prefix from the `key` field of a message."""
     message.key = space.key_for_client(message.key)
 
 
-def _all_own(space: KeySpace, messages: Iterable[Any]) -> None:
+def _strip_keys(space: KeySpace, messages: Iterable[Any]) -> None:
     for message in messages:
-        _own(space, message)
+        _strip_key(space, message)
 
 
 def _kvs(space: KeySpace, message: etcdserverpb.RangeResponse) -> None:
-    _all_own(space, message.kvs)
+    _strip_keys(space, message.kvs)
 
 
 def _kv(space: KeySpace, message: Any) -> None:
     if message.HasField("kv"):
-        _own(space, message.kv)
+        _strip_key(space, message.kv)
 
 
 def _prev_kv(space: KeySpace, message: Any) -> None:
     if message.HasField("prev_kv"):
-        _own(space, message.prev_kv)
+        _strip_key(space, message.prev_kv)
 
 
 def _prev_kvs(space: KeySpace, message: etcdserverpb.DeleteRangeResponse) -> None:
-    _all_own(space, message.prev_kvs)
+    _strip_keys(space, message.prev_kvs)
 
 
 def _streamed(space: KeySpace, message: Any) -> None:
     _kvs(space, message.range_response)
 
 
-def _txn_answer(space: KeySpace, message: etcdserverpb.TxnResponse) -> None:
-    for answer in message.responses:
-        kind = answer.WhichOneof("response")
+def _txn_response(space: KeySpace, message: etcdserverpb.TxnResponse) -> None:
+    for response in message.responses:
+        kind = response.WhichOneof("response")
         if kind is not None:
-            _ANSWERS[kind](space, getattr(answer, kind))
+            _RESPONSES[kind](space, getattr(response, kind))
 
 
-_ANSWERS: Final[dict[str, Rewrite]] = {
+_RESPONSES: Final[dict[str, Rewrite]] = {
     "response_range": _kvs,
     "response_put": _prev_kv,
     "response_delete_range": _prev_kvs,
-    "response_txn": _txn_answer,
+    "response_txn": _txn_response,
 }
 
 
@@ -180,7 +180,7 @@ def _keys_of_lease(space: KeySpace, message: etcdserverpb.LeaseTimeToLiveRespons
 def _leader_for_client(space: KeySpace, message: v3electionpb.CampaignResponse) -> None:
     if message.HasField("leader"):
         message.leader.name = space.key_for_client(message.leader.name)
-        _own(space, message.leader)
+        _strip_key(space, message.leader)
 
 
 def _permissions(space: KeySpace, message: etcdserverpb.AuthRoleGetResponse) -> None:
@@ -201,13 +201,13 @@ REWRITTEN: Final[dict[str, Rewriting]] = {
     "etcdserverpb.KV/RangeStream": Rewriting(_interval, _streamed),
     "etcdserverpb.KV/Put": Rewriting(_key, _prev_kv),
     "etcdserverpb.KV/DeleteRange": Rewriting(_interval, _prev_kvs),
-    "etcdserverpb.KV/Txn": Rewriting(_txn, _txn_answer),
+    "etcdserverpb.KV/Txn": Rewriting(_txn, _txn_response),
     "etcdserverpb.Watch/Watch": Rewriting(_watch, watch_response),
     "etcdserverpb.Lease/LeaseTimeToLive": Rewriting(_no_keys, _keys_of_lease),
     "etcdserverpb.Auth/RoleGet": Rewriting(_no_keys, _permissions),
     "etcdserverpb.Auth/RoleGrantPermission": Rewriting(_grant, _no_keys),
     "etcdserverpb.Auth/RoleRevokePermission": Rewriting(_revoke, _no_keys),
-    "v3lockpb.Lock/Lock": Rewriting(_name, _own),
+    "v3lockpb.Lock/Lock": Rewriting(_name, _strip_key),
     "v3lockpb.Lock/Unlock": Rewriting(_key, _no_keys),
     "v3electionpb.Election/Campaign": Rewriting(_name, _leader_for_client),
     "v3electionpb.Election/Proclaim": Rewriting(_leader_to_member, _no_keys),

@@ -72,7 +72,7 @@ class NamespaceService:
         if rule is None:
             return _Forwarded(self._forward, path, _unchanged, _unchanged)
         inward = _rewriter(self._space, rule.request, lambda data: decode(request, data))
-        outward = _rewriter(self._space, rule.response, lambda data: _decode_answer(response, data))
+        outward = _rewriter(self._space, rule.response, lambda data: _decode_response(response, data))
         shape = _LONG.get(full_name)
         long = None if shape is None else partial(LargeResponse, self._space, shape)
         departed_clients = self._departed_clients if waits_for_lock(path) else None
@@ -101,11 +101,11 @@ class _Forwarded:
             call.spawn(self.departed_clients.while_awaited, lambda: call.is_awaited, self._respond, call, request)
 
     async def _respond(self, call: UnaryCall, message: bytes) -> None:
-        answer = await self.forward.unary(self.path, call.metadata, message)
-        if self.long is None or len(answer) < LONG_MESSAGE_BYTES:
-            call.reply(self.outward(bytes(answer)))
+        response = await self.forward.unary(self.path, call.metadata, message)
+        if self.long is None or len(response) < LONG_MESSAGE_BYTES:
+            call.reply(self.outward(bytes(response)))
             return
-        long = self.long(answer)
+        long = self.long(response)
         for _ in long.measure():
             await trio.lowlevel.checkpoint()
         await call.reply_long(long.size_bytes, long.chunks(), trio.lowlevel.checkpoint)
@@ -147,7 +147,7 @@ def observe_rewriters(space: KeySpace) -> tuple[Pass, Pass]:
     rule = REWRITTEN["v3electionpb.Election/Observe"]
     return (
         _rewriter(space, rule.request, partial(decode, v3electionpb.LeaderRequest)),
-        _rewriter(space, rule.response, partial(_decode_answer, v3electionpb.LeaderResponse)),
+        _rewriter(space, rule.response, partial(_decode_response, v3electionpb.LeaderResponse)),
     )
 
 
@@ -165,7 +165,7 @@ def _rewriter(space: KeySpace, rewrite: Rewrite, parse: Callable[[bytes], Any]) 
     return rewritten
 
 
-def _decode_answer(message_class: Any, data: bytes) -> Any:
+def _decode_response(message_class: Any, data: bytes) -> Any:
     try:
         return message_class.FromString(data)
     except DecodeError as error:

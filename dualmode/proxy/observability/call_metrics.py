@@ -17,9 +17,9 @@ from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.status.rpc_metrics import Bindings
 
 _OTHER: Final = "other"
-_NO_ANSWER: Final = "none"
+_NO_RESPONSE: Final = "none"
 #: The permitted values of the code label. A member could return any number.
-_CODES: Final = frozenset((_NO_ANSWER, *Code.__members__, *(str(status.value) for status in HTTPStatus)))
+_CODES: Final = frozenset((_NO_RESPONSE, *Code.__members__, *(str(status.value) for status in HTTPStatus)))
 #: Buckets from 0.1 ms to 26 s.
 _BOUNDS_SECONDS: Final = exponential_buckets(0.0001, 4, 10)
 
@@ -37,7 +37,7 @@ class CallMetrics:
         path = call.head.path.partition(b"?")[0].decode("latin-1")
         method = path if path in self._known else _OTHER
         if call.problem:
-            code = _NO_ANSWER
+            code = _NO_RESPONSE
         elif is_grpc(call.head):
             code = code_name(call.grpc_status)
         else:

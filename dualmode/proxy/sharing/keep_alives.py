@@ -108,9 +108,9 @@ class KeepAlives:
 
     def _notify(self, client: Client) -> None:
         queue = self._asked[client]
-        while queue and (answer := queue[0].answer) is not None:
+        while queue and (response := queue[0].answer) is not None:
             queue.popleft()
-            client.send_now(answer)
+            client.send_now(response)
         if not queue:
             del self._asked[client]
 

@@ -84,7 +84,7 @@ class _Observer:
         self._request = request
         self._outward = outward
         #: The creation and modification revisions of the last leader key that was sent.
-        self._told = (0, 0)
+        self._last_sent = (0, 0)
         self._is_resuming = False
         self.error: RpcError | None = None
 
@@ -94,8 +94,8 @@ class _Observer:
         except DecodeError as cause:
             raise RpcError(Code.INTERNAL, f"the endpoint sent a malformed leader response: {cause}") from None
         newest = kv.create_revision, kv.mod_revision
-        if newest > self._told:
-            self._told = newest
+        if newest > self._last_sent:
+            self._last_sent = newest
             self._stream.send_now(self._outward(message))
 
     def survives(self, error: RpcError) -> bool:

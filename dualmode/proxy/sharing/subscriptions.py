@@ -135,7 +135,7 @@ class Subscriptions:
 
     def interrupt(self, error: RpcError) -> None:
         """Handle the loss of the member: end the streams of clients that must know about any gap in delivery."""
-        for stream in [one for one in self.streams if one.ends_with_member]:
+        for stream in [client for client in self.streams if client.ends_with_member]:
             self.end_stream(stream, error)
 
     def note_progress(self) -> None:

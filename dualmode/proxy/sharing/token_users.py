@@ -35,7 +35,7 @@ _RANGE: Final = b"/etcdserverpb.KV/Range"
 #: A cheap request that a member authenticates before it checks permissions.
 TOKEN_PROBE: Final = etcdserverpb.RangeRequest(key=b"\0", serializable=True, count_only=True).SerializeToString()
 
-_NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
+_NO_RESPONSE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED)
 
 
 class TokenUsers:
@@ -63,10 +63,10 @@ class TokenUsers:
         call.spawn(self._log_in, call, message)
 
     async def _log_in(self, call: UnaryCall, message: bytes) -> None:
-        answer = bytes(await self._forward.unary(_AUTHENTICATE, call.metadata, message))
-        token = decode(etcdserverpb.AuthenticateResponse, answer).token
+        response = bytes(await self._forward.unary(_AUTHENTICATE, call.metadata, message))
+        token = decode(etcdserverpb.AuthenticateResponse, response).token
         self.note(decode(etcdserverpb.AuthenticateRequest, message).name, token)
-        call.reply(answer)
+        call.reply(response)
         self._on_login(token)
 
     def note(self, user: str, token: str, renew: Renew | None = None) -> None:
@@ -105,7 +105,7 @@ class TokenUsers:
         try:
             await self._own.unary(_RANGE, CallMetadata(metadata_of(identity)), TOKEN_PROBE)
         except RpcError as error:
-            if error.code in _NO_ANSWER:
+            if error.code in _NO_RESPONSE:
                 raise
             if isinstance(error, LimitReached) and error.retry_after_seconds is not None and attempts > 1:
                 # A rate limit says nothing about the token, and watch requests wait for their turn instead of failing.

@@ -110,7 +110,7 @@ class UpstreamResponses:
             message.canceled
             and (upstream := self._subscriptions.upstream.ending.pop(message.watch_id, None)) is not None
         ):
-            self._on_asked_cancel(upstream, response)
+            self._on_requested_cancel(upstream, response)
         elif (upstream := self._subscriptions.upstream.by_id.get(message.watch_id)) is not None:
             if message.canceled:
                 self._on_canceled(upstream, response)
@@ -218,7 +218,7 @@ class UpstreamResponses:
             else:
                 self._end(watch, response.addressed(watch.watch_id), is_id_free=not response.compacted)
 
-    def _on_asked_cancel(self, upstream: UpstreamWatch, response: Response) -> None:
+    def _on_requested_cancel(self, upstream: UpstreamWatch, response: Response) -> None:
         assert upstream.canceled_for is not None, "a client requested the cancellation"
         stream, watch_id = upstream.canceled_for
         if not stream.is_gone:

@@ -72,7 +72,7 @@ class UpstreamTable:
 
     def is_awaited(self, kind: Kind) -> bool:
         """Return whether a watch of this kind is being created and may join the group."""
-        return any(one.kind == kind for one in self.creating)
+        return any(upstream.kind == kind for upstream in self.creating)
 
     def cancel(self, upstream: UpstreamWatch) -> None:
         """Cancel a watch at the member and remove it from the table."""
@@ -112,7 +112,7 @@ class UpstreamTable:
             return
         group = self.groups.get(arrived.kind)
         host = group if group is not None and group.position == arrived.position else arrived
-        for upstream in [one for one in alone if one is not host and one.position == host.position]:
+        for upstream in [other for other in alone if other is not host and other.position == host.position]:
             for watch in list(upstream.members):
                 upstream.drop(watch)
                 host.take(watch)

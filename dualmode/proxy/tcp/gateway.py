@@ -79,7 +79,7 @@ def _causes(error: OSError) -> Iterator[OSError]:
     """Yield the underlying errors. trio tries every address of a name and chains the failures as a group."""
     cause = error.__cause__
     if isinstance(cause, BaseExceptionGroup):
-        yield from (one for one in cause.exceptions if isinstance(one, OSError))
+        yield from (inner for inner in cause.exceptions if isinstance(inner, OSError))
     else:
         yield cause if isinstance(cause, OSError) else error
 

@@ -149,7 +149,11 @@ class Supervisor:
                 signal.signal(number, signal.SIG_DFL)
             signal.pthread_sigmask(signal.SIG_UNBLOCK, _SIGNALS)
             self._selector.close()
-            for inherited in (self._signals, self._signal_writer, *(one.channel for one in self._children.values())):
+            for inherited in (
+                self._signals,
+                self._signal_writer,
+                *(child.channel for child in self._children.values()),
+            ):
                 inherited.close()
             code = self._run_worker(worker)
             sys.stdout.flush()
@@ -168,7 +172,7 @@ class Supervisor:
             return
         if index == 0:
             self._start_at.update(dict.fromkeys(range(1, self._count), 0.0))
-        if sum(one.is_ready for one in self._children.values()) == self._count:
+        if sum(other.is_ready for other in self._children.values()) == self._count:
             self._has_been_ready = True
             self._on_ready()
 

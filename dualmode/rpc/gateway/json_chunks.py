@@ -45,9 +45,9 @@ class JsonChunks:
         self._text = ["{"]
         self._close_ended()
 
-    def take(self, piece: bytes) -> str:
+    def take(self, chunk: bytes) -> str:
         """Add the next chunk of the message, and return the JSON text that it completes."""
-        data, position = self._unread + piece, 0
+        data, position = self._unread + chunk, 0
         while self._open:
             message = self._open[-1]
             end = self._end_of_whole(message, data, position)

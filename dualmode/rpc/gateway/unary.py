@@ -61,8 +61,8 @@ class _LongBody:
     def start(self) -> None:
         self._link.start_response(self._stream_id, OK_HEAD)
 
-    def send(self, piece: bytes) -> None:
-        text = self._json.take(piece)
+    def send(self, chunk: bytes) -> None:
+        text = self._json.take(chunk)
         if text:
             self._link.send_data(self._stream_id, text.encode())
 

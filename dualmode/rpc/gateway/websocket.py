@@ -65,8 +65,8 @@ class WebSocket:
         self._is_fragmented = False
         self._has_called = False
         self._is_over = False
-        self._pieces: list[bytes] = []
-        self._piece_bytes = 0
+        self._chunks: list[bytes] = []
+        self._chunk_bytes = 0
         #: Message bytes that the call has not consumed, and received bytes that have not been credited to the client.
         self._held_bytes = 0
         self._owed_bytes = 0
@@ -117,18 +117,18 @@ class WebSocket:
     def _take(self, event: Message[Any]) -> None:
         """Handle a fragment of a message. As in etcd, binary messages are treated as text."""
         data = event.data
-        piece = data.encode() if isinstance(data, str) else bytes(data)
-        self._piece_bytes += len(piece)
-        if self._piece_bytes > self._message_limit:
+        chunk = data.encode() if isinstance(data, str) else bytes(data)
+        self._chunk_bytes += len(chunk)
+        if self._chunk_bytes > self._message_limit:
             self._close(CloseReason.MESSAGE_TOO_BIG)
             return
-        if piece:
-            self._pieces.append(piece)
+        if chunk:
+            self._chunks.append(chunk)
         if not event.message_finished:
             return
-        message = b"".join(self._pieces)
-        self._pieces.clear()
-        self._piece_bytes = 0
+        message = b"".join(self._chunks)
+        self._chunks.clear()
+        self._chunk_bytes = 0
         if self._route.body_limit == STREAMED:
             if self._sink is not None:
                 self._held_bytes += len(message)

@@ -71,8 +71,8 @@ class _LongBody:
         self._link.start_response(self._stream_id, HEAD)
         self._link.send_data(self._stream_id, framing.prefix(self._size_bytes))
 
-    def send(self, piece: bytes) -> None:
-        self._link.send_data(self._stream_id, piece)
+    def send(self, chunk: bytes) -> None:
+        self._link.send_data(self._stream_id, chunk)
 
     def end(self, error: RpcError | None) -> None:
         self._link.end_stream(self._stream_id, error_trailers(error))

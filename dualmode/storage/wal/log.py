@@ -161,7 +161,9 @@ class WriteAheadLog:
             if torn is not None:
                 recovered.repaired = cut_torn_tail(segments[-1], torn)
             log = cls(path, metadata, segments, Encoder(replay.crc or 0), segment_bytes, disk)
-            log._released = [one for _, _, one in list_segments(path) if one.name < segments[0].path.name]
+            log._released = [
+                segment_path for _, _, segment_path in list_segments(path) if segment_path.name < segments[0].path.name
+            ]
             log._state = replay.hard_state
             log.last_index = replay.last_index
             offset = make_durable(segments, content, replay, log._encoder, segment_bytes)

@@ -10,12 +10,12 @@ import pytest
 from dualmode.errors import PeerError
 from dualmode.member.cluster.etcd_members import EtcdMembers, minimum_release, missing_in, missing_in_any
 from dualmode.member.state.missing_checks import (
-    NESTED_RIGHTS,
+    NESTED_PERMISSIONS,
     NESTED_SPACE,
+    PERMISSIONS_UNDER_ALARM,
     PERMITTED_KEYS,
-    PUT_RIGHTS,
+    PUT_PERMISSIONS,
     RANGES,
-    RIGHTS_UNDER_ALARM,
     UPDATED_LEARNERS,
     MissingChecks,
     read,
@@ -23,7 +23,7 @@ from dualmode.member.state.missing_checks import (
 from dualmode.peer.member import Member
 
 OLDEST = UPDATED_LEARNERS | PERMITTED_KEYS
-BEFORE_3_6 = RIGHTS_UNDER_ALARM | RANGES
+BEFORE_3_6 = PERMISSIONS_UNDER_ALARM | RANGES
 
 
 @pytest.mark.parametrize(
@@ -31,16 +31,16 @@ BEFORE_3_6 = RIGHTS_UNDER_ALARM | RANGES
     [
         (
             "3.4.23",
-            OLDEST | NESTED_RIGHTS | PUT_RIGHTS | NESTED_SPACE | BEFORE_3_6,
+            OLDEST | NESTED_PERMISSIONS | PUT_PERMISSIONS | NESTED_SPACE | BEFORE_3_6,
             "3.5.33",
         ),
-        ("3.4.41", UPDATED_LEARNERS | NESTED_RIGHTS | PUT_RIGHTS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
+        ("3.4.41", UPDATED_LEARNERS | NESTED_PERMISSIONS | PUT_PERMISSIONS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
         ("3.4.45", UPDATED_LEARNERS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
-        ("3.5.1", OLDEST | NESTED_RIGHTS | PUT_RIGHTS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
-        ("3.5.28", UPDATED_LEARNERS | PUT_RIGHTS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
+        ("3.5.1", OLDEST | NESTED_PERMISSIONS | PUT_PERMISSIONS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
+        ("3.5.28", UPDATED_LEARNERS | PUT_PERMISSIONS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
         ("3.5.30", UPDATED_LEARNERS | NESTED_SPACE | BEFORE_3_6, "3.5.33"),
         ("3.5.33", BEFORE_3_6, None),
-        ("3.6.0", UPDATED_LEARNERS | NESTED_RIGHTS | PUT_RIGHTS | NESTED_SPACE | RANGES, "3.6.14"),
+        ("3.6.0", UPDATED_LEARNERS | NESTED_PERMISSIONS | PUT_PERMISSIONS | NESTED_SPACE | RANGES, "3.6.14"),
         ("3.6.11", UPDATED_LEARNERS | NESTED_SPACE | RANGES, "3.6.14"),
         ("3.6.14", RANGES, None),
         ("3.7.0", NESTED_SPACE, "3.7.1"),

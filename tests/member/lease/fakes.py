@@ -82,7 +82,7 @@ class FakeStream:
                 self.requests.popleft()
         return self.requests.popleft() if self.requests else None
 
-    def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
         self._at_once = answer
 
     def send_frames(self, data: bytes, count: int) -> None:

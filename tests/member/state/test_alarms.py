@@ -9,7 +9,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT, NOSPACE, Alarms
-from dualmode.member.state.missing_checks import RIGHTS_UNDER_ALARM
+from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM
 from dualmode.member.state.quota import Quota
 from tests.member.state.conftest import Bench
 
@@ -88,7 +88,9 @@ def test_an_alarm_of_one_member_ends_nothing_that_another_has_raised(bench: Benc
 @pytest.mark.parametrize("is_before_3_6", [True, False])
 def test_two_types_beside_a_member_before_3_6(bench: Bench, is_before_3_6: bool) -> None:
     """It goes by the one that was raised last, and by none as soon as one has ended; so do we then, also restarted."""
-    bench.apply(requests.MISSING_CHECKS_SET, RIGHTS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse)
+    bench.apply(
+        requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
+    )
 
     def refusals() -> list[RpcError | None]:
         found = []

@@ -14,12 +14,12 @@ from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import NOSPACE
 from dualmode.member.state.missing_checks import (
-    NESTED_RIGHTS,
+    NESTED_PERMISSIONS,
     NESTED_SPACE,
+    PERMISSIONS_UNDER_ALARM,
     PERMITTED_KEYS,
-    PUT_RIGHTS,
+    PUT_PERMISSIONS,
     RANGES,
-    RIGHTS_UNDER_ALARM,
     UPDATED_LEARNERS,
     MissingChecks,
     encode,
@@ -28,7 +28,15 @@ from dualmode.member.state.missing_checks import (
 from tests.member.auth.town import READ, WRITE, Town, permission
 from tests.member.state.conftest import Bench
 
-ALL = (NESTED_RIGHTS, PUT_RIGHTS, NESTED_SPACE, RIGHTS_UNDER_ALARM, RANGES, PERMITTED_KEYS, UPDATED_LEARNERS)
+ALL = (
+    NESTED_PERMISSIONS,
+    PUT_PERMISSIONS,
+    NESTED_SPACE,
+    PERMISSIONS_UNDER_ALARM,
+    RANGES,
+    PERMITTED_KEYS,
+    UPDATED_LEARNERS,
+)
 
 
 def in_txn(**operation: Any) -> Any:
@@ -77,9 +85,9 @@ def test_other_entries_are_none(data: bytes) -> None:
 @pytest.mark.parametrize(
     ("check", "request_"),
     [
-        (NESTED_RIGHTS, NESTED_PUT),
-        (PUT_RIGHTS, in_txn(request_put=pb.PutRequest(key=b"w", prev_kv=True))),
-        (PUT_RIGHTS, in_txn(request_put=pb.PutRequest(key=b"w", lease=7))),
+        (NESTED_PERMISSIONS, NESTED_PUT),
+        (PUT_PERMISSIONS, in_txn(request_put=pb.PutRequest(key=b"w", prev_kv=True))),
+        (PUT_PERMISSIONS, in_txn(request_put=pb.PutRequest(key=b"w", lease=7))),
     ],
 )
 def test_rights(town: Town, check: int, request_: Any) -> None:
@@ -97,7 +105,7 @@ def test_rights_that_every_release_checks(town: Town, request_: Any) -> None:
 
 def test_rights_under_an_alarm(town: Town) -> None:
     delete = pb.DeleteRangeRequest(key=b"s")
-    say(town.bench, RIGHTS_UNDER_ALARM)
+    say(town.bench, PERMISSIONS_UNDER_ALARM)
     assert town.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
     alarm = pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE)
     town.bench.apply(requests.ALARM, alarm, pb.AlarmResponse)

@@ -46,7 +46,7 @@ class FakeStream:
     async def send(self, message: bytes) -> None:
         self.send_now(message)
 
-    def answer_at_once(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
         """Do nothing: all messages go through `receive`."""
 
     async def receive(self) -> bytes | None:

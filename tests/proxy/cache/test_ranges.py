@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.proxy.cache.ranges import PROXY_CACHED_ANSWER_BYTES, CacheEntry, RangeCache, is_cacheable, watch_of
+from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES, CacheEntry, RangeCache, is_cacheable, watch_of
 
 
 def cache_of(size: int = 10_000) -> tuple[RangeCache, list[int]]:
@@ -67,7 +67,7 @@ def test_what_is_too_large_is_not_kept() -> None:
     cache, _ = cache_of(size=5)
     assert cache.put("a", b"r", b"12345", 0.0, 1.0) is None
     large, _ = cache_of(size=1 << 30)
-    assert large.put("a", b"r", bytes(PROXY_CACHED_ANSWER_BYTES), 0.0, 1.0) is None
+    assert large.put("a", b"r", bytes(PROXY_CACHED_RESPONSE_BYTES), 0.0, 1.0) is None
 
 
 def test_one_who_is_not_heard_of_any_more_loses_all() -> None:

@@ -12,7 +12,7 @@ from dualmode import limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link
-from dualmode.proxy.cache.ranges import PROXY_CACHED_ANSWER_BYTES
+from dualmode.proxy.cache.ranges import PROXY_CACHED_RESPONSE_BYTES
 from dualmode.proxy.cache.route import RANGE, CachedRangeRoute
 from dualmode.proxy.sharing.token_users import TokenUsers
 from dualmode.proxy.sharing.watch_service import SharedWatchService
@@ -111,7 +111,7 @@ async def test_an_answer_in_pieces_is_kept(cut: int) -> None:
         Member([ANSWER, ANSWER]),
         Member([]),
         Member([b"\1" + ANSWER[1:]]),
-        Member([frame(bytes(PROXY_CACHED_ANSWER_BYTES // 2))] * 3),
+        Member([frame(bytes(PROXY_CACHED_RESPONSE_BYTES // 2))] * 3),
     ],
     ids=["an error", "reset", "too short", "two messages", "none", "compressed", "too large"],
 )

@@ -73,7 +73,7 @@ async def test_what_can_be_answered_at_once_wakes_no_task(nursery: trio.Nursery)
                 stream.send_frames(b"".join(map(frame, messages[:count])), count)
             return count
 
-        stream.answer_at_once(answer)
+        stream.respond_immediately(answer)
         while (message := await stream.receive()) is not None:
             received.append(message)
             stream.send_now(message)
@@ -102,7 +102,7 @@ async def test_what_comes_in_pieces_is_received_in_order(nursery: trio.Nursery, 
     """Nothing is offered while a message is incomplete, and nothing overtakes it."""
 
     async def handler(stream: ServerStream) -> None:
-        stream.answer_at_once(lambda messages: (stream.send_now(b"at once"), len(messages))[1])
+        stream.respond_immediately(lambda messages: (stream.send_now(b"at once"), len(messages))[1])
         await echo(stream)
 
     link = FakeLink(nursery)

@@ -71,14 +71,14 @@ class Accounts:
 
         Unknown names are not cached, because clients could fill the cache with them.
         """
-        rights = self._rights.get(name)
-        if rights is None:
+        permissions = self._rights.get(name)
+        if permissions is None:
             user = self.user(name)
             if user is None:
                 return None
             found = [role for role in map(self.role, user.roles) if role is not None]
-            rights = self._rights[name] = permissions_of(user, found)
-        return rights
+            permissions = self._rights[name] = permissions_of(user, found)
+        return permissions
 
     # --- Changes, during an apply batch --------------------------------------------------------------------------
 

@@ -18,7 +18,7 @@ from dualmode.member.state.auth.caller import Caller
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.fast_path import SimplePut
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, RANGE, TXN, Operation, Transaction
-from dualmode.member.state.missing_checks import NESTED_RIGHTS, PUT_RIGHTS
+from dualmode.member.state.missing_checks import NESTED_PERMISSIONS, PUT_PERMISSIONS
 
 #: The kinds of entries that require the root role.
 ROOT_KINDS: Final = frozenset(
@@ -111,13 +111,13 @@ class Authorizer:
         kind = operation.kind
         if kind == RANGE:
             self.check_range(operation.request, caller)
-        elif kind == PUT and self._uncounted.checks & PUT_RIGHTS:
+        elif kind == PUT and self._uncounted.checks & PUT_PERMISSIONS:
             self._permissions.check_write(caller, operation.request.key, b"")
         elif kind == PUT:
             self.check_put(operation.request, caller)
         elif kind == DELETE_RANGE:
             self.check_delete_range(operation.request, caller)
-        elif kind == TXN and not self._uncounted.checks & NESTED_RIGHTS:
+        elif kind == TXN and not self._uncounted.checks & NESTED_PERMISSIONS:
             self.check_txn(operation.request, caller)
 
     def _check_lease_revoke(self, request: etcdserverpb.LeaseRevokeRequest, caller: Caller) -> None:

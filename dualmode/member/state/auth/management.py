@@ -193,7 +193,7 @@ class Management:
         given, permissions = _known(request.perm), role.keyPermission
         # Like etcd, compare only with the first permission for this key. If several ranges start at the same key, the
         # later ones are not found and get duplicated. This must match etcd for mixed clusters to agree.
-        first = next((one for one in permissions if one.key >= given.key), None)
+        first = next((existing for existing in permissions if existing.key >= given.key), None)
         if first is not None and (first.key, first.range_end) == (given.key, given.range_end):
             first.permType = given.permType
         else:
@@ -205,7 +205,7 @@ class Management:
     def _role_revoke_permission(self, request: etcdserverpb.AuthRoleRevokePermissionRequest) -> None:
         role = self._role(request.role)
         revoked = (request.key, request.range_end)
-        kept = [one for one in role.keyPermission if (one.key, one.range_end) != revoked]
+        kept = [permission for permission in role.keyPermission if (permission.key, permission.range_end) != revoked]
         if len(kept) == len(role.keyPermission):
             raise errors.PERMISSION_NOT_GRANTED
         self.accounts.put_role(authpb.Role(name=role.name, keyPermission=kept))

@@ -24,21 +24,21 @@ class Permissions:
             raise errors.USER_EMPTY
         if caller.auth_revision < self._accounts.revision:
             raise errors.AUTH_OLD_REVISION
-        rights = self._accounts.rights(caller.username)
-        if rights is None:
+        permissions = self._accounts.rights(caller.username)
+        if permissions is None:
             raise errors.PERMISSION_DENIED
-        return rights
+        return permissions
 
     def check_read(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require read permission for the whole interval."""
-        rights = self._rights(caller)
-        if not rights.is_root and not rights.readable.covers(*interval(key, range_end)):
+        permissions = self._rights(caller)
+        if not permissions.is_root and not permissions.readable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
     def check_write(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require write permission for the whole interval."""
-        rights = self._rights(caller)
-        if not rights.is_root and not rights.writable.covers(*interval(key, range_end)):
+        permissions = self._rights(caller)
+        if not permissions.is_root and not permissions.writable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
     def check_unchanged(self, caller: Caller) -> None:
@@ -57,16 +57,16 @@ class Permissions:
         """Require the caller to have the root role now, regardless of the caller's auth revision."""
         if not caller.username:
             raise errors.USER_EMPTY
-        rights = self._accounts.rights(caller.username)
-        if rights is None:
+        permissions = self._accounts.rights(caller.username)
+        if permissions is None:
             raise errors.USER_NOT_FOUND
-        if not rights.is_root:
+        if not permissions.is_root:
             raise errors.PERMISSION_DENIED
 
     def is_root(self, caller: Caller) -> bool:
         """Return whether the caller has the root role."""
-        rights = self._accounts.rights(caller.username)
-        return rights is not None and rights.is_root
+        permissions = self._accounts.rights(caller.username)
+        return permissions is not None and permissions.is_root
 
     def has_role(self, caller: Caller, role: str) -> bool:
         """Return whether the caller has `role`."""

@@ -24,13 +24,13 @@ class UserPermissions:
 
 
 _NO_KEYS: Final = KeySet(())
-_ROOT_RIGHTS: Final = UserPermissions(True, _NO_KEYS, _NO_KEYS)
+_ROOT_PERMISSIONS: Final = UserPermissions(True, _NO_KEYS, _NO_KEYS)
 
 
 def permissions_of(user: authpb.User, roles: Iterable[authpb.Role]) -> UserPermissions:
     """Return the effective permissions of an `authpb.User`, given those of its `authpb.Role`s that exist."""
     if ROOT in user.roles:
-        return _ROOT_RIGHTS
+        return _ROOT_PERMISSIONS
     readable: list[Interval] = []
     writable: list[Interval] = []
     for role in roles:

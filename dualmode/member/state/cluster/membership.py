@@ -50,7 +50,7 @@ class Membership:
         """Read the membership from the store, at start-up or after a snapshot."""
         rows = self._rows
         stored = (Member.from_json(json.loads(value)) for _, value in rows.bucket_rows(_MEMBERS))
-        self._members = {one.id: one for one in stored}
+        self._members = {member.id: member for member in stored}
         self._removed = {int(key, 16) for key, _ in rows.bucket_rows(_REMOVED)}
         version = rows.bucket_get(_CLUSTER, _VERSION_ROW)
         self.cluster_version = version.decode() if version else None
@@ -91,8 +91,8 @@ class Membership:
         """Return the Raft configuration that corresponds to the members."""
         members = self.members()
         return ConfState(
-            voters=tuple(one.id for one in members if not one.is_learner),
-            learners=tuple(one.id for one in members if one.is_learner),
+            voters=tuple(member.id for member in members if not member.is_learner),
+            learners=tuple(member.id for member in members if member.is_learner),
         )
 
     def get(self, member_id: int) -> Member | None:
@@ -102,7 +102,7 @@ class Membership:
     @property
     def learners(self) -> int:
         """The number of learners that can be promoted."""
-        return sum(one.is_learner and one.is_promotable for one in self._members.values())
+        return sum(member.is_learner and member.is_promotable for member in self._members.values())
 
     @property
     def removed(self) -> list[int]:
@@ -115,7 +115,7 @@ class Membership:
 
     def uses_any(self, peer_urls: Iterable[str], but: int = 0) -> bool:
         """Return whether a member other than `but` has one of these peer URLs."""
-        taken = {url for one in self._members.values() if one.id != but for url in one.peer_urls}
+        taken = {url for member in self._members.values() if member.id != but for url in member.peer_urls}
         return not taken.isdisjoint(peer_urls)
 
     def put(self, member: Member) -> None:

@@ -17,7 +17,7 @@ from dualmode.storage.mvcc import keyvalue
 from dualmode.storage.mvcc.interval import interval
 
 #: Records that a keys-only range reads at a time, which limits how many values are in memory.
-KEYS_ONLY_PIECE: Final = 512
+KEYS_ONLY_CHUNK: Final = 512
 
 #: Precomputed tag and length of a `kvs` element (field 2) for common record sizes.
 _KNOWN_LENGTHS: Final = 4096
@@ -90,7 +90,7 @@ def execute(
     header_field: bytes,
     counting: Counting = _COUNT_EACH_TIME,
     cache: CachedRanges | None = None,
-    piece_keys: int = KEYS_ONLY_PIECE,
+    piece_keys: int = KEYS_ONLY_CHUNK,
 ) -> bytes:
     """Return the serialized RangeResponse. Raises COMPACTED or FUTURE_REVISION.
 
@@ -184,13 +184,13 @@ def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: in
     parts: list[bytes] = []
     count = 0
     while True:
-        piece = view.select(key, range_end, revision, piece_keys)
-        parts.append(without_values(elements(piece)))
-        count += len(piece)
-        if len(piece) < piece_keys or not range_end:
+        chunk = view.select(key, range_end, revision, piece_keys)
+        parts.append(without_values(elements(chunk)))
+        count += len(chunk)
+        if len(chunk) < piece_keys or not range_end:
             parts.append(count_field(count))
             return b"".join(parts)
-        key = keyvalue.key_of(piece[-1]) + b"\0"
+        key = keyvalue.key_of(chunk[-1]) + b"\0"
 
 
 def one_key(kv: bytes | None, header_field: bytes) -> bytes:
@@ -246,11 +246,11 @@ def _select_all(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: 
         return view.select(key, range_end, revision, 0)
     found: list[bytes] = []
     while True:
-        piece = view.select(key, range_end, revision, piece_keys)
-        found += [keyvalue.without_value(kv) for kv in piece]
-        if len(piece) < piece_keys or not range_end:
+        chunk = view.select(key, range_end, revision, piece_keys)
+        found += [keyvalue.without_value(kv) for kv in chunk]
+        if len(chunk) < piece_keys or not range_end:
             return found
-        key = keyvalue.key_of(piece[-1]) + b"\0"
+        key = keyvalue.key_of(chunk[-1]) + b"\0"
 
 
 def filtered(kvs: list[bytes], request: etcdserverpb.RangeRequest) -> list[bytes]:

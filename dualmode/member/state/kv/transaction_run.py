@@ -199,19 +199,19 @@ def _execute(
         kind = operation.kind
         if kind == PUT:
             previous = writes.put(store, operation.request)
-            answer = _inner_header(store) if previous is None else _inner_header(store) + ranges.field(previous)
+            result = _inner_header(store) if previous is None else _inner_header(store) + ranges.field(previous)
             tag = b"\x12"
         elif kind == RANGE and reader is not None:
-            answer, tag = reader.read(operation.request, _inner_header(store)), RANGE_RESPONSE
+            result, tag = reader.read(operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == RANGE:
-            answer, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_RESPONSE
+            result, tag = ranges.execute(store, operation.request, _inner_header(store)), RANGE_RESPONSE
         elif kind == DELETE_RANGE:
-            answer, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), b"\x1a"
+            result, tag = writes.delete_range(store, operation.request, lambda: _inner_header(store)), b"\x1a"
         else:
             inner = [NO_HEADER]
             position = _execute(store, reader, operation.request, path, position, inner)
-            answer, tag = b"".join(inner), TXN_RESPONSE
-        parts += response(tag, answer)
+            result, tag = b"".join(inner), TXN_RESPONSE
+        parts += response(tag, result)
     return position
 
 
@@ -245,8 +245,8 @@ def only_deletion(branch: list[Operation]) -> etcdserverpb.DeleteRangeRequest | 
 
 def deletion_response(store: writes.WriteView, taken: bool, count: int, previous: list[bytes]) -> bytes:
     """Return what `execute` would return for a branch with a single deletion, after that deletion has been applied."""
-    answer = writes.delete_range_response(_inner_header(store), count, previous)
-    body = b"".join(response(b"\x1a", answer))
+    result = writes.delete_range_response(_inner_header(store), count, previous)
+    body = b"".join(response(b"\x1a", result))
     return b"\x10\x01" + body if taken else body
 
 

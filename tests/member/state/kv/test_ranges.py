@@ -9,7 +9,7 @@ import pytest
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state.kv import ranges
 from dualmode.member.state.kv.counts import Counts
-from dualmode.member.state.kv.ranges import KEYS_ONLY_PIECE
+from dualmode.member.state.kv.ranges import KEYS_ONLY_CHUNK
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
@@ -27,7 +27,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def answer(store: Store, counts: Counts, piece_keys: int = KEYS_ONLY_PIECE, **fields: Any) -> Any:
+def answer(store: Store, counts: Counts, piece_keys: int = KEYS_ONLY_CHUNK, **fields: Any) -> Any:
     request = pb.RangeRequest(**fields)
     return pb.RangeResponse.FromString(ranges.execute(store, request, b"", counts, piece_keys=piece_keys))
 
