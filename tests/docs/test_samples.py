@@ -11,13 +11,13 @@ from pathlib import Path
 import pytest
 import yaml
 
-from dualmode.ctl.backups.taking import Taken, metrics_text
+from dualmode.ctl.backups.taking import BackupResult, metrics_text
 from dualmode.status.catalogue import FAMILIES
 
 CONF = Path(__file__).parents[2] / "conf"
 
 
-OF_BACKUPS = re.findall(r"^(\w+) ", metrics_text(Taken("", 1, 1, 1), 1), re.MULTILINE)
+OF_BACKUPS = re.findall(r"^(\w+) ", metrics_text(BackupResult("", 1, 1, 1), 1), re.MULTILINE)
 
 
 def test_alerts_are_about_metrics_that_there_are() -> None:
