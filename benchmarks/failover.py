@@ -61,7 +61,7 @@ def outage_seconds(cluster: Deployment) -> float:
             calls.append(put.future(request, timeout=_TIMEOUT_SECONDS))  # grpcio cancels a call that is not referenced.
             calls[-1].add_done_callback(record)
             time.sleep(_PUT_INTERVAL_SECONDS)
-    leader.revive()
+    leader.restart_after_kill()
     return successes.get() - killed_at
 
 

@@ -20,7 +20,7 @@ from benchmarks.http2_client import Header
 from benchmarks.workloads import Topology
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client, connect
-from tests.interop.processes import ServerFailedError, ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerFailedError, ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, ETCD, START_ATTEMPTS, Certificates, Server, make_certificates, start_member
 
 #: `make wheel` puts the compiled modules there.
@@ -212,6 +212,6 @@ def _make_cluster(program: tuple[str, ...], names: list[str], directory: Path, f
             *FLAGS,
             *flags,
         ]
-        process = ServerProcess(name, command, directory, lambda port=port: answers_http("127.0.0.1", port, "/health"))  # type: ignore[misc]
+        process = ServerProcess(name, command, directory, lambda port=port: is_http_ok("127.0.0.1", port, "/health"))  # type: ignore[misc]
         servers.append(Server(name, url, directory / f"{name}.etcd", process, None))
     return servers

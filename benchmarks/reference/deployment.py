@@ -22,7 +22,7 @@ from benchmarks.measure import put_all
 from benchmarks.targets import FLAGS, PROGRAMS
 from dualmode.api import authpb
 from tests.interop.grpc_client import connect
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import Certificates, Server, make_certificates
 
 PREFIX: Final = b"/app/"
@@ -95,7 +95,7 @@ def deployed(programs: Sequence[str], directory: Path, flags: Sequence[str] = ()
             *FLAGS,
             *flags,
         ]
-        process = ServerProcess(name, command, directory, functools.partial(answers_http, "127.0.0.1", port, "/health"))
+        process = ServerProcess(name, command, directory, functools.partial(is_http_ok, "127.0.0.1", port, "/health"))
         deployment.members.append(Server(name, url, data, process, deployment.tls))
     with contextlib.ExitStack() as stack:
         for member in deployment.members:

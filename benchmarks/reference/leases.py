@@ -200,7 +200,7 @@ async def run(
     leader = await asyncio.to_thread(cluster.leader)
     await asyncio.to_thread(leader.kill)
     await asyncio.to_thread(cluster.leader)
-    await asyncio.to_thread(leader.revive)
+    await asyncio.to_thread(leader.restart_after_kill)
     targets[:] = [member.target for member in await asyncio.to_thread(cluster.followers)]
     click.echo(f"killed and restarted the leader; {len(outcome.lost)} leases lost so far")
 

@@ -16,7 +16,7 @@ from dualmode.storage.bbolt.files import open_mapped
 from tests.formats.facts import Asker, all_facts
 from tests.formats.make import fill, fill_more
 from tests.interop.clusters.cluster import Cluster
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE
 
 #: Small segments keep a trial cheap. Frequent log snapshots give the store several table files and MANIFEST records.
@@ -45,7 +45,7 @@ class Member:
         command += [f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}"]
         command += [f"--initial-cluster=m={peer_url}"]
         self.process = ServerProcess(
-            log_name, command, data_dir.parent, lambda: answers_http("127.0.0.1", port, "/health")
+            log_name, command, data_dir.parent, lambda: is_http_ok("127.0.0.1", port, "/health")
         )
 
 

@@ -11,9 +11,9 @@ from urllib.parse import urlsplit
 
 import click
 
-from tests.differential.afresh import start_afresh
 from tests.differential.history import parse
 from tests.differential.json_transport import JsonTransport
+from tests.differential.reset import reset_servers
 from tests.differential.run import Report, Run
 from tests.differential.transport import GrpcTransport
 from tests.interop.servers import start_etcd
@@ -67,7 +67,7 @@ def compare(
     started = time.monotonic()
     transport = JsonTransport if as_json else GrpcTransport
     a, b = (transport(urlsplit(url).netloc or url) for url in (a_url, b_url))
-    revision = start_afresh(a.client, b.client)
+    revision = reset_servers(a.client, b.client)
     if replay is not None:
         with replay.open() as lines:
             report = Run(a, b, None, revision).replay(parse(lines))

@@ -14,7 +14,7 @@ from tests.interop.grpc_client import Client
 #: The snapshot buckets to compare. Keys are compared by HashKV instead, because compaction progress can differ.
 BUCKETS: Final = (b"lease", b"alarm", b"auth", b"authUsers", b"authRoles")
 #: Rows with default values, which etcd writes at start-up and dualmode only with the first change.
-UNSAID: Final = ((b"authEnabled", b"\0"), (b"authRevision", (1).to_bytes(8, "big")))
+DEFAULT_ROWS: Final = ((b"authEnabled", b"\0"), (b"authRevision", (1).to_bytes(8, "big")))
 TIMEOUT_SECONDS: Final = 10.0
 
 
@@ -48,7 +48,7 @@ def buckets(client: Client, token: str) -> dict[bytes, list[tuple[bytes, bytes]]
     pieces = call(etcdserverpb.SnapshotRequest(), timeout=TIMEOUT_SECONDS, metadata=metadata_of(token))
     data = b"".join(piece.blob for piece in pieces)
     file = BboltFile(data, len(data) - len(data) % 512)
-    return {name: [row for row in file.items(name) if row not in UNSAID] for name in BUCKETS}
+    return {name: [row for row in file.items(name) if row not in DEFAULT_ROWS] for name in BUCKETS}
 
 
 def without_password(user: bytes) -> bytes:
@@ -62,7 +62,7 @@ def metadata_of(token: str) -> Any:
     return (("token", token),) if token else ()
 
 
-def is_passing(error: grpc.RpcError) -> bool:
+def is_transient(error: grpc.RpcError) -> bool:
     """Return whether an error is expected during a leader election or a change of authentication."""
     return error.code() in (
         grpc.StatusCode.UNAVAILABLE,

@@ -77,7 +77,9 @@ def main(
 
 
 def show(report: Report, seconds: float) -> None:
-    click.echo(f"seed {report.seed}: {len(report.history)} operations, {report.looks} comparisons, {seconds:.0f} s")
+    click.echo(
+        f"seed {report.seed}: {len(report.history)} operations, {report.comparisons} comparisons, {seconds:.0f} s"
+    )
     for name, count in sorted(report.answers.items()):
         click.echo(f"{count:8d}  {name}")
     if report.fault:

@@ -20,22 +20,22 @@ from dualmode.member.state.kv.nested_ranges import may_fail
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.peer.identity_headers import is_before
 from tests.differential.accounts import PASSWORDS, ROOT
-from tests.differential.afresh import ask, has_auth_status
 from tests.differential.compare import Outcome
 from tests.differential.history import line_of, operation_of
 from tests.differential.member_state import buckets, key_state, without_password
 from tests.differential.odd_bytes import OddBytes
 from tests.differential.operation import Operation
-from tests.differential.operations import Draw, World, flattened, without_late_faults
+from tests.differential.operations import Draw, World, flattened, without_etcd_panics
+from tests.differential.reset import ask, has_auth_status
 from tests.differential.services import SELF_ID
 from tests.differential.transport import GrpcTransport, Tokens
 from tests.interop.clusters.cluster import Cluster
 
-OPERATIONS_BETWEEN_LOOKS: Final = 25
-LOOKS_BETWEEN_SNAPSHOTS: Final = 20
+OPERATIONS_BETWEEN_COMPARISONS: Final = 25
+COMPARISONS_BETWEEN_SNAPSHOTS: Final = 20
 SETTLE_SECONDS: Final = 15.0
 #: The largest number of operations that are sent concurrently.
-MOST_AT_ONCE: Final = 4
+MAX_CONCURRENT: Final = 4
 NOSPACE, CORRUPT = 1, 2
 
 Sent = tuple[str, Operation]
@@ -47,7 +47,7 @@ class Report:
 
     seed: int
     fault: str = ""
-    looks: int = 0
+    comparisons: int = 0
     history: list[Sent] = field(default_factory=list)
     since: int = 0
     answers: Counter[str] = field(default_factory=Counter)
@@ -111,7 +111,7 @@ class MixedRun:
         while not is_over(self.report) and not self.report.fault:
             operations = [one for one in self._draw.operations() if self._may_be_sent(one)]
             if len(operations) == 1 and self._random.random() < 0.2:
-                for _ in range(self._random.randrange(MOST_AT_ONCE)):
+                for _ in range(self._random.randrange(MAX_CONCURRENT)):
                     more = self._draw.operations()
                     operations += [one for one in more if len(more) == 1 and self._may_be_sent(one)]
                 self.send([(self._member_for(one), one) for one in operations])
@@ -124,14 +124,14 @@ class MixedRun:
         """Send recorded operations one at a time, comparing the members after each."""
         for one in sent:
             self.send([one])
-            self.look()
+            self.compare_members()
             if self.report.fault:
                 break
         return self.finish()
 
     def finish(self) -> Report:
         if not self.report.fault:
-            self.look(whole=True)
+            self.compare_members(whole=True)
         self.close()
         return self.report
 
@@ -156,8 +156,8 @@ class MixedRun:
         for operation, outcome_of in pending:
             self._learn(operation, outcome_of())
         self._unseen += len(sent)
-        if self._unseen >= OPERATIONS_BETWEEN_LOOKS:
-            self.look(whole=self.report.looks % LOOKS_BETWEEN_SNAPSHOTS == 0)
+        if self._unseen >= OPERATIONS_BETWEEN_COMPARISONS:
+            self.compare_members(whole=self.report.comparisons % COMPARISONS_BETWEEN_SNAPSHOTS == 0)
 
     def _with_ids(self, operation: Operation) -> Operation:
         if operation.method != "MoveLeader" or operation.request.targetID != SELF_ID:
@@ -190,7 +190,7 @@ class MixedRun:
 
     # --- Comparing the members ----------------------------------------------------------------------------------
 
-    def look(self, whole: bool = False) -> None:
+    def compare_members(self, whole: bool = False) -> None:
         """Wait until all members have the same state, and report a difference that outlasts `SETTLE_SECONDS`."""
         self._unseen = 0
         deadline = time.monotonic() + SETTLE_SECONDS
@@ -201,7 +201,7 @@ class MixedRun:
                     return
             difference = self._difference(whole)
             if not difference:
-                self.report.looks += 1
+                self.report.comparisons += 1
                 self.report.since = len(self.report.history)
                 return
             if time.monotonic() > deadline:
@@ -275,7 +275,7 @@ def may_go_to_etcd(operation: Operation, is_alone: bool) -> bool:
         return False
     kept = type(request)()
     kept.CopyFrom(request)
-    return bool(without_late_faults(kept) == request)
+    return bool(without_etcd_panics(kept) == request)
 
 
 def lines_of(report: Report) -> Iterator[str]:

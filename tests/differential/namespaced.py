@@ -25,11 +25,11 @@ class NamespacedRun(Run):
 
     def step(self, operation: Operation) -> None:
         if operation.method not in _METHODS:
-            _tame(operation.request, is_in_txn=False)
+            _remove_open_ranges(operation.request, is_in_txn=False)
             super().step(operation)
 
 
-def _tame(message: Any, is_in_txn: bool) -> None:
+def _remove_open_ranges(message: Any, is_in_txn: bool) -> None:
     """Remove, in place, the open-ended ranges that mean something else in a namespace."""
     fields = message.DESCRIPTOR.fields_by_name
     if "range_end" in fields and message.range_end == b"\0":
@@ -39,4 +39,4 @@ def _tame(message: Any, is_in_txn: bool) -> None:
     for descriptor, value in message.ListFields():
         if descriptor.message_type is not None:
             for part in value if descriptor.is_repeated else (value,):
-                _tame(part, is_in_txn or message.DESCRIPTOR.name == "TxnRequest")
+                _remove_open_ranges(part, is_in_txn or message.DESCRIPTOR.name == "TxnRequest")

@@ -121,7 +121,7 @@ class Draw:
         request = operation.request
         if self.world.accounts.enabled and caller != ROOT and not self.world.is_one_cluster:
             named = caller in self.world.accounts.tokens
-            if has_upside_down(request):
+            if has_reversed_range(request):
                 return Operation(operation.method, request, user=ROOT)
             match operation.method:
                 case "Txn" if named or any(request.ListFields()):
@@ -139,7 +139,7 @@ class Draw:
     def alarms(self) -> list[Operation]:
         if self.world.accounts.enabled:
             return []
-        flat = [Operation("Txn", without_late_faults(self.txn(depth=2)))]
+        flat = [Operation("Txn", without_etcd_panics(self.txn(depth=2)))]
         between = [
             Operation("Put", self.put()),
             Operation("Range", self.range()),
@@ -264,7 +264,7 @@ class Draw:
 
     def transactions(self) -> list[Operation]:
         txn = self.txn()
-        return [Operation("Txn", txn if self.world.is_one_cluster else without_late_faults(txn))]
+        return [Operation("Txn", txn if self.world.is_one_cluster else without_etcd_panics(txn))]
 
     def txn(self, depth: int = 0) -> Any:
         request = etcdserverpb.TxnRequest()
@@ -414,7 +414,7 @@ class Draw:
         return [Operation("WatchCancel", etcdserverpb.WatchCancelRequest(watch_id=watch_id), stream)]
 
 
-def without_late_faults(txn: Any) -> Any:
+def without_etcd_panics(txn: Any) -> Any:
     """Clear ignore_value and ignore_lease in a transaction that also deletes.
 
     Such a put of a key that the transaction has deleted passes etcd's validation and then crashes the server.
@@ -440,12 +440,12 @@ def without_late_checks(txn: Any) -> None:
         txn.success.add().request_range.key = b"a"
 
 
-def has_upside_down(message: Any) -> bool:
+def has_reversed_range(message: Any) -> bool:
     """Return whether a request contains a reversed or empty range."""
     if {"key", "range_end"} <= set(message.DESCRIPTOR.fields_by_name.keys()):
         return bool(b"\x00" != message.range_end != b"" and message.range_end <= message.key)
     return any(
-        has_upside_down(part)
+        has_reversed_range(part)
         for descriptor, value in message.ListFields()
         if descriptor.message_type is not None
         for part in (value if descriptor.is_repeated else (value,))

@@ -8,12 +8,12 @@ from dataclasses import dataclass, field, replace
 from random import Random
 from typing import Any, Final
 
-from tests.differential.afresh import can_change_members, has_auth_status, member_ids, start_afresh
 from tests.differential.compare import Comparison, Outcome, differences, shown
 from tests.differential.history import line_of
 from tests.differential.known import explanation
 from tests.differential.operation import Operation
 from tests.differential.operations import Draw, World
+from tests.differential.reset import can_change_members, has_auth_status, member_ids, reset_servers
 from tests.differential.services import LEADER_REVISION, LEARNER_ID, SELF_ID
 from tests.differential.transport import Transport, Watches, wait_until
 
@@ -55,7 +55,7 @@ class Report:
 
 
 class Run:
-    """One run on two empty servers that are compacted at the same revision, as `start_afresh` leaves them."""
+    """One run on two empty servers that are compacted at the same revision, as `reset_servers` leaves them."""
 
     def __init__(self, a: Transport, b: Transport, seed: int | None, revision: int) -> None:
         self._transports = (a, b)
@@ -110,7 +110,7 @@ class Run:
         else:
             if operation.method == "Compact":
                 # A server reads an event's previous value when it sends the event, and a compaction could delete it.
-                self._let_arrive()
+                self._wait_for_events()
             a, b = self._ask(operation)
             if operation.method == "HashKV" and _hash(a) != _hash(b):
                 # etcd 3.5.1 hashes records that a running compaction has not deleted yet, so wait for it to finish.
@@ -206,7 +206,7 @@ class Run:
                 self._let_catch_up(pair, operation.request.watch_id)
             return a, b
         if operation.method == "WatchProgress":
-            self._let_arrive()
+            self._wait_for_events()
             a, b = (stream.progress() for stream in pair)
             return a, b
         self.compare_watch(operation.stream, operation.request.watch_id)
@@ -234,13 +234,13 @@ class Run:
 
         wait_until(is_quiet, WATCH_SETTLE_SECONDS, interval_seconds=QUIET_SECONDS)
 
-    def _let_arrive(self) -> None:
+    def _wait_for_events(self) -> None:
         """Wait until both servers have delivered the same number of events and no more arrive."""
-        wait_until(self._are_level, WATCH_SETTLE_SECONDS)
+        wait_until(self._event_counts_match, WATCH_SETTLE_SECONDS)
         streams = [side for pair in self._streams.values() for side in pair]
         self._wait_quiet(lambda: [[len(it.events) for it in list(side.histories.values())] for side in streams])
 
-    def _are_level(self) -> bool:
+    def _event_counts_match(self) -> bool:
         """Return whether each open watch has as many events from A as from B. Cancelled watches may differ."""
         pairs = (
             [side.histories[watch_id] for side in self._streams[stream]] for stream, watch_id in self.world.watches
@@ -249,7 +249,7 @@ class Run:
 
     def compare_watches(self) -> None:
         """Compare all open watches once no more events arrive."""
-        self._let_arrive()
+        self._wait_for_events()
         for stream, watch_id in list(self.world.watches):
             self.compare_watch(stream, watch_id)
 
@@ -300,4 +300,4 @@ def _hash_pair_agrees(pair: tuple[Outcome, Outcome]) -> bool:
 
 def compare_servers(a: Transport, b: Transport, seed: int, count: int) -> Report:
     """Reset both servers and run `count` random operations."""
-    return Run(a, b, seed, start_afresh(a.client, b.client)).draw(count)
+    return Run(a, b, seed, reset_servers(a.client, b.client)).draw(count)

@@ -15,10 +15,10 @@ import pytest
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
-from tests.differential.afresh import ask
 from tests.differential.member_state import buckets, key_state, metadata_of
 from tests.differential.mixed import FLAGS, members_of
 from tests.differential.mixed_run import MixedRun
+from tests.differential.reset import ask
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.interop.grpc_client import Client, path_of

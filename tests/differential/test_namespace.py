@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential.afresh import start_afresh
 from tests.differential.json_transport import JsonTransport
 from tests.differential.namespaced import NamespacedRun
+from tests.differential.reset import reset_servers
 from tests.differential.transport import GrpcTransport
 from tests.interop.grpc_client import Client
 from tests.interop.servers import Server, start_proxy
@@ -60,11 +60,11 @@ def test_a_namespace_answers_as_a_server_of_ones_own(
             outside.Put(key=key, value=b"foreign")
         before = foreign(outside)
         assert len(before) == len(NEIGHBOURS)
-        report = NamespacedRun(left, right, seed, start_afresh(left.client, right.client)).draw(OPERATIONS)
+        report = NamespacedRun(left, right, seed, reset_servers(left.client, right.client)).draw(OPERATIONS)
         if report.difference is not None:
             tail = "\n".join(line[:300] for line in list(report.history_lines())[-10:])
             pytest.fail(f"{report.difference}\n\nthe last operations:\n{tail}", pytrace=False)
         assert len(report.history) >= OPERATIONS
-        start_afresh(left.client, right.client)  # auth is off again
+        reset_servers(left.client, right.client)  # auth is off again
         assert foreign(outside) == before
         outside.DeleteRange(key=b"\0", range_end=b"\0")

@@ -30,7 +30,7 @@ from dualmode.api import etcdserverpb as pb
 from tests.formats.facts import ROOT, Asker, all_facts, local_facts
 from tests.interop.clusters.cluster import PROGRAMS, Cluster, eventually
 from tests.interop.crash import Ledger, Writer
-from tests.interop.processes import answers_http
+from tests.interop.processes import is_http_ok
 from tests.interop.servers import Server, start_member
 
 #: RocksDB's info log is left out: it holds no data, and contains paths of the machine that wrote it.
@@ -150,7 +150,7 @@ def upgraded(program: str, work: Path) -> tuple[Path, dict[str, Any]]:
         archive.extractall(server.data_directory, filter="data")
     server.launch()  # its NOSPACE alarm keeps /health from succeeding
     with server, Asker(server.target) as asker:
-        eventually(lambda: answers_http("127.0.0.1", int(server.target.rpartition(":")[2]), "/version"), "it serves")
+        eventually(lambda: is_http_ok("127.0.0.1", int(server.target.rpartition(":")[2]), "/version"), "it serves")
         asker.log_in(*ROOT)
         own_id = asker.ask("Maintenance", "Status").header.member_id
         asker.ask("Maintenance", "Alarm", action=pb.AlarmRequest.DEACTIVATE, memberID=own_id, alarm=pb.NOSPACE)

@@ -23,7 +23,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.migration import FORMAT, STATE_ROW
 from dualmode.storage.rocksdb import open_families
 from tests.formats.facts import ROOT, Asker, all_facts
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE
 from tests.storage.killed_migration import STEPS
 
@@ -73,7 +73,7 @@ def launched(name: str, work: Path, probe: Callable[[int, ServerProcess], bool],
 @contextmanager
 def opened(name: str, work: Path, *flags: str) -> Iterator[Asker]:
     """Run a member on a copy of the directory, and yield a connection to it."""
-    process, port = launched(name, work, lambda port, _: answers_http("127.0.0.1", port, "/version"), *flags)
+    process, port = launched(name, work, lambda port, _: is_http_ok("127.0.0.1", port, "/version"), *flags)
     with process, Asker(f"127.0.0.1:{port}") as asker:
         yield asker
 

@@ -27,7 +27,7 @@ import grpc
 from tests.formats.facts import Asker
 from tests.interop.clusters import cluster as clusters
 from tests.interop.forked import ForkedProcess
-from tests.interop.processes import answers_http, free_port
+from tests.interop.processes import free_port, is_http_ok
 
 WRITERS: Final = 3
 SNAPSHOT_COUNTS: Final = (50, 5000)
@@ -95,7 +95,7 @@ class Member:
 
     def serves(self) -> bool:
         """Return whether the member serves clients. Raises AssertionError if it has exited."""
-        if answers_http("127.0.0.1", self.port, "/version"):
+        if is_http_ok("127.0.0.1", self.port, "/version"):
             return True
         assert self.is_alive, f"{self.name} does not start: ...{self.text()[-1500:]}"
         return False
@@ -275,7 +275,7 @@ def _state(asker: Asker, revision: int) -> tuple[int, dict[bytes, int]] | None:
     return answer.hash, {kv.key: kv.mod_revision for kv in rows.kvs}
 
 
-def run(kills: int, seed: int, kills_per_cluster: int = 60, say: Any = lambda text: None) -> Counter[str]:
+def run(kills: int, seed: int, kills_per_cluster: int = 60, report: Any = lambda text: None) -> Counter[str]:
     """Run one cluster after another until at least `kills` members were killed. Raises AssertionError."""
     counts: Counter[str] = Counter()
     while counts["kills"] < kills:
@@ -291,7 +291,7 @@ def run(kills: int, seed: int, kills_per_cluster: int = 60, say: Any = lambda te
             finally:
                 cluster.stop()
         counts["clusters"] += 1
-        say(", ".join(f"{count} {name}" for name, count in counts.items()))
+        report(", ".join(f"{count} {name}" for name, count in counts.items()))
     return counts
 
 
@@ -302,7 +302,7 @@ def main(kills: int, seed: int) -> None:
     """Kill members under load repeatedly. Exit with status 1 at the first failed check."""
     began = time.monotonic()
     try:
-        run(kills, seed, say=lambda text: print(text, flush=True))
+        run(kills, seed, report=lambda text: print(text, flush=True))
     except AssertionError as broken:
         print(f"FAILED: {broken}")
         sys.exit(1)

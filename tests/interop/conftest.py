@@ -15,7 +15,7 @@ from typing import TypeVar, cast
 import pytest
 
 import dualmode
-from tests.interop.ctl import Company, InProcess, Side, company_of
+from tests.interop.ctl import InProcess, ServerGroup, Side, server_group_of
 from tests.interop.failure_logs import pytest_runtest_makereport  # noqa: F401
 from tests.interop.grpc_client import connect
 from tests.interop.servers import (
@@ -56,7 +56,7 @@ def _once(make: Callable[..., Made]) -> Callable[..., Made]:
     return made_or_raise
 
 
-class Farm:
+class ServerPool:
     """Servers that are started on demand. `stack` stops them when the session ends."""
 
     def __init__(self, directory: Callable[[str], Path], stack: contextlib.ExitStack) -> None:
@@ -85,13 +85,13 @@ class Farm:
 
 
 @pytest.fixture(scope="session")
-def farm(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Farm]:
+def server_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ServerPool]:
     with contextlib.ExitStack() as stack:
-        yield Farm(lambda name: tmp_path_factory.mktemp(name), stack)
+        yield ServerPool(lambda name: tmp_path_factory.mktemp(name), stack)
 
 
 @contextlib.contextmanager
-def open_pair(farm: Farm, way: str) -> Iterator[Company]:
+def open_pair(server_pool: ServerPool, way: str) -> Iterator[ServerGroup]:
     """Yield etcd and the server under test, with the etcdctl that `way` selects: `plain` or `etcdctl-3.4`.
 
     Skips the test if that etcdctl is not installed.
@@ -99,49 +99,53 @@ def open_pair(farm: Farm, way: str) -> Iterator[Company]:
     if way == "etcdctl-3.4" and not DEBIAN_ETCDCTL.exists():
         pytest.skip(f"no {DEBIAN_ETCDCTL}: Debian's etcd-client is not installed")
     program = DEBIAN_ETCDCTL if way == "etcdctl-3.4" else ETCDCTL
-    pair = company_of(program, etcd=farm.etcd(), tested=farm.tested())
+    pair = server_group_of(program, etcd=server_pool.etcd(), tested=server_pool.tested())
     yield pair
     pair.close()
 
 
 @pytest.fixture(scope="session")
-def ours(farm: Farm, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Side]:
+def ours(server_pool: ServerPool, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Side]:
     """`dualmode ctl`, installed under the name etcdctl and connected to an etcd."""
     program = tmp_path_factory.mktemp("program") / "etcdctl"
     program.write_text(f"#!{sys.executable}\nfrom dualmode.main import console\nconsole()\n")
     program.chmod(0o755)
-    server = farm.etcd(purpose="ctl")
+    server = server_pool.etcd(purpose="ctl")
     with contextlib.closing(connect(server)) as client:
         yield InProcess(program, server, client, "ctl")
 
 
 @pytest.fixture(scope="session", params=["etcdctl-3.5", "etcdctl-3.4"])
-def shared_company(request: pytest.FixtureRequest, farm: Farm) -> Iterator[Company]:
+def shared_server_group(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
     if request.param == "etcdctl-3.4":
-        with open_pair(farm, request.param) as pair:
+        with open_pair(server_pool, request.param) as pair:
             yield pair
         return
-    reached = company_of(
-        ETCDCTL, etcd=farm.etcd(), tested=farm.tested(), with_tls=farm.tested(tls=True), proxy=farm.proxy()
+    reached = server_group_of(
+        ETCDCTL,
+        etcd=server_pool.etcd(),
+        tested=server_pool.tested(),
+        with_tls=server_pool.tested(tls=True),
+        proxy=server_pool.proxy(),
     )
-    yield Company(*reached.sides, request.getfixturevalue("ours"))
+    yield ServerGroup(*reached.sides, request.getfixturevalue("ours"))
     reached.close()
 
 
 @pytest.fixture
-def company(shared_company: Company) -> Company:
+def server_group(shared_server_group: ServerGroup) -> ServerGroup:
     """Empty servers to compare: etcd, the server under test with and without TLS, a proxy, and etcd via `dualmode ctl`.
 
     With etcdctl 3.4, there are only the first two.
     """
-    shared_company.reset()
-    return shared_company
+    shared_server_group.reset()
+    return shared_server_group
 
 
 @pytest.fixture
-def tested(farm: Farm) -> Server:
+def tested(server_pool: ServerPool) -> Server:
     """The server under test, without TLS."""
-    return farm.tested()
+    return server_pool.tested()
 
 
 @pytest.fixture(scope="module")

@@ -166,7 +166,7 @@ def check_log(client: Client, ledger: Ledger) -> None:
     ledger.unsure_log.clear()
 
 
-def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text: None) -> int:
+def crash_rounds(server: Server, rounds: int, seed: int, report: Any = lambda text: None) -> int:
     """Load, kill, restart and check the server `rounds` times. Return the number of acknowledged writes."""
     draw = random.Random(seed)
     ledgers = [Ledger(f"writer{number}") for number in range(WRITERS)]
@@ -181,11 +181,13 @@ def crash_rounds(server: Server, rounds: int, seed: int, say: Any = lambda text:
             writer.join(CALL_TIMEOUT_SECONDS + 5)
             assert not writer.is_alive(), "a call hangs although the server is dead"
         started = time.monotonic()
-        server.revive()
+        server.restart_after_kill()
         with connect(server) as client:
             revision = check(client, ledgers, revision)
         written = sum(len(ledger.revisions) for ledger in ledgers)
-        say(f"round {number}: revision {revision}, {written} writes intact, up in {time.monotonic() - started:.2f} s")
+        report(
+            f"round {number}: revision {revision}, {written} writes intact, up in {time.monotonic() - started:.2f} s"
+        )
     return sum(len(ledger.revisions) for ledger in ledgers)
 
 
@@ -198,7 +200,7 @@ def main(rounds: int, seed: int, kind: str) -> None:
     start = start_dualmode if kind == "dualmode" else start_etcd
     with tempfile.TemporaryDirectory(prefix="crash-") as directory, start(Path(directory)) as server:
         try:
-            writes = crash_rounds(server, rounds, seed, say=print)
+            writes = crash_rounds(server, rounds, seed, report=print)
         except AssertionError as broken:
             print(f"FAILED: {broken}\n{server.process.describe()}")
             sys.exit(1)

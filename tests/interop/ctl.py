@@ -19,7 +19,7 @@ from typing import Final
 from unittest import mock
 
 from dualmode.main import main
-from tests.interop.grpc_client import Client, connect, start_afresh
+from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.processes import environment
 from tests.interop.servers import DEBIAN_ETCDCTL, Server
 
@@ -29,7 +29,7 @@ COMMAND_TIMEOUT_SECONDS: Final = 20.0
 WATCH_TIMEOUT_SECONDS: Final = 10.0
 
 #: Values that differ between two correct servers, and their placeholders.
-_EVERY_SERVERS_OWN: Final = (
+_SERVER_SPECIFIC: Final = (
     (re.compile(r"https?://127\.0\.0\.1:\d+"), "<url>"),
     (re.compile(r"127\.0\.0\.1:\d+"), "<url>"),
     (re.compile(r'("(?:raft_term|raftTerm|dbSize|dbSizeInUse|raftIndex|raftAppliedIndex)":)\d+'), r"\1<n>"),
@@ -118,7 +118,7 @@ class Side:
             text = text.replace(lease, f"<lease{number}>").replace(str(int(lease, 16)), f"<lease{number}>")
         for name, number in zip(("<member>", "<cluster>"), self.ids, strict=True):
             text = text.replace(f"{number:x}", name).replace(str(number), name)
-        for pattern, replacement in _EVERY_SERVERS_OWN:
+        for pattern, replacement in _SERVER_SPECIFIC:
             text = pattern.sub(replacement, text)
         return _KEYS_OF_LEASE.sub(lambda match: f"{match[1]}{sorted(re.split('[ ,]', match[2]))}]", text)
 
@@ -152,14 +152,14 @@ def _text(stream: io.TextIOWrapper) -> str:
     return text.replace("\r\n", "\n").replace("\r", "\n")
 
 
-class Company:
+class ServerGroup:
     """The servers whose outputs are compared, etcd first. `reset` empties them and aligns their revisions."""
 
     def __init__(self, *sides: Side) -> None:
         self.sides = sides
 
     def reset(self) -> None:
-        revision = start_afresh(*(side.client for side in self.sides))
+        revision = reset_servers(*(side.client for side in self.sides))
         for side in self.sides:
             side.base_revision = revision
             side.leases.clear()
@@ -217,6 +217,6 @@ class Company:
         return side.normalised("".join(taken))
 
 
-def company_of(program: Path, **servers: Server) -> Company:
+def server_group_of(program: Path, **servers: Server) -> ServerGroup:
     """Return a group of the named servers, all called through `program`."""
-    return Company(*(Side(program, server, connect(server), name) for name, server in servers.items()))
+    return ServerGroup(*(Side(program, server, connect(server), name) for name, server in servers.items()))

@@ -19,7 +19,7 @@ import grpc
 from dualmode.api import etcdserverpb
 from tests.interop.servers import Certificates, Server
 
-_PUTS_AT_ONCE: Final = 100
+_CONCURRENT_PUTS: Final = 100
 
 #: The service, request message and response message of each method.
 UNARY: Final[dict[str, tuple[str, str, str]]] = {
@@ -130,7 +130,7 @@ def suppress_not_found() -> Iterator[None]:
             raise
 
 
-def start_afresh(*clients: Client) -> int:
+def reset_servers(*clients: Client) -> int:
     """Reset shared servers to the same empty state, and return their common revision.
 
     This deletes all keys, leases, users and roles, aligns the revisions and compacts the history.
@@ -144,14 +144,14 @@ def start_afresh(*clients: Client) -> int:
             with suppress_not_found():  # it may expire meanwhile
                 client.LeaseRevoke(ID=lease.ID)
         client.DeleteRange(key=b"\0", range_end=b"\0")
-    revision = level_revisions(*clients)
+    revision = align_revisions(*clients)
     for client in clients:
         with contextlib.suppress(grpc.RpcError):  # already compacted if nothing was written since
             client.Compact(revision=revision, physical=True)
     return revision
 
 
-def level_revisions(*clients: Client) -> int:
+def align_revisions(*clients: Client) -> int:
     """Put and delete a key on the servers that lag until all have the same revision, and return it."""
     revisions = [client.Range(key=b"level").header.revision for client in clients]
     goal = max(revisions)
@@ -168,8 +168,8 @@ def level_revisions(*clients: Client) -> int:
 def _put_often(client: Client, times: int) -> None:
     """Put one key `times` times, in concurrent batches, because a load test can leave a very large gap."""
     request = etcdserverpb.PutRequest(key=b"level")
-    for done in range(0, times, _PUTS_AT_ONCE):
-        for answer in [client.begin("Put", request) for _ in range(min(_PUTS_AT_ONCE, times - done))]:
+    for done in range(0, times, _CONCURRENT_PUTS):
+        for answer in [client.begin("Put", request) for _ in range(min(_CONCURRENT_PUTS, times - done))]:
             answer.result()
 
 

@@ -6,7 +6,7 @@ import ssl
 from pathlib import Path
 from typing import Self
 
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 
 
 class InFront:
@@ -19,7 +19,7 @@ class InFront:
             f"in-front-{port}",
             [part.replace("OWN", self.target) for part in command],
             directory,
-            lambda: answers_http("127.0.0.1", port, path, context),
+            lambda: is_http_ok("127.0.0.1", port, path, context),
         )
 
     def __enter__(self) -> Self:

@@ -88,7 +88,7 @@ def free_port() -> int:
         return port
 
 
-def answers_http(host: str, port: int, path: str, context: ssl.SSLContext | None = None) -> bool:
+def is_http_ok(host: str, port: int, path: str, context: ssl.SSLContext | None = None) -> bool:
     """Return whether a GET request for `path` gets status 200."""
     connection: http.client.HTTPConnection
     if context is None:

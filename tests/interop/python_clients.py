@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from dualmode.api import authpb
-from tests.differential.afresh import ask
+from tests.differential.reset import ask
 from tests.interop.grpc_client import connect
 from tests.interop.servers import Server, make_certificates
 from tests.interop.tested import start_tested

@@ -21,7 +21,7 @@ from dualmode.api import authpb
 from dualmode.api.descriptors import POOL
 from tests.edge import certificates
 from tests.interop.grpc_client import RequestFeed
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE
 
 TIMEOUT_SECONDS = 30
@@ -128,7 +128,7 @@ class SecureCluster:
             *(f"--cert-file={self.tls.cert}", f"--key-file={self.tls.key}", f"--trusted-ca-file={self.tls.ca}"),
             *("--client-cert-auth", f"--client-crl-file={self._crl}", *flags, *self._flags(name)),
         ]
-        is_ready = partial(answers_http, "127.0.0.1", port, "/health", self.context())
+        is_ready = partial(is_http_ok, "127.0.0.1", port, "/health", self.context())
         process = ServerProcess(name, command, self.directory, is_ready)
         self._stack.callback(process.kill)
         process.launch()

@@ -12,7 +12,7 @@ from pathlib import Path
 import dualmode
 
 #: The time limit of a script, generous enough for a busy machine.
-ENOUGH_SECONDS = 60.0
+SCRIPT_TIMEOUT_SECONDS = 60.0
 
 
 class Shell:
@@ -66,6 +66,6 @@ class Shell:
     def run(self, script: str) -> str:
         """Run `script`, assert that it succeeds, and return its output."""
         child = self.start(script)
-        out, error = child.communicate(timeout=ENOUGH_SECONDS)
+        out, error = child.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)
         assert child.returncode == 0, error
         return out

@@ -22,15 +22,15 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 
 from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
-from tests.interop.ctl import company_of
+from tests.interop.ctl import server_group_of
 from tests.interop.grpc_client import RequestFeed, open_channel
 from tests.interop.servers import ETCDCTL, Certificates, Server, make_certificates, start_etcd
-from tests.interop.tested import IS_OURS, IS_PROXY, start_tested
+from tests.interop.tested import IS_DUALMODE, IS_PROXY, start_tested
 
 pytestmark = pytest.mark.interop
 
 #: Where ours answers as later releases do, and says so in the test.
-LATER_THAN_3_5_1 = pytest.mark.skipif(not IS_OURS, reason="etcd 3.5.1 does not have it yet")
+LATER_THAN_3_5_1 = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 does not have it yet")
 
 READ, WRITE, READWRITE = 0, 1, 2
 CHEAP = ("--bcrypt-cost=4",)
@@ -383,7 +383,7 @@ def test_what_ends_a_token(sides: Sides) -> None:
 def test_etcdctl_with_users(sides: Sides) -> None:
     """The commands people type, as etcdctl prints them."""
     etcd, tested = (side.server for side in sides.both())
-    pair = company_of(ETCDCTL, etcd=etcd, tested=tested)
+    pair = server_group_of(ETCDCTL, etcd=etcd, tested=tested)
     pair.reset()
     for step, stdin in (
         ("user add root --interactive=false", "secret\n"),

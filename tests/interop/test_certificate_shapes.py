@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from tests.edge.tls.shapes import shapes
-from tests.interop.processes import answers_http
+from tests.interop.processes import is_http_ok
 from tests.interop.servers import make_certificates, start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -21,7 +21,7 @@ def test_the_programs_differ_only_in_the_listed_shapes(program: str, tmp_path: P
         accepted = {
             name
             for name, shape in shapes().items()
-            if answers_http("127.0.0.1", port, "/version", shape.client_context(tmp_path / "client"))
+            if is_http_ok("127.0.0.1", port, "/version", shape.client_context(tmp_path / "client"))
         }
     assert accepted == {
         name for name, shape in shapes().items() if shape.is_valid and (program == "etcd" or not shape.difference)

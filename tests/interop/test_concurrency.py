@@ -16,8 +16,8 @@ import grpc
 import pytest
 
 from dualmode.api import v3electionpb, v3lockpb
-from tests.interop.conftest import Farm
-from tests.interop.grpc_client import Client, connect, start_afresh
+from tests.interop.conftest import ServerPool
+from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop
@@ -189,9 +189,9 @@ SCENARIOS: tuple[Scenario, ...] = (
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_over_grpc(farm: Farm, scenario: Scenario) -> None:
-    with connect(farm.etcd()) as etcd, connect(farm.tested()) as tested:
-        start_revision = start_afresh(etcd, tested)
+def test_over_grpc(server_pool: ServerPool, scenario: Scenario) -> None:
+    with connect(server_pool.etcd()) as etcd, connect(server_pool.tested()) as tested:
+        start_revision = reset_servers(etcd, tested)
         expected = list(scenario(Recipes(etcd, _revision(etcd, start_revision))))
         assert list(scenario(Recipes(tested, _revision(tested, start_revision)))) == expected
 
@@ -240,7 +240,7 @@ def over_json(server: Server) -> list[Any]:
     return answers
 
 
-def test_over_json(farm: Farm) -> None:
-    with connect(farm.etcd()) as etcd, connect(farm.tested()) as tested:
-        start_afresh(etcd, tested)
-    assert over_json(farm.tested()) == over_json(farm.etcd())
+def test_over_json(server_pool: ServerPool) -> None:
+    with connect(server_pool.etcd()) as etcd, connect(server_pool.tested()) as tested:
+        reset_servers(etcd, tested)
+    assert over_json(server_pool.tested()) == over_json(server_pool.etcd())

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from dualmode.ctl.etcdctl import CTL
-from tests.interop.conftest import Farm
-from tests.interop.ctl import Company, InProcess, Output, Side, company_of
-from tests.interop.help_of_etcd import lacking
+from tests.interop.conftest import ServerPool
+from tests.interop.ctl import InProcess, Output, ServerGroup, Side, server_group_of
+from tests.interop.etcd_help import missing_commands_and_flags
 from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
 from tests.interop.test_etcdctl_every_command import until
 
@@ -37,18 +37,18 @@ NOT_OURS = {
 def test_every_command_and_flag_is_known(program: Path) -> None:
     if not program.exists():
         pytest.skip(f"no {program}: Debian's etcd-client is not installed")
-    assert [one for one in lacking(CTL, program, LATER) if one not in NOT_OURS] == []
+    assert [one for one in missing_commands_and_flags(CTL, program, LATER) if one not in NOT_OURS] == []
 
 
 @pytest.fixture(scope="module")
-def shared(farm: Farm, ours: Side) -> Iterator[Company]:
-    theirs = company_of(ETCDCTL, etcd=farm.etcd())
-    yield Company(*theirs.sides, ours)
+def shared(server_pool: ServerPool, ours: Side) -> Iterator[ServerGroup]:
+    theirs = server_group_of(ETCDCTL, etcd=server_pool.etcd())
+    yield ServerGroup(*theirs.sides, ours)
     theirs.close()
 
 
 @pytest.fixture
-def both(shared: Company) -> Company:
+def both(shared: ServerGroup) -> ServerGroup:
     shared.reset()
     return shared
 
@@ -105,13 +105,13 @@ ANSWERS = {
 
 @pytest.mark.parametrize("form", ["simple", "json", "fields", "table"])
 @pytest.mark.parametrize("kind", ANSWERS)
-def test_answers_in_each_form(both: Company, kind: str, form: str) -> None:
+def test_answers_in_each_form(both: ServerGroup, kind: str, form: str) -> None:
     for command in ANSWERS[kind]:
         expected, tested = both.run(f"{command} -w {form}", "q\n")
         assert tested == expected, command
 
 
-def test_protobuf(both: Company, ours: InProcess) -> None:
+def test_protobuf(both: ServerGroup, ours: InProcess) -> None:
     """Of one server: the ids within are its own."""
     theirs = Side(ETCDCTL, ours.server, ours.client, ids=ours.ids)
     for command in ("put a 1", "role add r", "role grant-permission r read a", "lease grant 100", "user add u:p"):
@@ -129,7 +129,7 @@ def test_protobuf(both: Company, ours: InProcess) -> None:
         assert ours.run(f"{command} -w protobuf") == theirs.begin(f"{command} -w protobuf")(), command
 
 
-def test_a_lock_and_what_runs_under_it(both: Company) -> None:
+def test_a_lock_and_what_runs_under_it(both: ServerGroup) -> None:
     command = "lock l -- sh -c 'test $ETCD_LOCK_REV -gt 1 && echo held && exit 3'"
     expected, tested = (side.finish(side.start(command), None) for side in both.sides)
     assert tested == expected
@@ -138,7 +138,7 @@ def test_a_lock_and_what_runs_under_it(both: Company) -> None:
         assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_an_elected_one_gives_way_when_it_ends(both: Company) -> None:
+def test_an_elected_one_gives_way_when_it_ends(both: ServerGroup) -> None:
     told = []
     for side in both.sides:
         leader = side.start("elect e me")
@@ -150,7 +150,7 @@ def test_an_elected_one_gives_way_when_it_ends(both: Company) -> None:
     assert told[0] == told[1] == ["e/<lease>\n", "me\n"]
 
 
-def test_an_edited_value(both: Company, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_an_edited_value(both: ServerGroup, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """It is written; and where the key has changed meanwhile the text stays in a file."""
     ours.client.Put(key=b"a.txt", value=b"old")
     monkeypatch.setenv("EDITOR", "sh -c 'printf new > $0'")
@@ -170,7 +170,7 @@ def test_an_edited_value(both: Company, ours: InProcess, monkeypatch: pytest.Mon
     kept.unlink()
 
 
-def test_a_mirror(both: Company) -> None:
+def test_a_mirror(both: ServerGroup) -> None:
     """From one server to the other: what is there, and what comes."""
     source, target = both.sides[1], both.sides[0]
     source.client.Put(key=b"k1", value=b"1")
@@ -185,7 +185,7 @@ def test_a_mirror(both: Company) -> None:
         mirror.communicate()
 
 
-def test_a_mirror_of_more_than_one_request_takes(both: Company) -> None:
+def test_a_mirror_of_more_than_one_request_takes(both: ServerGroup) -> None:
     """Also from revision 1 on, which is no longer in the history."""
     source, target = both.sides[1], both.sides[0]
     values = {b"large/%02d" % number: bytes([number]) * 200_000 for number in range(16)}

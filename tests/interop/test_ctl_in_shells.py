@@ -19,9 +19,9 @@ from typing import Any
 import pytest
 
 import dualmode
-from tests.interop.conftest import Farm
+from tests.interop.conftest import ServerPool
 from tests.interop.processes import free_port
-from tests.interop.shell import ENOUGH_SECONDS, Shell
+from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 from tests.interop.test_etcdctl_every_command import until
 
 pytestmark = pytest.mark.interop
@@ -35,7 +35,7 @@ def test_an_interrupt_ends_the_loop_around_a_command(member: dualmode.Member, sh
         assert loop.stdout is not None
         until(lambda: etcd.put("a", "1") and bool(select.select([loop.stdout], [], [], 0)[0]))
     os.killpg(loop.pid, signal.SIGINT)
-    out, _ = loop.communicate(timeout=ENOUGH_SECONDS)
+    out, _ = loop.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)
     assert loop.returncode == -signal.SIGINT
     assert "after" not in out
 
@@ -58,10 +58,10 @@ def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -
     assert shell.run("etcdctl put b <&- 2>/dev/null || echo $?") == "128\n"
 
 
-def test_certificates_may_come_through_pipes(farm: Farm, shell: Shell) -> None:
+def test_certificates_may_come_through_pipes(server_pool: ServerPool, shell: Shell) -> None:
     """As from `<(kubectl get secret ...)`: a pipe can be read only once."""
-    server = farm.tested(tls=True)
-    files = farm.certificates()
+    server = server_pool.tested(tls=True)
+    files = server_pool.certificates()
     shell.environment["ETCDCTL_ENDPOINTS"] = server.url
     flags = (
         f"--cacert <(cat {files.authority}) --cert <(cat {files.client_certificate}) --key <(cat {files.client_key})"
@@ -108,7 +108,7 @@ def test_a_line_of_an_interactive_watch_has_its_command(member: dualmode.Member,
     watch = interactive_watch(shell, f"watch a --rev={revision} -- sh -c 'echo $ETCD_WATCH_VALUE'\n")
     assert [watch.stdout.readline() for _ in range(4)] == ["PUT\n", "a\n", "1\n", '"1"\n']
     watch.stdin.close()
-    assert watch.wait(ENOUGH_SECONDS) == 3
+    assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 3
 
 
 def test_an_interactive_watch_that_is_refused_ends_no_other(member: dualmode.Member, shell: Shell) -> None:
@@ -118,7 +118,7 @@ def test_an_interactive_watch_that_is_refused_ends_no_other(member: dualmode.Mem
         until(lambda: etcd.put("a", "1") and bool(select.select([watch.stdout], [], [], 0)[0]))
     assert watch.stdout.readline() == "PUT\n"
     watch.stdin.close()
-    assert watch.wait(ENOUGH_SECONDS) == 3
+    assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 3
 
 
 def test_an_interactive_watch_ends_with_a_command_that_fails(member: dualmode.Member, shell: Shell) -> None:
@@ -126,7 +126,7 @@ def test_an_interactive_watch_ends_with_a_command_that_fails(member: dualmode.Me
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     watch = interactive_watch(shell, f"watch a --rev={revision} -- false\n")
-    assert watch.wait(ENOUGH_SECONDS) == 1
+    assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 1
     assert watch.stdout.read().endswith("Error: the command false exited with status 1\n")
 
 
@@ -176,8 +176,8 @@ def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, she
     first.stdin.write("ends\n")
     first.stdin.close()
     assert first.stdout.read() == "ends\n"
-    assert first.wait(ENOUGH_SECONDS) == 7
-    assert second.communicate(timeout=ENOUGH_SECONDS)[0] == "second\n"
+    assert first.wait(SCRIPT_TIMEOUT_SECONDS) == 7
+    assert second.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)[0] == "second\n"
 
 
 def test_a_killed_holder_takes_its_command_along(shell: Shell) -> None:
@@ -221,7 +221,7 @@ def terminal_of(
 
 def read_until(terminal: int, wanted: str) -> str:
     """What it shows up to that, without the codes that place and colour it."""
-    seen, end = b"", time.monotonic() + ENOUGH_SECONDS
+    seen, end = b"", time.monotonic() + SCRIPT_TIMEOUT_SECONDS
     while wanted not in (text := re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", seen.decode())):
         assert time.monotonic() < end, text
         if select.select([terminal], [], [], 0.1)[0]:
@@ -239,7 +239,7 @@ def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None
         assert member.url in table[1]
         assert max(map(len, table)) <= 80
         os.write(terminal, b"q")
-        assert child.wait(ENOUGH_SECONDS) == 0
+        assert child.wait(SCRIPT_TIMEOUT_SECONDS) == 0
 
 
 @pytest.mark.parametrize(

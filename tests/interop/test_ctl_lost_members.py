@@ -11,7 +11,7 @@ import pytest
 
 import dualmode
 from tests.interop.clusters.cluster import Cluster, eventually
-from tests.interop.shell import ENOUGH_SECONDS, Shell
+from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 
 pytestmark = pytest.mark.interop
 
@@ -65,7 +65,7 @@ class Lock:
         self.command.stdin.write("still mine\n")
         self.command.stdin.close()
         assert line(self.command) == "still mine"
-        assert self.command.wait(ENOUGH_SECONDS) == 0
+        assert self.command.wait(SCRIPT_TIMEOUT_SECONDS) == 0
         assert line(self.next) == "next"
 
 
@@ -83,7 +83,7 @@ class Election:
         assert self.command.poll() is None
         assert [kv.value for kv in etcd.get_prefix("head/")] == [b"first"]
         self.command.send_signal(signal.SIGINT)
-        self.command.wait(ENOUGH_SECONDS)
+        self.command.wait(SCRIPT_TIMEOUT_SECONDS)
         with etcd.campaign("head", "second"):
             assert [line(self.listener) for _ in range(2)][1] == "second"
 

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from tests.interop.conftest import Farm
+from tests.interop.conftest import ServerPool
 from tests.interop.curl import PROGRAM, WAYS, curl, curl_lines
-from tests.interop.grpc_client import connect, start_afresh
+from tests.interop.grpc_client import connect, reset_servers
 from tests.interop.servers import Server
-from tests.interop.tested import IS_OURS, TARGET
+from tests.interop.tested import IS_DUALMODE, TARGET
 
 pytestmark = [
     pytest.mark.interop,
@@ -35,11 +35,11 @@ def way(request: pytest.FixtureRequest) -> str:
 
 
 @pytest.fixture
-def servers(farm: Farm, way: str) -> tuple[Server, Server]:
+def servers(server_pool: ServerPool, way: str) -> tuple[Server, Server]:
     """(etcd without TLS, the tested server), both empty and at one revision."""
-    pair = farm.etcd(), farm.tested(tls=way in ("https/1.1", "h2"))
+    pair = server_pool.etcd(), server_pool.tested(tls=way in ("https/1.1", "h2"))
     with connect(pair[0]) as etcd, connect(pair[1]) as tested:
-        start_afresh(etcd, tested)
+        reset_servers(etcd, tested)
     return pair
 
 
@@ -110,7 +110,7 @@ def test_calls_answer_as_etcd(servers: tuple[Server, Server], way: str) -> None:
 
 def test_base64_of_urls_is_taken_too(servers: tuple[Server, Server], way: str) -> None:
     """As the gateway of 3.6 does; the one of 3.5 refuses it."""
-    if not IS_OURS:
+    if not IS_DUALMODE:
         pytest.skip("came with the gateway of etcd 3.6")
     _, tested = servers
     assert curl(tested, way, "/v3/kv/put", {"key": KEY, "value": "_-8="}).status == 200
@@ -157,7 +157,7 @@ def test_health(servers: tuple[Server, Server], way: str) -> None:
 
 @pytest.mark.parametrize("path", ["/livez", "/readyz"])
 def test_livez_and_readyz(servers: tuple[Server, Server], way: str, path: str) -> None:
-    if not IS_OURS:
+    if not IS_DUALMODE:
         pytest.skip("came with etcd 3.5.11; the wheel has 3.5.1")
     _, tested = servers
     assert (curl(tested, way, path).status, curl(tested, way, path).body) == (200, b"ok\n")

@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import pytest
 
-from tests.interop.ctl import Company, InProcess, Output
+from tests.interop.ctl import InProcess, Output, ServerGroup
 from tests.interop.scenarios import Scenario, load
-from tests.interop.tested import HAS_OTHERS
+from tests.interop.tested import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 
 
 @pytest.mark.parametrize("scenario", load(), ids=lambda scenario: scenario.name)
-def test_commands_print_the_same(company: Company, scenario: Scenario) -> None:
-    if scenario.needs_3_5 and company.is_older:
+def test_commands_print_the_same(server_group: ServerGroup, scenario: Scenario) -> None:
+    if scenario.needs_3_5 and server_group.is_older:
         pytest.skip("these flags came with etcdctl 3.5")
-    if HAS_OTHERS and scenario.name in ("health", "members", "status of the cluster"):
+    if IS_MULTI_MEMBER and scenario.name in ("health", "members", "status of the cluster"):
         pytest.skip("it lists every member, and here are three")
     faults = []
     for step in scenario.steps:
-        expected, *outputs = company.run(step.command, step.stdin)
-        for side, output in zip(company.sides[1:], outputs, strict=True):
+        expected, *outputs = server_group.run(step.command, step.stdin)
+        for side, output in zip(server_group.sides[1:], outputs, strict=True):
             if isinstance(side, InProcess) and scenario.name == "delete with --range":
                 continue  # a flag that etcdctl 3.5.1 has not
             if not is_same(output, expected, isinstance(side, InProcess)):
@@ -51,29 +51,29 @@ def is_same(output: Output, expected: Output, is_of_ours: bool) -> bool:
         ("lease keep-alive {lease0}", ("put a 1",), 1),
     ],
 )
-def test_commands_that_go_on(company: Company, command: str, steps: tuple[str, ...], lines: int) -> None:
-    if "progress-notify" in command and company.is_older:
+def test_commands_that_go_on(server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int) -> None:
+    if "progress-notify" in command and server_group.is_older:
         pytest.skip("--progress-notify came with etcdctl 3.5")
     if "lease" in command:
-        company.run("lease grant 1000")
-    expected, *outputs = company.watch(command, steps, lines)
+        server_group.run("lease grant 1000")
+    expected, *outputs = server_group.watch(command, steps, lines)
     assert expected.count("\n") == lines, f"the test expects other output than etcd's:\n{expected}"
     assert outputs == [expected] * len(outputs)
 
 
-def test_watch_interactive(company: Company) -> None:
+def test_watch_interactive(server_group: ServerGroup) -> None:
     lines = "watch a --rev={r1}\nwatch --prefix b --rev={r1} --prev-kv\n"
     # Two watches on one stream: which of them is first with its event is open.
     expected, *outputs = (
-        sorted(it.splitlines()) for it in company.watch("watch -i", ("put a 1", "put b1 1"), 6, lines)
+        sorted(it.splitlines()) for it in server_group.watch("watch -i", ("put a 1", "put b1 1"), 6, lines)
     )
     assert len(expected) == 6
     assert outputs == [expected] * len(outputs)
 
 
-def test_watch_of_a_compacted_revision(company: Company) -> None:
+def test_watch_of_a_compacted_revision(server_group: ServerGroup) -> None:
     for step in ("put a 1", "put a 2", "put a 3", "compaction {r3}"):
-        company.run(step)
-    expected, *outputs = company.run("watch a --rev={r1}")
+        server_group.run(step)
+    expected, *outputs = server_group.run("watch a --rev={r1}")
     assert "compacted" in expected.error
     assert outputs == [expected] * len(outputs)

@@ -17,13 +17,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.differential.afresh import can_change_members
-from tests.interop.conftest import Farm, open_pair
-from tests.interop.ctl import Company, Side
+from tests.differential.reset import can_change_members
+from tests.interop.conftest import ServerPool, open_pair
+from tests.interop.ctl import ServerGroup, Side
 from tests.interop.grpc_client import connect
 from tests.interop.processes import environment
 from tests.interop.servers import DEBIAN_ETCDCTL, ETCDCTL
-from tests.interop.tested import HAS_OTHERS
+from tests.interop.tested import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 
@@ -41,13 +41,13 @@ _LEASE = re.compile(r"\b[0-9a-f]{10,16}\b")
 
 
 @pytest.fixture(scope="module", params=["plain", "etcdctl-3.4"])
-def shared(request: pytest.FixtureRequest, farm: Farm) -> Iterator[Company]:
-    with open_pair(farm, request.param) as pair:
+def shared(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[ServerGroup]:
+    with open_pair(server_pool, request.param) as pair:
         yield pair
 
 
 @pytest.fixture
-def both(shared: Company) -> Company:
+def both(shared: ServerGroup) -> ServerGroup:
     shared.reset()
     return shared
 
@@ -97,8 +97,8 @@ def test_no_command_is_left_out(program: Path) -> None:
         "snapshot status",
     ],
 )
-def test_commands_that_are_done_at_once(both: Company, command: str) -> None:
-    if HAS_OTHERS and "--cluster" in command:
+def test_commands_that_are_done_at_once(both: ServerGroup, command: str) -> None:
+    if IS_MULTI_MEMBER and "--cluster" in command:
         pytest.skip("it lists every member, and here are three")
     etcd, tested = both.run(command)
     assert tested.code == etcd.code
@@ -120,10 +120,10 @@ def test_commands_that_are_done_at_once(both: Company, command: str) -> None:
         "member promote 1234",
     ],
 )
-def test_member_commands(both: Company, command: str) -> None:
+def test_member_commands(both: ServerGroup, command: str) -> None:
     if not all(can_change_members(side.client) for side in both.sides):
         pytest.skip("the tested server has no calls that change members")
-    if HAS_OTHERS and "--learner" in command:
+    if IS_MULTI_MEMBER and "--learner" in command:
         pytest.skip("it lists every member, and here are three")
     etcd, tested = both.run(command)
     assert (tested.code, _ids_out(tested.out), tested.error) == (etcd.code, _ids_out(etcd.out), etcd.error)
@@ -140,7 +140,7 @@ def _ids_out(text: str) -> str:
     return "".join(str(sorted(part.strip('"').split(","))) if part.startswith('"') else part for part in parts)
 
 
-def test_a_lock_is_held_until_the_command_is_told_to_go(both: Company) -> None:
+def test_a_lock_is_held_until_the_command_is_told_to_go(both: ServerGroup) -> None:
     """Prints the key; a second one waits for it."""
     for side in both.sides:
         first = side.start("lock l")
@@ -156,7 +156,7 @@ def test_a_lock_is_held_until_the_command_is_told_to_go(both: Company) -> None:
         assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_an_election(both: Company) -> None:
+def test_an_election(both: ServerGroup) -> None:
     """One campaigns, one listens."""
     outputs = []
     for side in both.sides:
@@ -173,9 +173,9 @@ def test_an_election(both: Company) -> None:
     assert outputs[1] == outputs[0] == ["e/<lease>\n", "me\n"] * 2
 
 
-def test_a_mirror(both: Company, farm: Farm) -> None:
+def test_a_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
     """Keys that are there, and those that come, appear on another server with another prefix in place of theirs."""
-    target = farm.etcd(purpose="mirrors")
+    target = server_pool.etcd(purpose="mirrors")
     few = {b"k1": b"1", b"k2": b"2"}
     for number, side in enumerate(both.sides):
         prefix = f"{side.program.parent.name}{number}/"
@@ -201,7 +201,7 @@ def test_a_mirror(both: Company, farm: Farm) -> None:
             mirror.communicate()
 
 
-def test_snapshots(both: Company, tmp_path: Path) -> None:
+def test_snapshots(both: ServerGroup, tmp_path: Path) -> None:
     """Saved, looked at and restored by etcdctl."""
     for number, side in enumerate(both.sides):
         side.client.Put(key=b"a", value=b"1")
@@ -218,7 +218,7 @@ def test_snapshots(both: Company, tmp_path: Path) -> None:
         assert (tmp_path / str(number) / "member" / "snap" / "db").exists()
 
 
-def test_check_datascale(both: Company) -> None:
+def test_check_datascale(both: ServerGroup) -> None:
     """10,000 keys; how much memory that took is every server's own."""
     codes = [_check(side, "check datascale --load=s --auto-compact=true") for side in both.sides]
     assert all("Approximate system memory used" in out for _, out in codes), codes
@@ -226,7 +226,7 @@ def test_check_datascale(both: Company) -> None:
 
 
 @pytest.mark.skipif(not HAS_TIME, reason="takes a minute for each server: INTEROP_SLOW=1 runs it")
-def test_check_perf(both: Company) -> None:
+def test_check_perf(both: ServerGroup) -> None:
     codes = [_check(side, "check perf --load=s --auto-compact=true") for side in both.sides]
     assert all("PASS: Throughput" in out for _, out in codes), codes
 

@@ -17,7 +17,7 @@ from dualmode.storage.backend import Backend
 from dualmode.storage.bbolt.dump import dump
 from dualmode.storage.bbolt.writer import Writer
 from dualmode.storage.mvcc.store import Store
-from tests.interop.help_of_etcd import lacking
+from tests.interop.etcd_help import missing_commands_and_flags
 from tests.interop.servers import ETCDUTL
 
 pytestmark = pytest.mark.interop
@@ -114,4 +114,4 @@ def test_every_command_answers_the_same(
 
 
 def test_every_command_and_flag_is_known() -> None:
-    assert lacking(UTL, ETCDUTL, LATER) == []
+    assert missing_commands_and_flags(UTL, ETCDUTL, LATER) == []

@@ -9,30 +9,30 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb, healthpb, reflectionpb, reflectionpb_v1alpha
-from tests.interop.conftest import Farm
-from tests.interop.grpc_client import Client, RequestFeed, connect, open_channel, start_afresh
-from tests.interop.tested import IS_OURS
+from tests.interop.conftest import ServerPool
+from tests.interop.grpc_client import Client, RequestFeed, connect, open_channel, reset_servers
+from tests.interop.tested import IS_DUALMODE
 
 pytestmark = pytest.mark.interop
 
-ONLY_OURS = pytest.mark.skipif(not IS_OURS, reason="etcd 3.5 does not have it")
+ONLY_OURS = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5 does not have it")
 
 
 @pytest.fixture(params=["plain", "tls", "proxy"])
-def clients(request: pytest.FixtureRequest, farm: Farm) -> Iterator[tuple[Client, Client]]:
+def clients(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[tuple[Client, Client]]:
     """(etcd, the tested server), empty and at one revision. "proxy" is our proxy in front of another etcd."""
     tls = request.param == "tls"
-    server = farm.proxy() if request.param == "proxy" else farm.tested(tls=tls)
-    with connect(farm.etcd(tls=tls)) as etcd, connect(server) as tested:
-        start_afresh(etcd, tested)
+    server = server_pool.proxy() if request.param == "proxy" else server_pool.tested(tls=tls)
+    with connect(server_pool.etcd(tls=tls)) as etcd, connect(server) as tested:
+        reset_servers(etcd, tested)
         yield etcd, tested
 
 
 @pytest.fixture
-def member(farm: Farm) -> Iterator[Client]:
+def member(server_pool: ServerPool) -> Iterator[Client]:
     """The tested member alone: for what etcd 3.5 does not have."""
-    with connect(farm.tested()) as client:
-        start_afresh(client)
+    with connect(server_pool.tested()) as client:
+        reset_servers(client)
         yield client
 
 
@@ -208,9 +208,9 @@ def test_keep_alive_answers_every_request_in_order(clients: tuple[Client, Client
         assert answers == [(5, 500), (6, 0), (5, 500)]
 
 
-def test_connections_come_and_go(farm: Farm) -> None:
+def test_connections_come_and_go(server_pool: ServerPool) -> None:
     """More connections than any pool, one after another and some at once."""
-    server = farm.tested()
+    server = server_pool.tested()
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()
     for _ in range(3):
         channels = [open_channel(server.target) for _ in range(20)]

@@ -14,8 +14,8 @@ import pytest
 
 from dualmode.api import etcdserverpb as pb
 from tests.interop.clusters.cluster import eventually
-from tests.interop.conftest import Farm, start_tested
-from tests.interop.grpc_client import Client, connect, start_afresh
+from tests.interop.conftest import ServerPool, start_tested
+from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.servers import ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
@@ -127,9 +127,9 @@ def test_etcdctl_shows_and_takes_back_alarms(small: tuple[Server, Server]) -> No
 
 
 @pytest.fixture
-def clients(farm: Farm) -> Iterator[tuple[Client, Client]]:
-    with connect(farm.etcd()) as etcd, connect(farm.tested()) as tested:
-        start_afresh(etcd, tested)
+def clients(server_pool: ServerPool) -> Iterator[tuple[Client, Client]]:
+    with connect(server_pool.etcd()) as etcd, connect(server_pool.tested()) as tested:
+        reset_servers(etcd, tested)
         yield etcd, tested
 
 

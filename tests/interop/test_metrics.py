@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from tests.interop.conftest import Farm
+from tests.interop.conftest import ServerPool
 from tests.interop.grpc_client import connect
 from tests.interop.servers import Server
 
@@ -53,8 +53,8 @@ def values(lines: list[str], name: str) -> list[float]:
     return [float(line.rpartition(" ")[2]) for line in lines if line.startswith((name + " ", name + "{"))]
 
 
-def test_what_dashboards_and_alerts_ask_for_is_there(farm: Farm) -> None:
-    for server in (farm.etcd(), farm.tested()):
+def test_what_dashboards_and_alerts_ask_for_is_there(server_pool: ServerPool) -> None:
+    for server in (server_pool.etcd(), server_pool.tested()):
         with connect(server) as client:
             for number in range(20):
                 client.Put(key=b"k", value=b"%d" % number)
@@ -67,10 +67,10 @@ def test_what_dashboards_and_alerts_ask_for_is_there(farm: Farm) -> None:
         assert sum(float(line.rpartition(" ")[2]) for line in puts if 'grpc_code="OK"' in line) >= 20
 
 
-def test_lines_look_as_etcds_do(farm: Farm) -> None:
+def test_lines_look_as_etcds_do(server_pool: ServerPool) -> None:
     """Scripts search for them as text: labels in the same order, the cluster's version in the same form."""
     lines = []
-    for server in (farm.etcd(), farm.tested()):
+    for server in (server_pool.etcd(), server_pool.tested()):
         for _ in range(150):  # a new cluster settles on a version soon
             shown = page(server)
             if any(line.startswith("etcd_cluster_version{") for line in shown):
@@ -84,7 +84,7 @@ def test_lines_look_as_etcds_do(farm: Farm) -> None:
     assert theirs == ours
 
 
-def test_bounds_of_histograms_are_etcds(farm: Farm) -> None:
+def test_bounds_of_histograms_are_etcds(server_pool: ServerPool) -> None:
     """Of all that both have: a dashboard that adds up buckets of mixed members needs the same ones."""
 
     def bounds(server: Server) -> dict[str, list[float]]:
@@ -93,7 +93,7 @@ def test_bounds_of_histograms_are_etcds(farm: Farm) -> None:
             found.setdefault(name, set()).add(float(bound))
         return {name: sorted(each) for name, each in found.items()}
 
-    theirs, ours = (bounds(server) for server in (farm.etcd(), farm.tested()))
+    theirs, ours = (bounds(server) for server in (server_pool.etcd(), server_pool.tested()))
     shared = theirs.keys() & ours.keys()
     assert len(shared) > 6
     assert {name: ours[name] for name in shared} == {name: pytest.approx(theirs[name]) for name in shared}

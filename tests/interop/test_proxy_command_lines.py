@@ -16,7 +16,7 @@ from dualmode.config.settings import UpstreamTls
 from dualmode.proxy.endpoints.tls import EndpointTls
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -81,7 +81,7 @@ def test_grpc_proxy(
     with running(program, tmp_path, port, line):
         assert_forwards(port, tls if listener_tls else None, member)
         for path in ("/health", "/proxy/health"):
-            eventually(lambda path=path: answers_http("127.0.0.1", metrics_port, path), path)
+            eventually(lambda path=path: is_http_ok("127.0.0.1", metrics_port, path), path)
 
 
 @both_programs
@@ -139,7 +139,7 @@ def test_health_when_the_member_serves_http_on_another_port(tmp_path: Path) -> N
     member += f" --listen-peer-urls http://127.0.0.1:{free_port()}"
     line = f"grpc-proxy start --endpoints 127.0.0.1:{grpc_port} --listen-addr 127.0.0.1:{port}"
     with running("dualmode", tmp_path, grpc_port, member), running("dualmode", tmp_path, port, line):
-        eventually(lambda: answers_http("127.0.0.1", port, "/health"), "/health")
+        eventually(lambda: is_http_ok("127.0.0.1", port, "/health"), "/health")
 
 
 def test_grpc_proxy_follows_a_cluster_that_replaces_its_own(tmp_path: Path) -> None:

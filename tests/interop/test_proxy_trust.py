@@ -10,7 +10,7 @@ import pytest
 
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import ETCD, Server, make_certificates, start_etcd, start_proxy
 from tests.interop.test_proxy_follows import Proxy, puts
 
@@ -26,7 +26,7 @@ def keys(client: Client) -> set[bytes]:
 def comes_back(server: Server, proxy: Client) -> None:
     """The member is killed and started again, and the proxy finds it."""
     server.kill()
-    server.revive()
+    server.restart_after_kill()
 
     def answers() -> bool:
         try:
@@ -69,7 +69,7 @@ def test_a_cluster_that_replaces_another_is_served_only_after_a_restart(tmp_path
             f"--initial-cluster=x={peer_url}",
         ]
         port = int(named.target.rpartition(":")[2])
-        impostor = ServerProcess("impostor", command, tmp_path, lambda: answers_http("127.0.0.1", port, "/health"))
+        impostor = ServerProcess("impostor", command, tmp_path, lambda: is_http_ok("127.0.0.1", port, "/health"))
         impostor.start()
         try:
             eventually(lambda: "it belongs to cluster" in proxy.process.log_tail(), "the proxy says why")

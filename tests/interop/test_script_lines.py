@@ -12,10 +12,10 @@ from typing import Final
 
 import pytest
 
-from tests.interop.conftest import Farm
-from tests.interop.ctl import Company, Side, company_of
+from tests.interop.conftest import ServerPool
+from tests.interop.ctl import ServerGroup, Side, server_group_of
 from tests.interop.servers import ETCDCTL, ETCDUTL
-from tests.interop.shell import ENOUGH_SECONDS, Shell
+from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 
 pytestmark = pytest.mark.interop
 
@@ -37,10 +37,10 @@ def situations() -> dict[str, list[str]]:
 
 
 @pytest.fixture(scope="module")
-def both_stores(farm: Farm) -> Iterator[Company]:
-    company = company_of(ETCDCTL, theirs=farm.etcd(), ours=farm.etcd(purpose="ctl"))
-    yield company
-    company.close()
+def both_stores(server_pool: ServerPool) -> Iterator[ServerGroup]:
+    server_group = server_group_of(ETCDCTL, theirs=server_pool.etcd(), ours=server_pool.etcd(purpose="ctl"))
+    yield server_group
+    server_group.close()
 
 
 def shell_of(side: Side, folder: Path) -> Shell:
@@ -64,7 +64,7 @@ def said(side: Side, shell: Shell, lines: list[str]) -> list[str]:
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
-        timeout=ENOUGH_SECONDS,
+        timeout=SCRIPT_TIMEOUT_SECONDS,
     )
     stored = side.client.Range(key=b"\0", range_end=b"\0").kvs
     text = _TWICE.sub(r"\1", _OWN_WORDS.sub("", done.stdout.decode(errors="backslashreplace")))
@@ -74,7 +74,7 @@ def said(side: Side, shell: Shell, lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("situation", situations())
-def test_lines_do_the_same(both_stores: Company, tmp_path: Path, situation: str) -> None:
+def test_lines_do_the_same(both_stores: ServerGroup, tmp_path: Path, situation: str) -> None:
     both_stores.reset()
     lines = situations()[situation]
     theirs, ours = (said(side, shell_of(side, tmp_path / side.name), lines) for side in both_stores.sides)

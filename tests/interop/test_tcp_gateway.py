@@ -13,7 +13,7 @@ import pytest
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client
 from tests.interop.in_front import InFront
-from tests.interop.processes import answers_http, environment, free_port
+from tests.interop.processes import environment, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, ETCD, ETCDCTL, Certificates, make_certificates, start_etcd
 
 pytestmark = pytest.mark.interop
@@ -105,11 +105,11 @@ def test_it_keeps_nothing_and_stops_in_order_with_clients_connected(tmp_path: Pa
         with Gateway("dualmode", tmp_path, *flags) as gateway:
             client = Client(gateway.target)
             client.Put(key=b"a", value=b"1")
-            assert answers_http("127.0.0.1", metrics, "/health")
-            assert not answers_http("127.0.0.1", gateway.port, "/proxy/health"), "that is the member's to answer"
+            assert is_http_ok("127.0.0.1", metrics, "/health")
+            assert not is_http_ok("127.0.0.1", gateway.port, "/proxy/health"), "that is the member's to answer"
             server.process.kill()
-            eventually(lambda: not answers_http("127.0.0.1", gateway.port, "/version"), "the member is gone")
-            eventually(lambda: not answers_http("127.0.0.1", metrics, "/health"), "nobody is left")
+            eventually(lambda: not is_http_ok("127.0.0.1", gateway.port, "/version"), "the member is gone")
+            eventually(lambda: not is_http_ok("127.0.0.1", metrics, "/health"), "nobody is left")
             client.close()
             assert gateway.process.stop() == 0
         assert list(directory.iterdir()) == []

@@ -11,22 +11,22 @@ import pytest
 from wsproto.events import CloseConnection, Pong
 
 from dualmode.api import authpb
-from tests.differential.afresh import ask
-from tests.interop.conftest import Farm
-from tests.interop.grpc_client import Client, connect, start_afresh
+from tests.differential.reset import ask
+from tests.interop.conftest import ServerPool
+from tests.interop.grpc_client import Client, connect, reset_servers
 from tests.interop.servers import Server
-from tests.interop.tested import IS_OURS, start_tested
+from tests.interop.tested import IS_DUALMODE, start_tested
 from tests.interop.websocket import WebSocketClient
 
 pytestmark = pytest.mark.interop
 
 
 @pytest.fixture(params=["tested", "proxy"])
-def servers(request: pytest.FixtureRequest, farm: Farm) -> tuple[Server, Server]:
+def servers(request: pytest.FixtureRequest, server_pool: ServerPool) -> tuple[Server, Server]:
     """etcd, and the tested server or our proxy in front of another etcd."""
-    pair = farm.etcd(), farm.tested() if request.param == "tested" else farm.proxy()
+    pair = server_pool.etcd(), server_pool.tested() if request.param == "tested" else server_pool.proxy()
     with ExitStack() as stack:
-        start_afresh(*(stack.enter_context(connect(server)) for server in pair))
+        reset_servers(*(stack.enter_context(connect(server)) for server in pair))
     return pair
 
 
@@ -102,7 +102,7 @@ def test_other_pages_are_no_sockets(servers: tuple[Server, Server]) -> None:
             assert socket.status == 200
 
 
-@pytest.mark.skipif(not IS_OURS, reason="etcd 3.5.1 takes the word Bearer for a part of the token")
+@pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 takes the word Bearer for a part of the token")
 def test_a_user_says_who_they_are_by_a_subprotocol(tmp_path: Path) -> None:
     with start_tested(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.target) as client:
         for name, role in (("root", "root"), ("reader", "r")):

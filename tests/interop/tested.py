@@ -26,8 +26,8 @@ TARGET: Final = os.environ.get("INTEROP_TARGET", "dualmode")
 #: Whether the server under test is a proxy.
 IS_PROXY: Final = TARGET.startswith("proxy-")
 #: Whether the cluster has several members, so that responses that list them differ from those of a single etcd.
-HAS_OTHERS: Final = TARGET == "proxy-three"
-IS_OURS: Final = TARGET in ("dualmode", "proxy-dualmode", "proxy-three")
+IS_MULTI_MEMBER: Final = TARGET == "proxy-three"
+IS_DUALMODE: Final = TARGET in ("dualmode", "proxy-dualmode", "proxy-three")
 
 
 class Proxied(Server):
@@ -55,7 +55,7 @@ class Proxied(Server):
         for process in self._members:
             process.kill()
 
-    def revive(self) -> None:
+    def restart_after_kill(self) -> None:
         for process in self._members:
             process.launch()
         for process in self._members:
@@ -66,7 +66,7 @@ class Proxied(Server):
 
 
 @dataclass(frozen=True, slots=True)
-class Behind:
+class Backends:
     """The members behind a proxy."""
 
     members: list[ServerProcess]
@@ -82,32 +82,32 @@ def start_tested(
     if not IS_PROXY:
         return (start_etcd if TARGET == "etcd" else start_dualmode)(directory, tls, flags, name)
     with ExitStack() as stack:
-        behind = _start_behind(directory, tls, flags, name, stack)
+        behind = _start_backends(directory, tls, flags, name, stack)
         more: tuple[str, ...] = ()
         if tls is not None:
             more = f"--cacert={tls.authority}", f"--cert={tls.nameless}", f"--key={tls.nameless_key}"
         proxy = stack.enter_context(start_proxy(directory, behind.endpoints, tls, flags=more, probe="/version"))
         if behind.cluster is not None:
-            _have_its_member_lead(proxy, behind.cluster)
+            _make_endpoint_leader(proxy, behind.cluster)
         return Proxied(proxy, behind.members, behind.data_directory, stack.pop_all())
     raise AssertionError("unreachable")
 
 
-def _start_behind(
+def _start_backends(
     directory: Path, tls: Certificates | None, flags: tuple[str, ...], name: str, stack: ExitStack
-) -> Behind:
-    if HAS_OTHERS:
+) -> Backends:
+    if IS_MULTI_MEMBER:
         cluster = stack.enter_context(Cluster(directory, flags))
         cluster.start_new(dict.fromkeys((name, f"{name}2", f"{name}3"), "dualmode"))
         endpoints = ",".join(f"http://{member.target}" for member in cluster.members.values())
         members = [member.running for member in cluster.members.values()]
-        return Behind(members, directory / name, endpoints, cluster)
+        return Backends(members, directory / name, endpoints, cluster)
     start = start_etcd if TARGET == "proxy-etcd" else start_dualmode
     server = stack.enter_context(start(directory, tls, flags, name))
-    return Behind([server.process], server.data_directory, server.url)
+    return Backends([server.process], server.data_directory, server.url)
 
 
-def _have_its_member_lead(proxy: Server, cluster: Cluster) -> None:
+def _make_endpoint_leader(proxy: Server, cluster: Cluster) -> None:
     """Make the proxy's endpoint the leader, as a single member is, because only a leader serves some calls."""
     with connect(proxy) as client:
         member_id = client.Status().header.member_id

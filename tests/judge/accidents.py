@@ -15,7 +15,7 @@ import grpc
 
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.grpc_client import Client
-from tests.interop.processes import answers_http
+from tests.interop.processes import is_http_ok
 
 #: The time allowed for recovery, which is generous because the machine may be busy.
 WELL_AGAIN_SECONDS: Final = 120.0
@@ -73,7 +73,7 @@ class Accidents:
             self._cluster.launch(member)
         for member in members:
             port = member.client_port
-            eventually(lambda: answers_http("127.0.0.1", port, "/version"), f"{member.name} serves", WELL_AGAIN_SECONDS)  # noqa: B023
+            eventually(lambda: is_http_ok("127.0.0.1", port, "/version"), f"{member.name} serves", WELL_AGAIN_SECONDS)  # noqa: B023
 
     def _kill(self, name: str) -> None:
         self._cluster.kill(name)

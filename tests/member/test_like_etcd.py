@@ -13,7 +13,7 @@ import grpc
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from tests.interop.grpc_client import Client, RequestFeed, connect, start_afresh, suppress_not_found
+from tests.interop.grpc_client import Client, RequestFeed, connect, reset_servers, suppress_not_found
 from tests.interop.servers import start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -286,7 +286,7 @@ def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
 
 @pytest.mark.parametrize("conversation", SCRIPTS, ids=lambda one: one.__name__)
 def test_like_etcd(clients: tuple[Client, Client], conversation: Script) -> None:
-    start = start_afresh(*clients)
+    start = reset_servers(*clients)
     watchings = [Watching(client) for client in clients]
     try:
         sides = [conversation(client, watching, start) for client, watching in zip(clients, watchings, strict=True)]

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import ETCD, Certificates, Server, make_certificates, start_etcd
 
 
@@ -53,7 +53,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
         ]
 
         def is_ready(port: int = client_port) -> bool:
-            return answers_http("127.0.0.1", port, "/health")
+            return is_http_ok("127.0.0.1", port, "/health")
 
         servers.append(Server(name, url, data_directory, ServerProcess(name, command, directory, is_ready), None))
     try:

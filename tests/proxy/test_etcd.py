@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from tests.interop.processes import ServerProcess, answers_http, free_port
+from tests.interop.processes import ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, ETCDCTL, Certificates, Server, start_proxy
 
 pytestmark = pytest.mark.interop
@@ -63,9 +63,7 @@ def tls_proxy(
         *certificates.server_flags(),
     ]
     context = certificates.client_context()
-    process = ServerProcess(
-        "tls-proxy", command, directory, lambda: answers_http("127.0.0.1", port, "/health", context)
-    )
+    process = ServerProcess("tls-proxy", command, directory, lambda: is_http_ok("127.0.0.1", port, "/health", context))
     with Server("tls-proxy", url, directory / "data", process, certificates) as server:
         server.start()
         yield server

@@ -34,7 +34,7 @@ class Stream:
             data = frame(message)
             self._sink.on_data(data, len(data))
 
-    def read_on(self) -> None:
+    def resume_reading(self) -> None:
         self.is_stalled = False
         self._unsent_bytes = 0
         if self._sink is not None:

@@ -103,7 +103,7 @@ class Load:
         for _ in range(NEW_STREAMS):
             stream = Stream(self._nursery, self._routes[_WATCH], _WATCH)
             for watch in range(self._random.choice(WATCHES_PER_STREAM)):
-                self._watch(stream, **self._wish(watch + 1))
+                self._watch(stream, **self._watch_fields(watch + 1))
             if self._random.random() < 0.3:
                 self._cancel(stream, 1)
             stream.is_stalled = self._random.random() < 0.2
@@ -112,11 +112,11 @@ class Load:
         while len(self._streams) > OPEN_STREAMS:
             self._end(self._streams.popleft())
         if number % 60 == 59:
-            self._stalled.read_on()
+            self._stalled.resume_reading()
         elif number % 60 == 0:
             self._stalled.is_stalled = True
 
-    def _wish(self, watch_id: int) -> dict[str, Any]:
+    def _watch_fields(self, watch_id: int) -> dict[str, Any]:
         draw = self._random
         return {
             "key": self._key(),
@@ -138,7 +138,7 @@ class Load:
 
     def _end(self, stream: Stream) -> None:
         if self._random.random() < 0.5:
-            stream.read_on()
+            stream.resume_reading()
         self.event_bytes += stream.received_bytes
         stream.hang_up()
 

@@ -19,7 +19,7 @@ MEASURED_MINUTES: Final = 30
 #: A member caches recent changes, key count deltas and keep-alive responses. With the default limits, those caches
 #: would keep filling for hours under this load, which would look like a leak.
 UNDO_LOG_BYTES: Final = 1 << 18
-REMEMBERED: Final = 256
+CACHE_ENTRIES: Final = 256
 #: Longer than the TTL of any lease in the load.
 REST_SECONDS: Final = 1900
 #: The clock also jumps while a thread syncs a file, so the timeouts are generous. Log snapshots are frequent, because
@@ -42,11 +42,11 @@ class Result:
     event_bytes: int = 0
 
 
-def _bound_memories(member: MemberServer) -> None:
+def _shrink_caches(member: MemberServer) -> None:
     memory = member.kv._caches
     memory.past._budget_bytes = UNDO_LOG_BYTES
-    memory.counts.bounds = replace(memory.counts.bounds, deltas=REMEMBERED)
-    member.lease._responses._max_entries = REMEMBERED
+    memory.counts.bounds = replace(memory.counts.bounds, deltas=CACHE_ENTRIES)
+    member.lease._responses._max_entries = CACHE_ENTRIES
 
 
 def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None] = lambda figures: None) -> Result:
@@ -55,7 +55,7 @@ def run(directory: Path, hours: float, seed: int, show: Callable[[Figures], None
 
     async def soak() -> None:
         async with running_member(directory, **OPTIONS) as member, trio.open_nursery() as nursery:
-            _bound_memories(member)
+            _shrink_caches(member)
             load = Load(member, nursery, seed)
             for minute in range(int(hours * 60)):
                 await load.minute(minute)
@@ -75,7 +75,7 @@ def run_with_rests(directory: Path, rounds: int, minutes: int, seed: int) -> Res
 
     async def soak() -> None:
         async with running_member(directory, **OPTIONS) as member:
-            _bound_memories(member)
+            _shrink_caches(member)
             for number in range(rounds):
                 async with trio.open_nursery() as nursery:
                     load = Load(member, nursery, seed + number)

@@ -13,7 +13,7 @@ ROUNDS = 9
 MINUTES = 10
 #: Each round grants 300 leases and opens 40 streams with 440 watches. What is there at rest varies by some 300 objects
 #: and 1,200 blocks; one object left of each lease would be 1,800 in the end.
-MOST_MORE = {"objects": 900, "blocks": 3000}
+ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 
 def test_leases_and_watches_leave_nothing_behind(tmp_path: Path) -> None:
@@ -23,9 +23,9 @@ def test_leases_and_watches_leave_nothing_behind(tmp_path: Path) -> None:
     for one in result.figures:
         assert (one.leases, one.watchers, one.streams) == (0, 0, 0)
     # The first round fills caches and pools.
-    for name, most_more in MOST_MORE.items():
+    for name, allowed_growth in ALLOWED_GROWTH.items():
         at_rest = [getattr(one, name) for one in result.figures[1:]]
-        assert min(at_rest[-2:]) - min(at_rest[:2]) < most_more, at_rest
+        assert min(at_rest[-2:]) - min(at_rest[:2]) < allowed_growth, at_rest
 
 
 @pytest.mark.parametrize(

@@ -33,7 +33,7 @@ FLAGS: Final = ("--auto-compaction-mode=revision", "--auto-compaction-retention=
 #: How much of the member's log is printed if a request fails.
 _LOG_CHARACTERS: Final = 8000
 #: The permitted growth from the second quarter of the run to the last. The first quarter is the warm-up.
-MOST_MORE: Final = {"disk_mib": 0.15, "resident_mib": 0.05, "put_ms": 0.5, "range_ms": 0.5}
+ALLOWED_GROWTH: Final = {"disk_mib": 0.15, "resident_mib": 0.05, "put_ms": 0.5, "range_ms": 0.5}
 #: Measures that are compared by their peaks. Disk use fluctuates, because the WAL is released 64 MiB at a time.
 _PEAKS: Final = frozenset({"disk_mib"})
 
@@ -82,13 +82,13 @@ def faults(minutes: list[Minute]) -> list[str]:
     """Return one line for each measure that grew too much."""
     quarter = max(len(minutes) // 4, 1)
     found = []
-    for name, most_more in MOST_MORE.items():
+    for name, allowed_growth in ALLOWED_GROWTH.items():
         usual = max if name in _PEAKS else statistics.median
         first, last = (
             usual(getattr(minute, name) for minute in some)
             for some in (minutes[quarter : 2 * quarter] or minutes, minutes[-quarter:])
         )
-        if last > first * (1 + most_more):
+        if last > first * (1 + allowed_growth):
             found.append(f"{name} has grown from {first:.1f} to {last:.1f}")
     return found
 

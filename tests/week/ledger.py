@@ -19,7 +19,7 @@ class Ledger:
 
     def __init__(self) -> None:
         self._revisions: dict[str, int] = {}
-        self._one_at_a_time = threading.Lock()
+        self._lock = threading.Lock()
         #: The number of writes that were legitimately lost when a new history began.
         self.lost = 0
 
@@ -27,12 +27,12 @@ class Ledger:
         return len(self._revisions)
 
     def acknowledged(self, key: str, revision: int) -> None:
-        with self._one_at_a_time:
+        with self._lock:
             self._revisions[key] = revision
 
     def written(self) -> dict[str, int]:
         """Return the revision of every key that later reads must find."""
-        with self._one_at_a_time:
+        with self._lock:
             return dict(self._revisions)
 
     def check(self, before: dict[str, int], present: Collection[str]) -> None:
@@ -51,7 +51,7 @@ class Ledger:
         missing = before.keys() - set(present)
         kept_revision = max(kept_revision, max((before[key] for key in before.keys() - missing), default=0))
         self.check({key: revision for key, revision in before.items() if revision <= kept_revision}, present)
-        with self._one_at_a_time:
+        with self._lock:
             for key in missing:
                 del self._revisions[key]
         self.lost += len(missing)

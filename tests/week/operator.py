@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 
 #: The time limit for one group of commands. Joining a member or restoring a snapshot takes only seconds.
-PATIENCE_SECONDS = 600.0
+COMMAND_TIMEOUT_SECONDS = 600.0
 
 
 class StuckError(Exception):
@@ -21,8 +21,8 @@ class Operator:
 
     def __init__(self, folder: Path, environment: dict[str, str]) -> None:
         self._folder = folder
-        self._said = folder / "transcript"
-        with self._said.open("ab") as output:
+        self._transcript = folder / "transcript"
+        with self._transcript.open("ab") as output:
             self._shell = subprocess.Popen(
                 ["bash"], cwd=folder, env=environment, stdin=subprocess.PIPE, stdout=output, stderr=output, text=True
             )
@@ -30,15 +30,15 @@ class Operator:
 
     def types(self, commands: str) -> str:
         """Run `commands` and return their output. Raises StuckError."""
-        begin = self._said.stat().st_size
+        begin = self._transcript.stat().st_size
         self._typed += 1
         end = f"--- {self._typed} done"
         assert self._shell.stdin is not None
         self._shell.stdin.write(f"{commands}\necho '{end}'\n")
         self._shell.stdin.flush()
-        until = time.monotonic() + PATIENCE_SECONDS
+        until = time.monotonic() + COMMAND_TIMEOUT_SECONDS
         while True:
-            printed = self._said.read_bytes()[begin:].decode(errors="replace")
+            printed = self._transcript.read_bytes()[begin:].decode(errors="replace")
             if f"{end}\n" in printed:
                 return printed.partition(f"{end}\n")[0]
             if time.monotonic() > until or self._shell.poll() is not None:

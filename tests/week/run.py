@@ -11,11 +11,11 @@ from pathlib import Path
 
 from tests.judge.threads import Threads
 from tests.week.clients import PASSWORD, PREFIX, USER, Clients
+from tests.week.incidents import INCIDENTS, Incident
 from tests.week.ledger import Ledger
 from tests.week.operator import Operator
 from tests.week.page import blocks, moved, operators_environment, own_address
 from tests.week.story import story
-from tests.week.troubles import TROUBLES, Trouble
 
 SET_UP = "Setting up a secure cluster"
 #: A quota that is small enough to reach.
@@ -34,10 +34,10 @@ echo $! >proxy.pid
 class Week:
     """One run of the campaign in `folder`. Each step is reported through a callback."""
 
-    def __init__(self, folder: Path, operator: Operator, tell: Callable[[str], None]) -> None:
+    def __init__(self, folder: Path, operator: Operator, report: Callable[[str], None]) -> None:
         self._folder = folder
         self._operator = operator
-        self._tell = tell
+        self._report = report
         self._address = own_address()
         self._blocks = blocks()
         #: The time and description of each step, for the timeline.
@@ -59,10 +59,10 @@ class Week:
         self._clients.start(clients)
         met = 0
         try:
-            for trouble in cycle(TROUBLES):
+            for incident in cycle(INCIDENTS):
                 if time.monotonic() > until:
                     break
-                self._meet(trouble)
+                self._run_incident(incident)
                 met += 1
         except Exception as error:
             self._note(f"-- the campaign failed: {error}")
@@ -84,25 +84,25 @@ class Week:
     def _note(self, text: str) -> None:
         begin = "\n" if text.startswith("==") else ""
         self._notes.append((datetime.now(UTC).isoformat(), f"{begin}{text}"))
-        self._tell(text)
+        self._report(text)
 
-    def _meet(self, trouble: Trouble) -> None:
-        self._note(f"== {trouble.name}")
+    def _run_incident(self, incident: Incident) -> None:
+        self._note(f"== {incident.name}")
         began, before = time.monotonic(), self.ledger.written()
-        if trouble.cause:
-            self._type(trouble.cause)
-        commands = self._blocks[trouble.heading] if trouble.heading else ""
+        if incident.cause:
+            self._type(incident.cause)
+        commands = self._blocks[incident.heading] if incident.heading else ""
         backup_revision = 0
-        if trouble.ends_history:
+        if incident.ends_history:
             # The runbook's first line causes the loss. Writes acknowledged after it belong to the new history.
             last_words, _, commands = commands.partition("\n")
             self._type(last_words + "\nsleep 1")
             before = self.ledger.written()
             if "backup restore" in commands:
                 backup_revision = max(int(one) for one in re.findall(r"-r(\d+)\.db", " ".join(self._backups())))
-        self._type(commands + trouble.more + "\nhealthy")
+        self._type(commands + incident.more + "\nhealthy")
         present = self._clients.present()
-        if trouble.ends_history:
+        if incident.ends_history:
             lost = self.ledger.check_end_of_history(before, present, backup_revision)
             self._note(f"-- {lost} writes were lost with the old history")
         else:
@@ -123,8 +123,8 @@ class Week:
         (self._folder / "story.txt").write_text(story(logs, self._notes))
 
 
-def week(folder: Path, seconds: float, tell: Callable[[str], None]) -> dict[str, object]:
+def week(folder: Path, seconds: float, report: Callable[[str], None]) -> dict[str, object]:
     """Set up a cluster, run the campaign, stop all processes, and return the summary."""
     environment = operators_environment(folder) | {"DUALMODE_QUOTA_BACKEND_BYTES": str(QUOTA_BYTES)}
     with Operator(folder, environment) as operator:
-        return Week(folder, operator, tell).run(seconds)
+        return Week(folder, operator, report).run(seconds)

@@ -13,9 +13,9 @@ The lines in between are from the logs, in order of time (UTC). A repeated messa
 #: Messages that differ only in their numbers count as repeats.
 _DIGITS = re.compile(r"\d+")
 _MEMBER_ID = re.compile(r"\b[0-9a-f]{12,16}\b")
-_TROUBLES = ("warn", "error", "fatal")
+_PROBLEM_LEVELS = ("warn", "error", "fatal")
 #: Informational messages that mark a recovery or a change of state.
-_TURNS = frozenset(
+_RECOVERY_MESSAGES = frozenset(
     (
         "added member",
         "alarm disarmed",
@@ -43,8 +43,8 @@ def story(logs: dict[str, str], notes: Iterable[tuple[str, str]]) -> str:
         for fields in _entries(text):
             if "local_member_id" in fields:
                 names[str(fields["local_member_id"])] = name
-            if fields["level"] in _TROUBLES or fields["msg"] in _TURNS:
-                lines.append((str(fields["ts"]), name, _told(fields)))
+            if fields["level"] in _PROBLEM_LEVELS or fields["msg"] in _RECOVERY_MESSAGES:
+                lines.append((str(fields["ts"]), name, _format_entry(fields)))
     told, seen = [INTRODUCTION], set[tuple[str, str]]()
     for time, name, text in sorted(lines):
         if not name:
@@ -68,6 +68,6 @@ def _entries(text: str) -> Iterable[dict[str, object]]:
             yield fields
 
 
-def _told(fields: dict[str, object]) -> str:
+def _format_entry(fields: dict[str, object]) -> str:
     more = "; ".join(f"{name}={value}" for name, value in fields.items() if name not in _KNOWN)
     return f"{fields['msg']} ({more})" if more else str(fields["msg"])

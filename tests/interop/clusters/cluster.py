@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from dualmode.embed.relays import Relays
-from tests.interop.processes import ServerProcess, answers_http, environment, free_port
+from tests.interop.processes import ServerProcess, environment, free_port, is_http_ok
 from tests.interop.servers import DEBIAN_ETCD, DUALMODE, ETCD, ETCDCTL
 
 PROGRAMS: dict[str, tuple[str, ...]] = {
@@ -142,7 +142,7 @@ class Cluster:
         ]
         port = member.client_port
         member.process = ServerProcess(
-            member.name, command, self.directory, lambda: answers_http("127.0.0.1", port, "/version")
+            member.name, command, self.directory, lambda: is_http_ok("127.0.0.1", port, "/version")
         )
         member.process.launch()
 

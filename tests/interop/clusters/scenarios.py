@@ -24,12 +24,12 @@ from tests.interop.grpc_client import Client, stream_call
 
 #: Frequent log compaction, so that a member that was down needs a snapshot to catch up.
 SNAPSHOTS_OFTEN = ("--snapshot-count=50",)
-OURS_OFTEN = ("--snapshot-count=50", "--snapshot-catchup-entries=5")
+DUALMODE_SNAPSHOTS_OFTEN = ("--snapshot-count=50", "--snapshot-catchup-entries=5")
 
 #: The highest cluster version at which each of these programs can join.
 VERSIONS = {"etcd": "3.5", "etcd-3.4": "3.4"}
 
-Tell = Callable[[str], None]
+Reporter = Callable[[str], None]
 
 
 def targets(cluster: Cluster) -> list[str]:
@@ -47,11 +47,11 @@ def check_all(cluster: Cluster, work: Workload) -> tuple[int, int]:
     return found
 
 
-def three_members(directory: Path, scale: float, tell: Tell) -> None:
+def three_members(directory: Path, scale: float, report: Reporter) -> None:
     """Use etcdctl on each member of a dualmode cluster, then add, promote and remove members."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
-        tell(f"leader {cluster.wait_for_leader()}")
+        report(f"leader {cluster.wait_for_leader()}")
         for number, name in enumerate(cluster.members):
             cluster.ctl("put", f"by-{name}", str(number), via=name)
             for other in cluster.members:
@@ -66,13 +66,13 @@ def three_members(directory: Path, scale: float, tell: Tell) -> None:
         cluster.promote("m4")
         work.use(targets(cluster))
         work.run(int(100 * scale))
-        tell(f"four members: {check_all(cluster, work)}")
+        report(f"four members: {check_all(cluster, work)}")
         leader = cluster.wait_for_leader()
         cluster.remove(leader)
         cluster.wait_for_leader()
         work.use(targets(cluster))
         work.run(int(100 * scale))
-        tell(f"the leader {leader} removed: {check_all(cluster, work)}")
+        report(f"the leader {leader} removed: {check_all(cluster, work)}")
         work.close()
 
 
@@ -141,7 +141,7 @@ def _wait_for_another(cluster: Cluster, leader: str) -> None:
     eventually(lambda: cluster.leader(others) not in (None, leader), "another leader")
 
 
-def leader_killed(directory: Path, scale: float, tell: Tell) -> None:
+def leader_killed(directory: Path, scale: float, report: Reporter) -> None:
     """Kill the leader under load, and check that a new one is elected and no acknowledged write is lost."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
@@ -163,13 +163,13 @@ def leader_killed(directory: Path, scale: float, tell: Tell) -> None:
             cluster.restart(leader)
             cluster.wait_until_equal()
             writers.check(cluster)
-            tell(
+            report(
                 f"killed {leader}: new leader seen after {took:.2f} s, no acknowledged write for "
                 f"{writers.longest_gap():.2f} s, {len(writers.acknowledged)} acknowledged writes intact"
             )
 
 
-def paused_and_cut_off(directory: Path, scale: float, tell: Tell) -> None:
+def paused_and_cut_off(directory: Path, scale: float, report: Reporter) -> None:
     """Suspend and then partition the leader, and check that the others continue and that it catches up afterwards."""
     with Cluster(directory) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"})
@@ -183,13 +183,13 @@ def paused_and_cut_off(directory: Path, scale: float, tell: Tell) -> None:
             cluster.wait_for_leader()
             cluster.wait_until_equal()
             writers.check(cluster)
-            tell(
+            report(
                 f"{how.__name__}: {len(writers.acknowledged)} acknowledged writes intact, longest gap "
                 f"{writers.longest_gap():.2f} s"
             )
 
 
-def mixed(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def mixed(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Run one dualmode member with two etcd members, then two with one.
 
     dualmode acts as learner, voter and leader. Members restart and catch up from the log and from snapshots, in both
@@ -200,27 +200,27 @@ def mixed(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> No
         work = Workload(2, targets(cluster))
         work.run(int(200 * scale))
         _restart_all(cluster, ("e1", "e2"))  # their in-memory logs now start at a snapshot
-        cluster.add("d1", "dualmode", learner=True, flags=OURS_OFTEN)
+        cluster.add("d1", "dualmode", learner=True, flags=DUALMODE_SNAPSHOTS_OFTEN)
         cluster.promote("d1")
-        tell(f"a dualmode member joined from a snapshot: {check_all(cluster, work)}")
+        report(f"a dualmode member joined from a snapshot: {check_all(cluster, work)}")
         _with_users(cluster)
         for name in ("d1", "e1"):
-            _away(cluster, work, name, scale, tell)
+            _stop_and_catch_up(cluster, work, name, scale, report)
         cluster.move_leader("d1")
         work.use(targets(cluster))
         work.run(int(300 * scale))
-        tell(f"dualmode leads: {check_all(cluster, work)}")
-        _away(cluster, work, "e2", scale, tell)
-        cluster.add("d2", "dualmode", flags=OURS_OFTEN)
+        report(f"dualmode leads: {check_all(cluster, work)}")
+        _stop_and_catch_up(cluster, work, "e2", scale, report)
+        cluster.add("d2", "dualmode", flags=DUALMODE_SNAPSHOTS_OFTEN)
         cluster.remove("e1")
         cluster.wait_for_leader()
         work.use(targets(cluster))
         work.run(int(300 * scale))
-        tell(f"two dualmode members and one etcd: {check_all(cluster, work)}")
+        report(f"two dualmode members and one etcd: {check_all(cluster, work)}")
         cluster.move_leader("e2")
         for name in ("d1", "d2"):
-            _away(cluster, work, name, scale, tell)
-        tell(f"{work.done} operations, {work.failed} with an unknown outcome")
+            _stop_and_catch_up(cluster, work, name, scale, report)
+        report(f"{work.done} operations, {work.failed} with an unknown outcome")
         work.close()
 
 
@@ -231,7 +231,7 @@ def _restart_all(cluster: Cluster, names: tuple[str, ...]) -> None:
         cluster.wait_for_leader()
 
 
-def _away(cluster: Cluster, work: Workload, name: str, scale: float, tell: Tell) -> None:
+def _stop_and_catch_up(cluster: Cluster, work: Workload, name: str, scale: float, report: Reporter) -> None:
     """Stop a member, write more entries than the log retains, and let the member catch up."""
     cluster.stop(name)
     cluster.wait_for_leader()
@@ -241,7 +241,7 @@ def _away(cluster: Cluster, work: Workload, name: str, scale: float, tell: Tell)
     cluster.wait_for_leader()
     work.use(targets(cluster))
     work.run(int(50 * scale))
-    tell(f"{name} caught up after a restart: {check_all(cluster, work)}")
+    report(f"{name} caught up after a restart: {check_all(cluster, work)}")
 
 
 def _with_users(cluster: Cluster) -> None:
@@ -268,7 +268,7 @@ def _with_users(cluster: Cluster) -> None:
     cluster.ctl("--user=root:pw", "auth", "disable")
 
 
-def rolling(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def rolling(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Replace all etcd members with dualmode members one at a time, and back, with writes between the steps."""
     with Cluster(directory) as cluster:
         cluster.start_new({f"e{number}": theirs for number in range(3)}, SNAPSHOTS_OFTEN)
@@ -277,7 +277,7 @@ def rolling(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> 
         for old, new, program in (("e", "d", "dualmode"), ("d", "f", theirs)):
             for number in range(3):
                 flags = (
-                    (*OURS_OFTEN, f"--highest-cluster-version={VERSIONS.get(theirs, '3.5')}")
+                    (*DUALMODE_SNAPSHOTS_OFTEN, f"--highest-cluster-version={VERSIONS.get(theirs, '3.5')}")
                     if program == "dualmode"
                     else SNAPSHOTS_OFTEN
                 )
@@ -288,12 +288,12 @@ def rolling(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> 
                 cluster.wait_for_leader()
                 work.use(targets(cluster))
                 work.run(int(100 * scale))
-            tell(f"all replaced by {program}: {check_all(cluster, work)}")
-        tell(f"{work.done} operations, {work.failed} with an unknown outcome")
+            report(f"all replaced by {program}: {check_all(cluster, work)}")
+        report(f"{work.done} operations, {work.failed} with an unknown outcome")
         work.close()
 
 
-def upgrade(directory: Path, scale: float, tell: Tell, before: str = "dualmode") -> None:
+def upgrade(directory: Path, scale: float, report: Reporter, before: str = "dualmode") -> None:
     """Restart each member with another release on the same data, and back, while clients write continuously."""
     with Cluster(directory) as cluster:
         cluster.start_new({f"m{number}": before for number in range(3)})
@@ -305,14 +305,14 @@ def upgrade(directory: Path, scale: float, tell: Tell, before: str = "dualmode")
                     member.program = program
                     cluster.restart(name)
                     cluster.wait_for_leader()
-                tell(f"all run {program}: no acknowledged write for {writers.longest_gap():.2f} s at most")
+                report(f"all run {program}: no acknowledged write for {writers.longest_gap():.2f} s at most")
             writers.wait_for(int(200 * scale))
         cluster.wait_until_equal()
         writers.check(cluster)
-        tell(f"{len(writers.acknowledged)} acknowledged writes intact; failed calls: {dict(writers.failures)}")
+        report(f"{len(writers.acknowledged)} acknowledged writes intact; failed calls: {dict(writers.failures)}")
 
 
-def leases_across_members(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def leases_across_members(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Grant, renew, query and revoke leases through every member, with etcd and then dualmode as the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
@@ -327,7 +327,7 @@ def leases_across_members(directory: Path, scale: float, tell: Tell, theirs: str
                 client.LeaseRevoke(ID=lease.ID)
                 assert not client.Range(key=f"leased-{name}".encode()).kvs
                 client.close()
-            tell(f"with {leader} leading: {cluster.wait_until_equal()}")
+            report(f"with {leader} leading: {cluster.wait_until_equal()}")
 
 
 def _ask_about(target: str, lease_id: int, key: bytes) -> None:
@@ -349,7 +349,7 @@ def keep_alive(client: Client, lease_id: int) -> Any:
     return next(answers)
 
 
-def tokens(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def tokens(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Check that every member accepts the tokens of every other, with etcd and then dualmode as the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
@@ -364,7 +364,7 @@ def tokens(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> N
                 client.close()
                 for other in cluster.members.values():
                     _read_with(other.target, token)
-            tell(f"with {leader} leading: every member accepts the tokens of all others")
+            report(f"with {leader} leading: every member accepts the tokens of all others")
 
 
 def _read_with(target: str, token: str) -> None:
@@ -389,7 +389,7 @@ def _is_known(call: Any, token: str) -> bool:
     return True
 
 
-def large_deletion(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def large_deletion(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Delete many keys on a dualmode leader with two etcd followers, and check that it stays the leader."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "e1": theirs, "e2": theirs})
@@ -401,13 +401,13 @@ def large_deletion(directory: Path, scale: float, tell: Tell, theirs: str = "etc
         terms = {status["raftTerm"] for status in cluster.statuses().values()}
         began = time.monotonic()
         assert client.call("DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"), 60).deleted == count
-        tell(f"{count} keys deleted in {time.monotonic() - began:.2f} s: {cluster.wait_until_equal()}")
+        report(f"{count} keys deleted in {time.monotonic() - began:.2f} s: {cluster.wait_until_equal()}")
         assert {status["raftTerm"] for status in cluster.statuses().values()} == terms
         assert cluster.wait_for_leader() == "d1"
         client.close()
 
 
-def lost_member(directory: Path, scale: float, tell: Tell, theirs: str = "etcd") -> None:
+def lost_member(directory: Path, scale: float, report: Reporter, theirs: str = "etcd") -> None:
     """Check that a member with an emptied disk refuses to start, and that --replace-lost-member replaces it."""
     with Cluster(directory) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": theirs})
@@ -431,11 +431,11 @@ def lost_member(directory: Path, scale: float, tell: Tell, theirs: str = "etcd")
         assert lost.id != former
         work.use(targets(cluster))
         work.run(int(100 * scale))
-        tell(f"{former:x} is replaced by {lost.id:x}: {check_all(cluster, work)}")
+        report(f"{former:x} is replaced by {lost.id:x}: {check_all(cluster, work)}")
         work.close()
 
 
-def autopilot(directory: Path, scale: float, tell: Tell) -> None:
+def autopilot(directory: Path, scale: float, report: Reporter) -> None:
     """Check that the autopilot promotes a learner and removes a dead member."""
     flags = ("--autopilot-promote-after=1s", "--autopilot-remove-after=2s")
     with Cluster(directory, flags) as cluster:
@@ -451,7 +451,7 @@ def autopilot(directory: Path, scale: float, tell: Tell) -> None:
         lost = next(name for name in cluster.members if name != cluster.wait_for_leader())
         cluster.kill(lost)
         eventually(lambda: voters() == 3, "the dead member is removed")
-        tell(f"promoted m4, removed {lost}: {cluster.wait_until_equal()}")
+        report(f"promoted m4, removed {lost}: {cluster.wait_until_equal()}")
 
 
 SCENARIOS: dict[str, Callable[..., None]] = {

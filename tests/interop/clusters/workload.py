@@ -16,7 +16,7 @@ from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import Client
 
 #: The codes of calls that may or may not have been applied.
-_PASSING = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN)
+_TRANSIENT_CODES = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.UNKNOWN)
 
 
 class Workload:
@@ -50,7 +50,7 @@ class Workload:
                 operation(self._random.choice(self._clients))
                 self.done += 1
             except grpc.RpcError as error:
-                if error.code() not in _PASSING:  # type: ignore[attr-defined]
+                if error.code() not in _TRANSIENT_CODES:  # type: ignore[attr-defined]
                     raise
                 self.failed += 1
 
@@ -97,11 +97,11 @@ class Workload:
             self.unsure |= set(self.acknowledged)
             client.LeaseRevoke(ID=lease)
             self.unsure -= set(self.acknowledged)
-            self._look_again(client)
+            self._reread_keys(client)
         else:
             self.leases.append(client.LeaseGrant(TTL=10_000 + self._random.randrange(1000)).ID)
 
-    def _look_again(self, client: Client) -> None:
+    def _reread_keys(self, client: Client) -> None:
         found = {kv.key: kv.value for kv in client.Range(key=b"key/", range_end=b"key0").kvs}
         self.acknowledged = {key: found.get(key) for key in self.acknowledged}
 

@@ -28,7 +28,9 @@ def commands_and_flags(program: Path, words: Words = ()) -> Iterator[tuple[Words
             yield from commands_and_flags(program, (*words, *name.split()))
 
 
-def lacking(root: Command, program: Path, later: Mapping[Words, set[str]] | None = None) -> list[str]:
+def missing_commands_and_flags(
+    root: Command, program: Path, later: Mapping[Words, set[str]] | None = None
+) -> list[str]:
     """Return the commands and flags that `program` has and `root` lacks. `later` adds those of newer releases."""
     offered = {words: set(flags) for words, flags in commands_and_flags(program)}
     for words, flags in (later or {}).items():

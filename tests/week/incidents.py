@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True)
-class Trouble:
+class Incident:
     """An incident that the commands in `cause` inject and the manual's commands under `heading` resolve.
 
     If `ends_history` is set, the first line of the manual's commands is part of the cause.
@@ -29,19 +29,19 @@ done
 """
 _FULL_SECONDS = 15
 
-TROUBLES = (
-    Trouble("a member loses its disk", heading="Replacing a failed member"),
-    Trouble(
+INCIDENTS = (
+    Incident("a member loses its disk", heading="Replacing a failed member"),
+    Incident(
         "the leader hangs for 20 s", _LEADER + "pid=$(cat $leader.pid); kill -STOP $pid; sleep 20; kill -CONT $pid"
     ),
-    Trouble("the leader is killed", _LEADER + "kill -9 $(cat $leader.pid); start $leader ${leader#m}2"),
-    Trouble("the quorum is lost", heading="Recovering from quorum loss", ends_history=True),
-    Trouble("the CA is rotated", "rm -rf new", "Rotating certificates"),
-    Trouble(
+    Incident("the leader is killed", _LEADER + "kill -9 $(cat $leader.pid); start $leader ${leader#m}2"),
+    Incident("the quorum is lost", heading="Recovering from quorum loss", ends_history=True),
+    Incident("the CA is rotated", "rm -rf new", "Rotating certificates"),
+    Incident(
         "the disk is full for a while",
         f"cat /dev/zero >filler; sleep {_FULL_SECONDS}; rm filler",
     ),
-    Trouble(
+    Incident(
         "the quota is reached",
         """$PYTHON - <<'END' 2>/dev/null
 import dualmode
@@ -51,7 +51,7 @@ with dualmode.Client.from_env() as etcd:
 END""",
         "Recovering from a full quota",
     ),
-    Trouble(
+    Incident(
         "the cluster is restored from a backup, and an old member returns",
         # Wait for a new backup, because an older one could bring back the previous incident, such as an alarm.
         """now=$(date -u +%Y%m%dT%H%M%SZ); until [[ $(ls backups | grep db$ | tail -n 1) > $now ]]; do sleep 1; done

@@ -25,13 +25,13 @@ def ask(client: Client, method: str, token: str = "", /, **fields: Any) -> Any:
     return call(it.request(**fields), timeout=20, metadata=(("token", token),) if token else ())
 
 
-def start_afresh(*clients: Client) -> int:
+def reset_servers(*clients: Client) -> int:
     """Reset the servers and return their common revision, at which they are also compacted."""
     newer = [client for client in clients if has_auth_status(client)]
     for client in newer:
-        turn_auth_off(client)
+        disable_auth(client)
     if newer != list(clients):
-        return grpc_client.start_afresh(*clients)
+        return grpc_client.reset_servers(*clients)
     for client in clients:
         for alarm in ask(client, "Alarm").alarms:
             ask(client, "Alarm", action=2, memberID=alarm.memberID, alarm=alarm.alarm)
@@ -42,8 +42,8 @@ def start_afresh(*clients: Client) -> int:
             ask(client, "UserDelete", name=user)
         for role in ask(client, "RoleList").roles:
             ask(client, "RoleDelete", role=role)
-    level_auth(*clients)
-    return grpc_client.start_afresh(*clients)
+    align_auth_revisions(*clients)
+    return grpc_client.reset_servers(*clients)
 
 
 def has_auth_status(client: Client) -> bool:
@@ -55,7 +55,7 @@ def has_auth_status(client: Client) -> bool:
     return True
 
 
-def turn_auth_off(client: Client) -> None:
+def disable_auth(client: Client) -> None:
     """Disable authentication if an earlier run left it enabled, trying each password that root may have."""
     with contextlib.suppress(grpc.RpcError):
         ask(client, "AuthDisable")
@@ -67,7 +67,7 @@ def turn_auth_off(client: Client) -> None:
     raise AssertionError("authentication is enabled and root has none of the known passwords")
 
 
-def level_auth(*clients: Client) -> None:
+def align_auth_revisions(*clients: Client) -> None:
     """Change a role on the servers whose auth revision lags, until all revisions are equal."""
     revisions = [ask(client, "AuthStatus").authRevision for client in clients]
     goal = max(revisions) + 2
