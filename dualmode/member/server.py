@@ -13,7 +13,7 @@ from dualmode.config.settings import CoreSettings
 from dualmode.edge.flusher import Flusher
 from dualmode.member.auth.assembly import make_management
 from dualmode.member.auth.call_access import Access
-from dualmode.member.auth.method_rules import guarded
+from dualmode.member.auth.method_rules import after_pending_login, guarded
 from dualmode.member.auth.passwords import Passwords
 from dualmode.member.auth.service import AuthService
 from dualmode.member.auth.verified_passwords import VerifiedPasswords
@@ -421,7 +421,14 @@ class MemberServer:
             self.auth,
             self.limits,
         )
-        return [guarded(method, self.access) for service in services for method in service.methods()]
+        replica = self.replica
+        checked = [guarded(method, self.access) for service in services for method in service.methods()]
+        return [
+            after_pending_login(
+                method, self.access, lambda: replica.store.applied_index, replica.pending.wait_until_readable
+            )
+            for method in checked
+        ]
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled. The first error ends all tasks; a disk failure raises `StorageError`."""

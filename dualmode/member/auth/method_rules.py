@@ -2,23 +2,52 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 
+import trio
+
 from dualmode.api.methods import METHODS, Caller
+from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
+from dualmode.member.auth.simple_tokens import login_index
 from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
 
 #: The value of `AlarmRequest.action` that only lists alarms.
 _GET: Final = 0
+#: How long a stream waits for this member to apply the login of its token.
+_LOGIN_WAIT_SECONDS: Final = 5.0
 
 
 def caller_of(method: Method) -> Caller:
     """Return who may call a method. A method that is not listed requires root."""
     row = METHODS.get(f"{method.service}/{method.name}")
     return Caller.ROOT if row is None else row.caller
+
+
+def after_pending_login(
+    method: Method, access: Access, applied_index: Callable[[], int], catch_up: Callable[[], Awaitable[None]]
+) -> Method:
+    """Return `method` such that a stream waits for the login of a simple token that another member has just issued.
+
+    etcd's client logs in before it opens a stream, possibly at another member, and gives a watch up for good if the
+    token is refused. It retries unary calls, so those are returned unchanged.
+    """
+    if method.kind is Kind.UNARY:
+        return method
+    handler: Any = method.handler
+
+    async def stream(server_stream: ServerStream) -> None:
+        index = login_index(server_stream.metadata.token or "")
+        if index is not None and index > applied_index() and access.is_on and not access.name_of(server_stream):
+            with trio.move_on_after(_LOGIN_WAIT_SECONDS), suppress(RpcError):
+                await catch_up()
+        await handler(server_stream)
+
+    return replace(method, handler=stream)
 
 
 def guarded(method: Method, access: Access) -> Method:

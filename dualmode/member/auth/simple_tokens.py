@@ -21,6 +21,13 @@ LETTERS: Final = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 PREFIX_LETTERS: Final = 16
 
 
+def login_index(token: str) -> int | None:
+    """Return the highest log index that the login of a simple token can have, or None for any other token."""
+    prefix, _, ending = token.partition(".")
+    is_simple = len(prefix) == PREFIX_LETTERS and len(ending) <= 20 and ending.isascii() and ending.isdigit()
+    return int(ending) + 1 if is_simple else None
+
+
 class _Token:
     """The user and the expiry time of a token. It has slots because every authenticated call reads one."""
 
