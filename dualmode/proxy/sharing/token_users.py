@@ -67,6 +67,8 @@ class TokenUsers:
         token = decode(etcdserverpb.AuthenticateResponse, response).token
         self.note(decode(etcdserverpb.AuthenticateRequest, message).name, token)
         call.reply(response)
+        # A lagging member would refuse a check of a token this new.
+        self._accepted_at[token] = trio.current_time()
         self._on_login(token)
 
     def note(self, user: str, token: str, renew: Renew | None = None) -> None:
