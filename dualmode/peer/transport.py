@@ -6,9 +6,11 @@ The replica passes outgoing messages to `send`, which never waits, and receives 
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager, aclosing
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -21,7 +23,6 @@ from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
 from dualmode.http.httpx_clients import new_client
 from dualmode.peer.append_stream import EntryBlocks
-from dualmode.peer.clock_difference import clock_difference
 from dualmode.peer.codec import encode_message
 from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PeerIdentity, RaftReceiver, SnapshotSource
@@ -38,6 +39,9 @@ if TYPE_CHECKING:
 else:
     httpx = lazily("httpx")
 
+#: etcd's threshold for a warning. Clocks that NTP synchronises differ by milliseconds.
+CLOCK_DIFFERENCE_SECONDS: Final = 1.0
+
 #: The unsent bytes on a stream above which messages to the peer are dropped. It allows several 1 MiB appends.
 PEER_UNSENT_BYTES: Final = 16 * 1024 * 1024
 #: Maximum number of remotes: nodes that contact this member before the log has announced them.
@@ -52,6 +56,19 @@ PEER_IDLE_CONNECTIONS: Final = 16
 PEER_SNAPSHOT_RESPONSE_SECONDS: Final = 600.0
 
 _log = log.get("rafthttp")
+
+
+def clock_difference(response: bytes, requested_at: float, responded_at: float) -> float:
+    """Return how many seconds the peer's clock is ahead (negative if behind), or 0 if it is within tolerance.
+
+    The two times are this member's Unix times before and after the probe.
+    """
+    try:
+        theirs = datetime.fromisoformat(json.loads(response)["Now"]).timestamp()
+    except (ValueError, KeyError, TypeError, RecursionError, OverflowError):
+        return 0.0
+    difference = theirs - (requested_at + responded_at) / 2
+    return difference if abs(difference) > CLOCK_DIFFERENCE_SECONDS + (responded_at - requested_at) / 2 else 0.0
 
 
 class PeerTransport:

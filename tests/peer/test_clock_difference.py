@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from dualmode.peer.clock_difference import clock_difference
+from dualmode.peer.transport import clock_difference
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dualmode.proxy.endpoints.order import EndpointOrder
+from dualmode.proxy.endpoints.failover import EndpointOrder
 from dualmode.urls import parse_url
 
 A, B, C, D = (parse_url(f"http://{name}:1") for name in "abcd")
