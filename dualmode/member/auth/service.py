@@ -11,6 +11,8 @@ import secrets
 from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
+from google.protobuf.message import Message
+
 from dualmode import errors
 from dualmode.api import authpb, etcdserverpb
 from dualmode.errors import RpcError
@@ -99,7 +101,7 @@ class AuthService:
 
         return change
 
-    def _propose(self, kind: int, request: Any, call: UnaryCall) -> None:
+    def _propose(self, kind: int, request: Message, call: UnaryCall) -> None:
         caller = self._access.named_caller_of(call)
         self._replica.pending.propose(kind, _for_all(request), request, call, caller)
 
@@ -137,14 +139,20 @@ class AuthService:
         else:
             self._propose(requests.AUTH_USER_CHANGE_PASSWORD, request, call)
 
-    async def _with_hash(self, kind: int, request: Any, password: str, call: UnaryCall) -> None:
+    async def _with_hash(
+        self,
+        kind: int,
+        request: etcdserverpb.AuthUserAddRequest | etcdserverpb.AuthUserChangePasswordRequest,
+        password: str,
+        call: UnaryCall,
+    ) -> None:
         request.hashedPassword = base64.b64encode(await self._passwords.hash(password)).decode()
         if await self.has_old_members():
             # An etcd 3.4 member ignores the hash and computes its own. Newer members prefer the hash.
             request.password = password
         await self._propose_and_wait(kind, request, call)
 
-    async def _propose_and_wait(self, kind: int, request: Any, call: UnaryCall) -> None:
+    async def _propose_and_wait(self, kind: int, request: Message, call: UnaryCall) -> None:
         """Propose a request and wait for its result, because a task that returns without responding fails its call."""
         outcome = AwaitableReply()
         caller = self._access.named_caller_of(call)
@@ -204,8 +212,8 @@ class AuthService:
     def _header_field(self) -> bytes:
         return self._replica.applier.headers.field(self._replica.store.revision)
 
-    def _respond(self, call: Reply, answer: Any) -> None:
-        call.reply(self._header_field() + answer.SerializeToString())
+    def _respond(self, call: Reply, response: Message) -> None:
+        call.reply(self._header_field() + response.SerializeToString())
 
     def status(self, call: UnaryCall, message: bytes) -> None:
         """Report whether authentication is enabled. As in etcd 3.7, this requires no user."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any
 
 import trio
 
@@ -103,7 +102,7 @@ class WatchService:
         elif kind == "progress_request":
             self.hub.request_progress(watch_stream)
 
-    def _create(self, watch_stream: WatchStream, request: Any) -> None:
+    def _create(self, watch_stream: WatchStream, request: etcdserverpb.WatchCreateRequest) -> None:
         try:
             # An empty key means the lowest key. The permission is checked for the range that would be watched, before
             # the request is validated.

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from dualmode import errors
-from dualmode.api import etcdserverpb, v3electionpb
+from dualmode.api import authpb, etcdserverpb, mvccpb, v3electionpb, v3lockpb
 from dualmode.api.key_range import TO_THE_END
 from dualmode.api.methods import ROWS, Keys
 from dualmode.errors import Code, RpcError
@@ -36,7 +36,14 @@ class Rewriting:
 # --- Requests --------------------------------------------------------------------------------------------------
 
 
-def _interval(space: KeySpace, message: Any) -> None:
+def _interval(
+    space: KeySpace,
+    message: etcdserverpb.RangeRequest
+    | etcdserverpb.DeleteRangeRequest
+    | etcdserverpb.Compare
+    | etcdserverpb.WatchCreateRequest
+    | authpb.Permission,
+) -> None:
     """Add the prefix to `key` and `range_end`. The range from the empty key to the end is the whole namespace.
 
     In any other range the empty key is invalid. It is sent as a single empty key, so that the member reports the error
@@ -49,12 +56,15 @@ def _interval(space: KeySpace, message: Any) -> None:
         message.range_end = b""
 
 
-def _key(space: KeySpace, message: Any) -> None:
+def _key(space: KeySpace, message: etcdserverpb.PutRequest | v3lockpb.UnlockRequest | v3electionpb.LeaderKey) -> None:
     if message.key:  # an empty key stays empty, so that the member refuses it
         message.key = space.key_at_member(message.key)
 
 
-def _name(space: KeySpace, message: Any) -> None:
+def _name(
+    space: KeySpace,
+    message: v3lockpb.LockRequest | v3electionpb.CampaignRequest | v3electionpb.LeaderRequest | v3electionpb.LeaderKey,
+) -> None:
     message.name = space.key_at_member(message.name)
 
 
@@ -111,16 +121,16 @@ def _revoke(space: KeySpace, message: etcdserverpb.AuthRoleRevokePermissionReque
 # --- Responses -------------------------------------------------------------------------------------------------
 
 
-def _no_keys(space: KeySpace, message: Any) -> None:
+def _no_keys(space: KeySpace, message: object) -> None:
     """Leave a message that contains no keys unchanged."""
 
 
-def _strip_key(space: KeySpace, message: Any) -> None:
+def _strip_key(space: KeySpace, message: mvccpb.KeyValue | v3lockpb.LockResponse | v3electionpb.LeaderKey) -> None:
     """Remove the prefix from the `key` field of a message."""
     message.key = space.key_for_client(message.key)
 
 
-def _strip_keys(space: KeySpace, messages: Iterable[Any]) -> None:
+def _strip_keys(space: KeySpace, messages: Iterable[mvccpb.KeyValue]) -> None:
     for message in messages:
         _strip_key(space, message)
 
@@ -129,12 +139,12 @@ def _kvs(space: KeySpace, message: etcdserverpb.RangeResponse) -> None:
     _strip_keys(space, message.kvs)
 
 
-def _kv(space: KeySpace, message: Any) -> None:
+def _kv(space: KeySpace, message: mvccpb.Event | v3electionpb.LeaderResponse) -> None:
     if message.HasField("kv"):
         _strip_key(space, message.kv)
 
 
-def _prev_kv(space: KeySpace, message: Any) -> None:
+def _prev_kv(space: KeySpace, message: etcdserverpb.PutResponse | mvccpb.Event) -> None:
     if message.HasField("prev_kv"):
         _strip_key(space, message.prev_kv)
 
@@ -143,7 +153,7 @@ def _prev_kvs(space: KeySpace, message: etcdserverpb.DeleteRangeResponse) -> Non
     _strip_keys(space, message.prev_kvs)
 
 
-def _streamed(space: KeySpace, message: Any) -> None:
+def _streamed(space: KeySpace, message: etcdserverpb.RangeStreamResponse) -> None:
     _kvs(space, message.range_response)
 
 
