@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import socket
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +14,10 @@ import trio
 from structlog.testing import capture_logs
 from trio.testing import MockClock
 
+from dualmode.api import etcdserverpb as pb
 from dualmode.client.channel import open_channel
 from dualmode.client.etcd import EtcdClient
+from dualmode.client.status import CallError
 from dualmode.edge.tls import ClientTlsOptions
 from dualmode.member.cluster.corruption import CorruptionChecks
 from tests.edge.certificates import Certificates
@@ -125,6 +127,25 @@ async def test_corruption_check_options(
             clock.jump(61)  # the default interval
             await trio.testing.wait_all_tasks_blocked()
             assert not checks
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_strict", [False, True])
+async def test_strict_reconfig_check(tmp_path: Path, is_strict: bool) -> None:
+    """Two of three members run, so a fourth that is not running would cost the cluster its quorum."""
+    url, peer_urls = free_url(), {name: free_url() for name in "abc"}
+    flags = (
+        "--initial-cluster=" + ",".join(f"{name}={url}" for name, url in peer_urls.items()),
+        f"--strict-reconfig-check={is_strict}",
+        "--heartbeat-interval=20",
+        "--election-timeout=1000",
+    )
+    first = member_settings(tmp_path / "a", url, "--name=a", *flags, peer_url=peer_urls["a"])
+    second = member_settings(tmp_path / "b", free_url(), "--name=b", *flags, peer_url=peer_urls["b"])
+    request = pb.MemberAddRequest(peerURLs=[free_url()])
+    async with running_member(second, wait=False), running_member(first), open_channel(url) as channel:
+        with pytest.raises(CallError, match="unhealthy cluster") if is_strict else nullcontext():
+            await EtcdClient(channel).call("/etcdserverpb.Cluster/MemberAdd", request, pb.MemberAddResponse)
 
 
 # --- The v3 discovery service --------------------------------------------------------------------------------

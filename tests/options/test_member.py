@@ -189,3 +189,16 @@ async def test_stop_grpc_service_on_defrag(tmp_path: Path, stops: bool) -> None:
                     statuses.append(await stream.receive())
     expected = [response.SERVING, response.NOT_SERVING, response.SERVING] if stops else [response.SERVING]
     assert [response.FromString(status).status for status in statuses] == expected
+
+
+async def test_max_learners(tmp_path: Path) -> None:
+    async with member_client(tmp_path, "--max-learners=2") as etcd:
+
+        async def add_learner() -> None:
+            request = pb.MemberAddRequest(peerURLs=[free_url()], isLearner=True)
+            await etcd.call("/etcdserverpb.Cluster/MemberAdd", request, pb.MemberAddResponse)
+
+        await add_learner()
+        await add_learner()
+        with pytest.raises(CallError, match="too many learner members"):
+            await add_learner()
