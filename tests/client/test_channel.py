@@ -1,4 +1,4 @@
-"""The channel against a server of ours that can be told to misbehave."""
+"""The raw trio channel, against a test server that can be made to misbehave."""
 
 import math
 import socket

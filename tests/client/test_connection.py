@@ -1,4 +1,4 @@
-"""The socket of a connection to a server."""
+"""The socket options of an upstream connection."""
 
 import socket
 
@@ -13,7 +13,7 @@ from tests.edge.peers import serving
 
 
 async def test_what_is_small_does_not_wait_for_more() -> None:
-    """The wire relies on trio for it."""
+    """The connection relies on trio to set this option."""
     async with serving(MuxBuilder().build()) as (_, address), trio.open_nursery() as nursery:
         flusher = Flusher()
         flusher.start(nursery)

@@ -1,4 +1,4 @@
-"""Who has registered at a discovery URL: answers are those of etcd 3.5.1 with --enable-v2."""
+"""Lookups at a discovery URL. The responses are those of etcd 3.5.1 with --enable-v2."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The calls by name, against a real etcd."""
+"""The methods of EtcdClient, against a real etcd."""
 
 import pytest
 

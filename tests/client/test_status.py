@@ -1,4 +1,4 @@
-"""How calls end."""
+"""The mapping of trailers, HTTP statuses and resets to errors."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What goes into etcd is text or bytes, and nothing else becomes either in silence."""
+"""Argument validation: keys and values must be text or bytes, and nothing else is silently converted."""
 
 import socket
 from collections.abc import Iterator
@@ -14,7 +14,7 @@ WRONG = pytest.mark.parametrize("wrong", [5, 0, None, 1.5, True, ["a"], object()
 
 @pytest.fixture(scope="module")
 def client() -> Iterator[dualmode.Client]:
-    """Of a port of ours where nobody answers: what reaches the network ends by UNAVAILABLE, which is no TypeError."""
+    """A client of a reserved port without a listener. A call that passes validation fails with UNAVAILABLE."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         with dualmode.Client(f"127.0.0.1:{bound.getsockname()[1]}", timeout=0.1) as client:

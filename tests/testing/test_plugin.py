@@ -1,4 +1,4 @@
-"""The pytest plugin, in a project of its own."""
+"""The pytest plugin, run in separate projects."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def test_second(etcd, etcd_member):
 def test_third(etcd):
     assert etcd.count("") == 0
 """
-#: On asyncio and on trio, by the plugin that comes with anyio.
+#: Runs on asyncio and on trio, through anyio's plugin.
 USES_LOOPS = """
 import pytest
 pytestmark = pytest.mark.anyio
@@ -42,7 +42,7 @@ async def test_second(async_etcd):
     async with async_etcd.lock("door"):
         assert await async_etcd.count("") == 1
 """
-#: What one test leaves to the next, and what a fixture of one's own makes of ours.
+#: State that one test leaves for the next, and project fixtures built on the plugin's.
 USES_MORE = """
 import pytest
 
@@ -86,7 +86,7 @@ class TestOptions:
     def test_others(self, etcd_member):
         assert etcd_member.url.startswith("https:")
 """
-#: What is left of members when a test has ended them for good.
+#: Tests that close or remove the shared members.
 USES_UP = """
 import time
 
@@ -116,7 +116,7 @@ def test_behind_them(etcd_cluster):
     with etcd_cluster.client() as etcd:
         assert (len(etcd.members()), etcd.count("")) == (3, 0)
 """
-#: What a test leaves that no deletion mends.
+#: Tests that leave alarms or membership changes, which deleting keys does not undo.
 USES_SPACE = """
 import pytest, dualmode
 
@@ -149,7 +149,7 @@ def test_adds_a_learner(etcd):
 def test_behind_the_learner(etcd):
     assert len(etcd.members()) == 1
 """
-#: What `pytest` has imported when a run ends that asks for no etcd, although it has a fixture of that name.
+#: A project with its own `etcd` fixture, in which the plugin must import nothing.
 USES_NOTHING = """
 import sys, pytest
 
@@ -181,7 +181,7 @@ def test_an_etcd_that_runs_already(tmp_path: Path) -> None:
 
 
 def _run(text: str, tmp_path: Path, *options: str) -> str:
-    """The tests as a project of their own; gives what pytest says."""
+    """Run the tests as a separate project and return pytest's output."""
     (tmp_path / "test_it.py").write_text(text)
     is_registered = any(one.value == "dualmode.testing.plugin" for one in entry_points(group="pytest11"))
     plugin = () if is_registered else ("-p", "dualmode.testing.plugin")

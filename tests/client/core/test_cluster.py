@@ -1,4 +1,4 @@
-"""Endpoints that take connections and say nothing, as a frozen member's do."""
+"""Endpoint failover, retries and logins."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class FakeLink:
 
 
 class FrozenBesideOne:
-    """A Link to a server that is frozen, and to one that answers."""
+    """A link to one frozen server and one that responds."""
 
     is_closed = False
 
@@ -82,7 +82,7 @@ class FrozenBesideOne:
         return b"done"
 
 
-def test_who_lets_a_connection_wait_too_long_is_left() -> None:
+def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
     endpoints = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in (1, 2)]
     cluster = Cluster(FrozenBesideOne(), endpoints, "", "", 60)
     with pytest.raises(CallError, match="SETTINGS"):
@@ -109,7 +109,7 @@ def test_streams_that_read_once_go_on_elsewhere_and_with_a_new_token(etcd: Serve
         with member.client(user="root", password="x") as client:
             for _ in range(2):
                 assert client.snapshot(tmp_path / "data") > 0
-                member.stop()  # tokens end with it
+                member.stop()  # invalidates the tokens
                 member.start()
                 assert client.refresh_lease(lease) == 600
                 member.stop()
@@ -139,7 +139,7 @@ def test_calls_wait_for_one_connection_together(
 
 
 class ServerThatForgot(FakeLink):
-    """A Link to a server that knows no token from before, and takes its time over passwords."""
+    """A link to a server that rejects earlier tokens and is slow to check passwords."""
 
     is_closed = False
 
@@ -176,7 +176,7 @@ def test_no_call_goes_without_a_token_while_another_asks_for_one() -> None:
 
 
 class ServerThatRefusesItsOwnTokens(FakeLink):
-    """A Link to a server whose tokens have expired when it hands them out: its clock is wrong."""
+    """A link to a server whose tokens are already expired when it issues them."""
 
     is_closed = False
 
@@ -203,7 +203,7 @@ def test_new_tokens_are_not_asked_for_without_a_pause() -> None:
 
 
 class MachinesThatAreOff:
-    """A Link to them, on a clock that goes on while a connection is waited for."""
+    """A link to unreachable machines, with a clock that advances while it waits for a connection."""
 
     is_closed = False
 
@@ -242,7 +242,7 @@ def test_all_tries_together_have_the_time_of_one_call(monkeypatch: pytest.Monkey
 
 @contextmanager
 def unreachable() -> Iterator[str]:
-    """An address of ours where a connection is never made, as that of a machine that is off: its queue is full."""
+    """Yield a loopback address that never completes a connection, because its accept queue is full."""
     with socket.socket() as full, ExitStack() as waiting:
         full.bind(("127.0.0.1", 0))
         full.listen(0)

@@ -1,4 +1,4 @@
-"""Which endpoints are spoken to over TLS. tests/interop/test_endpoint_scheme.py asks etcdctl the same."""
+"""Which endpoints use TLS. tests/interop/test_endpoint_scheme.py checks the same against etcdctl."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Clients at a member that limits them: they come back when they are told, and say why where that is too late."""
+"""Rate limits: the client retries when the member says to, and reports the delay if it exceeds the timeout."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Messages that are longer than what one side may send ahead."""
+"""Messages that are larger than a flow-control window."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.interop.servers import Server
 
 
 def test_they_wait_for_no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Room for more is told, and taken, as soon as there is some."""
+    """Window updates are sent and used immediately."""
     monkeypatch.setattr(session, "_SHORTEST_SILENCE_SECONDS", 3600.0)
     monkeypatch.setattr(session, "_LONGEST_SILENCE_SECONDS", 3600.0)
     with dualmode.Member() as member, member.client() as etcd:
@@ -24,7 +24,7 @@ def test_they_wait_for_no_timer(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @LOOPS
-def test_watches_that_nobody_reads_keep_no_call_waiting(run: Callable[[Program], None], etcd: Server) -> None:
+def test_unread_watches_block_no_call(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, AsyncExitStack() as unread:
             for _ in range(6):

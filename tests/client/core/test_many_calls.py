@@ -1,4 +1,4 @@
-"""More calls at once than a server takes on one connection."""
+"""More concurrent calls than a server allows on one connection."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CALLS = 10
 
 
 class Tasks:
-    """A nursery or a task group: gives what starts a task in it."""
+    """A nursery or a task group, which yields the function that starts a task."""
 
     async def __aenter__(self) -> Callable[..., object]:
         if trio.lowlevel.in_trio_run():
@@ -65,7 +65,7 @@ def test_watches_leave_room_for_calls(run: Callable[[Program], None], member: du
                 async with Tasks() as start:
                     for _ in range(CALLS * 2):
                         start(partial(client.count, "a"))
-            assert _open_connections(client) < 6  # those that there are, are used again
+            assert _open_connections(client) < 6  # existing connections are reused
 
     run(program)
 

@@ -1,4 +1,4 @@
-"""One call on a connection of its own, against grpcio's server, so that nothing of ours judges itself."""
+"""The gRPC session against grpcio's server, which is an independent implementation."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from dualmode.urls import parse_address
 
 
 def answer(request: bytes, context: Any) -> bytes:
-    """What was sent, with what came beside it; or what the request asks for."""
+    """Echo the token and the request, unless the request asks for an error or a delay."""
     if request.startswith(b"refuse "):
         context.abort(grpc.StatusCode.NOT_FOUND, request.removeprefix(b"refuse ").decode())
     if request == b"wait":
@@ -48,7 +48,7 @@ def call(server: Server, message: bytes, token: str = "", timeout: float = 20.0)
 
 @pytest.mark.parametrize("size", [0, 1, 16_384, 65_535, 65_536, 5_000_000])
 def test_messages_of_all_sizes(server: Server, size: int) -> None:
-    """The server's window is used up more than once, and opened again."""
+    """The larger messages exhaust the server's window several times."""
     message = bytes(range(256)) * (size // 256) + bytes(size % 256)
     assert call(server, message) == message
 
@@ -70,7 +70,7 @@ def test_a_deadline(server: Server) -> None:
 
 
 def test_whether_a_lost_call_may_have_been_carried_out() -> None:
-    """Only what nobody can have seen is made again elsewhere."""
+    """Only a request that provably was not sent may be retried."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
 
@@ -93,7 +93,7 @@ def test_whether_a_lost_call_may_have_been_carried_out() -> None:
 
 
 def test_a_server_that_hangs_up_without_a_word() -> None:
-    """As one does that wants TLS."""
+    """A server that expects TLS behaves this way."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"
         called = pool.submit(call, Server(parse_address(address), None), b"")

@@ -1,4 +1,4 @@
-"""Watches and their client."""
+"""Watches: shared readers, cancellation, signals, forks, connection sharing and restored clusters."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from tests.client.programs import LOOPS, Program, in_child, until
 from tests.client.relay import Relay
 from tests.interop.servers import DUALMODE, Server
 
-#: What a message is under way on the long wire.
+#: The latency that `far_etcd` adds in each direction.
 WIRE_SECONDS = 0.02
 
 
 @pytest.fixture
 def far_etcd(etcd: Server) -> Iterator[str]:
-    """The same etcd at the other end of a long wire."""
+    """The address of the shared etcd behind a relay that adds latency."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as opened:
 
         def carry(source: socket.socket, target: socket.socket) -> None:
@@ -98,7 +98,7 @@ def test_a_closed_client_ends_its_watches_on_trio(etcd: Server) -> None:
     trio.run(program)
 
 
-def test_tasks_that_read_one_watch_each_hear_of_it(etcd: Server) -> None:
+def test_closing_a_watch_wakes_all_its_readers(etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, client.watch("job/", prefix=True) as jobs:
             workers = [asyncio.create_task(jobs.next()) for _ in range(3)]
@@ -162,7 +162,7 @@ def test_threads_share_the_events_of_a_watch(etcd: Server) -> None:
 
 
 def test_what_a_signal_handler_raises_takes_no_events_with_it(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It may come anywhere: here while the second of three events is read that have come together."""
+    """The exception arrives while the second of three events in one response is being converted."""
     names = [f"signal/{number}" for number in range(3)]
     interruptions = [KeyboardInterrupt(), None]
 
@@ -199,9 +199,7 @@ def test_a_forked_child_takes_no_events_from_its_parent(etcd: Server) -> None:
 
 @LOOPS
 @pytest.mark.parametrize("timeout", [0, WIRE_SECONDS])
-def test_who_never_waits_long_hears_of_events_too(
-    timeout: float, run: Callable[[Program], None], far_etcd: str
-) -> None:
+def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Program], None], far_etcd: str) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(far_etcd) as client:
             events = client.watch("far", from_revision=(await client.put("far", "x")).revision)
@@ -227,7 +225,7 @@ def test_a_server_that_never_says_a_word_is_waited_for(run: Callable[[Program], 
 
 
 @LOOPS
-def test_a_forked_child_hears_that_it_needs_a_client_of_its_own(run: Callable[[Program], None], etcd: Server) -> None:
+def test_a_forked_child_cannot_use_its_parents_async_client(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client, client.watch("foreign") as events:
 
@@ -238,7 +236,7 @@ def test_a_forked_child_hears_that_it_needs_a_client_of_its_own(run: Callable[[P
                 events.close()
 
             def run_in_child() -> None:
-                warnings.simplefilter("ignore")  # trio's own, of the signals of two loops
+                warnings.simplefilter("ignore")  # trio warns that two loops handle signals
                 run(use)
 
             await client.cluster.link.in_thread(lambda: in_child(run_in_child))

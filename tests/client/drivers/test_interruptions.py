@@ -1,4 +1,4 @@
-"""What a signal handler raises reaches the program, whatever the blocking client was waiting for."""
+"""An exception from a signal handler reaches the program, whatever the blocking client was waiting for."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.interop.servers import Server
 
 @contextmanager
 def alarm(error: Exception) -> Iterator[None]:
-    """Raises it soon, from a handler."""
+    """Raise `error` from a signal handler after a short delay."""
 
     def ring(*_: object) -> None:
         raise error
@@ -55,4 +55,4 @@ def test_it_is_not_taken_for_a_lost_connection(
         with pytest.raises(type(error)) as raised, alarm(error):
             wait(client)
         assert raised.value is error
-        assert client.count("interrupted/") == 1  # who was interrupted has left the line
+        assert client.count("interrupted/") == 1  # the interrupted contender has left the queue

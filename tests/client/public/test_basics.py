@@ -1,4 +1,4 @@
-"""The client as programs have it: blocking, on asyncio and on trio, against a real etcd, and over a lost member."""
+"""Basic use of the blocking, asyncio and trio clients against a real etcd and a restarting member."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def test_a_lock_is_held_by_one(etcd: Server) -> None:
             assert lock.is_held
             with pytest.raises(TimeoutError), client.lock("lock", timeout=0.1):
                 pass
-            assert client.count("lock/") == 1  # who gave up is not in the line any more
+            assert client.count("lock/") == 1  # the contender that timed out has left the queue
         assert not lock.is_held
         with client.campaign("election", "me"):
             leader = client.leader("election")

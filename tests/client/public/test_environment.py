@@ -1,4 +1,4 @@
-"""What etcdctl's variables mean to a client."""
+"""Client arguments from etcdctl's environment variables."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a program does besides reading and writing a key, on each of the three links."""
+"""The client's methods and life cycle, on each of the three drivers."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ def test_leases_by_their_id(run, etcd: Server) -> None:
 
 
 @everywhere
-def test_who_loses_a_lock_hears_of_it(run, etcd: Server, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_revoked_lease_is_reported_to_the_lock_holder(run, etcd: Server, caplog: pytest.LogCaptureFixture) -> None:
     async def program(open_client: Open) -> None:
         lost = []
         async with open_client(etcd.target) as client:
@@ -111,7 +111,7 @@ def test_who_loses_a_lock_hears_of_it(run, etcd: Server, caplog: pytest.LogCaptu
                 assert not lock.is_held
                 async with client.lock("losing") as other:
                     assert not await other.wait_lost(0.01)
-            assert not await other.wait_lost()  # it was given back
+            assert not await other.wait_lost()  # it was released
         assert lost == ["told"]
 
     run(program)
@@ -173,7 +173,7 @@ def test_looking_after_a_cluster(run, etcd: Server, tmp_path: Path) -> None:
 
 
 @everywhere
-def test_each_call_is_told(run, etcd: Server) -> None:
+def test_each_call_is_traced(run, etcd: Server) -> None:
     calls: list[dualmode.Call] = []
     ends: list[str] = []
 
@@ -299,7 +299,7 @@ def test_an_argument_is_in_force_or_refused(endpoints, options, kind) -> None:
         dualmode.Client(*endpoints, **options)
 
 
-def test_an_error_says_what_to_do_and_nothing_of_ours(etcd: Server) -> None:
+def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         revision = client.put("a", "b").revision
         client.compact(revision)

@@ -1,4 +1,4 @@
-"""Who gives up gives back: a wait that is cancelled, times out or is interrupted leaves nothing behind."""
+"""A wait that is cancelled, times out or is interrupted leaves no key, lease or stream behind."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ import dualmode
 from dualmode.embed.member import wait_until
 from tests.client.programs import LOOPS, Program
 
-#: Longer than any test runs: who waits for its end has failed.
+#: Longer than any test runs, so that a test cannot pass by waiting for a lease to expire.
 TTL = 60
 
 
@@ -34,7 +34,7 @@ def etcd(member: dualmode.Member) -> Iterator[dualmode.Client]:
 
 
 async def give_up(work: Callable[[], Awaitable[object]], when: Callable[[], bool]) -> None:
-    """Cancels work, on whichever loop runs, as soon as the condition holds."""
+    """Cancel `work`, on whichever loop is running, as soon as the condition is true."""
     if trio.lowlevel.in_trio_run():
         with trio.CancelScope() as scope:
             async with trio.open_nursery() as nursery:
@@ -51,7 +51,7 @@ async def give_up(work: Callable[[], Awaitable[object]], when: Callable[[], bool
 
 @LOOPS
 @pytest.mark.parametrize("kind", ["lock", "campaign"])
-def test_a_cancelled_wait_leaves_the_line(
+def test_a_cancelled_wait_leaves_the_queue(
     kind: str, run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     async def program() -> None:
@@ -73,7 +73,7 @@ def test_a_cancelled_wait_leaves_the_line(
 
 
 @LOOPS
-def test_a_cancelled_block_gives_back_what_it_held(
+def test_a_cancelled_block_releases_what_it_held(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     async def program() -> None:
@@ -91,7 +91,7 @@ def test_a_cancelled_block_gives_back_what_it_held(
 
 
 @LOOPS
-def test_a_client_that_ends_with_its_block_gives_back(
+def test_a_lock_is_released_before_its_cancelled_client_closes(
     run: Callable[[Program], None], member: dualmode.Member, etcd: dualmode.Client
 ) -> None:
     """Cancelled from outside of the client's own block."""
@@ -107,7 +107,7 @@ def test_a_client_that_ends_with_its_block_gives_back(
     run(program)
 
 
-def test_an_interrupted_wait_leaves_the_line(etcd: dualmode.Client) -> None:
+def test_an_interrupted_wait_leaves_the_queue(etcd: dualmode.Client) -> None:
     def interrupt() -> None:
         wait_until(lambda: etcd.count("a/") == 2, 30, "somebody waits")
         os.kill(os.getpid(), signal.SIGINT)
@@ -121,7 +121,7 @@ def test_an_interrupted_wait_leaves_the_line(etcd: dualmode.Client) -> None:
         assert etcd.count("a/") == 1
 
 
-def test_a_wait_that_takes_too_long_leaves_the_line(etcd: dualmode.Client) -> None:
+def test_a_wait_that_times_out_leaves_the_queue(etcd: dualmode.Client) -> None:
     with etcd.lock("a", ttl=TTL) as held:
         other = etcd.lock("a", ttl=TTL)
         assert not other.acquire(timeout=0.01)

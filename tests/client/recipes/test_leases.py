@@ -1,4 +1,4 @@
-"""What a program hears of the end of its leases."""
+"""How a program learns that its leases have ended."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.interop.servers import Server
 
 
 @everywhere
-def test_the_end_of_a_lease_is_told_however_it_is_kept(run, etcd: Server) -> None:
+def test_loss_is_reported_with_and_without_keep_alive(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         lost: list[str] = []
         async with open_client(etcd.target) as client:
@@ -36,7 +36,7 @@ def test_the_end_of_a_lease_is_told_however_it_is_kept(run, etcd: Server) -> Non
 
 
 @everywhere
-def test_who_hears_that_a_lease_is_lost_may_give_it_back(run, etcd: Server) -> None:
+def test_on_lost_may_release_the_lock(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         done: list[str] = []
         async with open_client(etcd.target) as client:
@@ -56,7 +56,7 @@ def test_who_hears_that_a_lease_is_lost_may_give_it_back(run, etcd: Server) -> N
 
 
 @everywhere
-def test_what_is_given_back_before_a_call_and_after_the_last(run, etcd: Server) -> None:
+def test_revoking_before_a_grant_and_after_closing(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             assert not await client.lease(5, keep_alive=False).wait_lost(0)  # never granted
@@ -71,7 +71,7 @@ def test_what_is_given_back_before_a_call_and_after_the_last(run, etcd: Server) 
 
 
 def test_a_lease_ends_while_the_machine_sleeps(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Python's monotonic clock stands still then, and the cluster's goes on."""
+    """Python's monotonic clock stops during a suspend, but the cluster's clocks do not."""
     clock = time.clock_gettime
     with dualmode.Client(etcd.target) as client, client.lock("asleep", ttl=60) as lock:
         assert lock.is_held
@@ -80,7 +80,7 @@ def test_a_lease_ends_while_the_machine_sleeps(etcd: Server, monkeypatch: pytest
         assert not lock.is_held
 
 
-def test_a_late_answer_does_not_revive_what_was_given_back(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_late_renewal_does_not_revive_a_revoked_lease(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     with dualmode.Client(etcd.target) as client:
         lease = client.lease(60).grant()
 
@@ -94,8 +94,8 @@ def test_a_late_answer_does_not_revive_what_was_given_back(etcd: Server, monkeyp
 
 
 @everywhere
-def test_a_lease_that_is_granted_anew_before_its_end(run, etcd: Server) -> None:
-    """What renewed it until then ends later, and does not end the new one."""
+def test_a_lease_can_be_granted_again(run, etcd: Server) -> None:
+    """The renewal job of the earlier grant stops later, and must not end the new one."""
 
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
@@ -113,7 +113,7 @@ def test_a_lease_that_is_granted_anew_before_its_end(run, etcd: Server) -> None:
 
 
 @everywhere
-def test_who_hears_that_a_lease_is_lost_may_close_the_client(run, etcd: Server) -> None:
+def test_on_lost_may_close_the_client(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         done: list[str] = []
         async with open_client(etcd.target) as client, open_client(etcd.target) as other:

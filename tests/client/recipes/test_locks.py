@@ -1,4 +1,4 @@
-"""Whose turn it is: nobody else's, within one program too, and what is written for it."""
+"""Mutual exclusion between processes, threads and tasks, and fenced writes."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from dualmode.embed.member import wait_until
 from tests.client.programs import Open, everywhere, in_child
 from tests.interop.servers import Server
 
-#: Of who holds it for a moment, so that others meet it.
+#: How long a holder keeps the lock, so that others contend for it.
 HELD_SECONDS = 0.02
 
 
 @everywhere
-def test_a_condition_never_holds_when_it_is_not_our_turn(run, etcd: Server) -> None:
+def test_the_condition_is_false_unless_the_lock_is_held(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             for turn in (client.lock("guarded"), client.campaign("guarded", "me")):
@@ -92,7 +92,7 @@ def test_tasks_that_share_a_lock_wait_for_each_other(etcd: Server) -> None:
     asyncio.run(program())
 
 
-def test_who_has_lost_a_lock_does_not_end_the_turn_of_another_thread(etcd: Server) -> None:
+def test_a_former_holder_does_not_release_the_lock_of_another_thread(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         lock, is_taken, may_end = client.lock("shared", ttl=2), threading.Event(), threading.Event()
 
@@ -113,7 +113,7 @@ def test_who_has_lost_a_lock_does_not_end_the_turn_of_another_thread(etcd: Serve
         assert client.count("shared/") == 0
 
 
-def test_what_is_released_when_a_lock_is_lost_is_not_the_turn_of_another_thread(etcd: Server) -> None:
+def test_releasing_in_on_lost_does_not_affect_another_thread(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         is_taken, is_released = threading.Event(), threading.Event()
 
@@ -142,7 +142,7 @@ def test_what_is_released_when_a_lock_is_lost_is_not_the_turn_of_another_thread(
         assert held == [True]
 
 
-def test_a_lock_may_be_given_back_by_another_thread(etcd: Server) -> None:
+def test_another_thread_may_release_a_lock(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         lock = client.lock("handed over")
         for _ in range(2):
@@ -155,7 +155,7 @@ def test_a_lock_may_be_given_back_by_another_thread(etcd: Server) -> None:
 
 
 def waiting_for(lock: dualmode.Lock) -> tuple[threading.Thread, list[object]]:
-    """A thread that waits for it, and what has come of that."""
+    """Start a thread that acquires `lock`, and return it with the list that receives the outcome."""
     told: list[object] = []
 
     def wait() -> None:
@@ -169,7 +169,7 @@ def waiting_for(lock: dualmode.Lock) -> tuple[threading.Thread, list[object]]:
     return thread, told
 
 
-def test_who_waits_outlives_a_member_and_the_history_of_the_wait(tmp_path: Path) -> None:
+def test_a_waiter_survives_a_restart_and_a_compaction(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as holder, member.client() as other:
         with holder.lock("compacted"):
             thread, told = waiting_for(other.lock("compacted"))
@@ -183,7 +183,7 @@ def test_who_waits_outlives_a_member_and_the_history_of_the_wait(tmp_path: Path)
         assert told == [True]
 
 
-def test_who_has_lost_its_place_in_the_line_does_not_wait_on(etcd: Server) -> None:
+def test_a_waiter_stops_when_its_lease_is_revoked(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client, client.lock("displaced"):
         lock = client.lock("displaced", ttl=2)
         thread, told = waiting_for(lock)

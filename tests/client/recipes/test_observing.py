@@ -1,4 +1,4 @@
-"""Who leads: each one, and each thing that they say."""
+"""An observer reports every leader and every proclaimed value."""
 
 from __future__ import annotations
 
@@ -29,11 +29,11 @@ def test_nothing_that_a_leader_has_said_is_passed_over(run, etcd: Server) -> Non
 
 
 @everywhere
-def test_who_came_next_is_told_though_others_lead_by_now(run, etcd: Server) -> None:
+def test_a_successor_is_reported_even_if_it_has_already_left(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             leases = [await client.lease(60).grant() for _ in range(3)]
-            for lease in leases:  # a line of three, as `campaign` makes it
+            for lease in leases:  # a queue of three, as `campaign` would create it
                 await client.put(f"line/{lease.id:x}", str(leases.index(lease)), lease=lease)
             async with client.observe("line") as leaders:
                 for lease in leases:
@@ -44,11 +44,11 @@ def test_who_came_next_is_told_though_others_lead_by_now(run, etcd: Server) -> N
 
 
 class InterruptionError(Exception):
-    """What a signal handler raises."""
+    """The exception of a simulated signal handler."""
 
 
 class Interrupting:
-    """Raises where the so many-th line of `observing.py` is to run: a signal may come anywhere."""
+    """A trace function that raises at the nth executed line of `observing.py`, since a signal can arrive anywhere."""
 
     def __init__(self, lines_left: int) -> None:
         self.lines_left = lines_left

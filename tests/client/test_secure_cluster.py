@@ -1,0 +1,48 @@
+"""The client as a restricted user of three members with mutual TLS, directly and through a proxy."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+import dualmode
+from tests.client.programs import Open, everywhere
+from tests.interop.secure_cluster import SecureCluster, secure_cluster
+
+pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("client-secure-cluster")]
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
+    with secure_cluster(tmp_path_factory.mktemp("secure"), lambda _: ()) as cluster:
+        cluster.add_user("app", b"app/")
+        yield cluster
+
+
+@everywhere
+@pytest.mark.parametrize("node", ["follower", "proxy"])
+def test_the_recipes_work_within_the_permissions_of_a_namespace(run, cluster: SecureCluster, node: str) -> None:
+    cert_file, key_file = cluster.issue("")
+    options = {"ca_file": cluster.tls.ca, "cert_file": cert_file, "key_file": key_file, "timeout": 60}
+    options |= {"user": "app", "password": "app-password"}
+    url = f"https://127.0.0.1:{cluster.nodes[node].port}"
+
+    async def copy(stm: dualmode.AsyncSTM) -> None:
+        stm.put("keys/b", (await stm.get("keys/a")).value)
+
+    async def program(open_client: Open) -> None:
+        async with open_client(url, namespace="app/", **options) as client, client.mirror("keys/") as mirror:
+            async with client.lock("lock", ttl=600) as lock:
+                assert await client.transact(lock.condition, then=[dualmode.Put("keys/a", lock.key)])
+                await client.run_transaction(copy)
+                assert await mirror.wait_for((await client.get("keys/b")).mod_revision, 60)
+                assert mirror["keys/b"].value == lock.key
+                assert await lock.lease.refresh() > 0
+                await client.delete(lock.key)
+                assert await lock.wait_lost(60)
+            async with open_client(url, **options) as outside:
+                with pytest.raises(dualmode.EtcdError, match="permission denied"):
+                    await outside.watch("other", from_revision=1).next(60)
+
+    run(program)
