@@ -229,24 +229,31 @@ class Link(ABC):
 
     def shared_connection(self, server: Server) -> Connection:
         """Return a multiplexed connection to a server, opening one if all others are full or unresponsive."""
-        self.check_owner()
+        if not self.is_current():
+            raise status.foreign()
+        return self._pick(server) or self._add_connection(server)
+
+    def _pick(self, server: Server) -> Connection | None:
+        busy = None
+        for connection in self._shared.get(server, ()):
+            session = connection.session
+            if session.is_usable:
+                if session.has_free_stream:
+                    return connection
+                if not session.is_saturated:
+                    busy = connection
+        return busy
+
+    def _add_connection(self, server: Server) -> Connection:
         with self._pool_lock:
             if self.is_closed:
                 raise status.closed()
-            connections = self._shared.setdefault(server, [])
-            busy = None
-            for connection in connections:
-                session = connection.session
-                if session.is_usable:
-                    if session.has_free_stream:
-                        return connection
-                    if not session.is_saturated:
-                        busy = connection
-            if busy is not None:
-                return busy
-            connections[:] = [connection for connection in connections if not connection.session.is_over]
-            connections.append(self._connect(server))
-            return connections[-1]
+            connection = self._pick(server)  # another thread may have added one
+            if connection is None:
+                connection = self._connect(server)
+                others = [other for other in self._shared.get(server, ()) if not other.session.is_over]
+                self._shared[server] = [*others, connection]
+            return connection
 
     def _borrow(self, server: Server) -> Connection:
         """Return the connection for a unary call."""

@@ -455,7 +455,8 @@ class Session:
             return
         if not exchange.is_half_closed:
             exchange.check_at = math.inf  # a stream may now be silent for any length of time
-        exchange.waiter.wake()
+        if exchange.stream_id in self._calls:  # otherwise the call is about to end, which wakes its caller
+            exchange.waiter.wake()
 
     def _on_reset(self, stream_id: int, error_code: int, by_peer: bool) -> None:
         if (exchange := self._remove(stream_id)) is None:

@@ -170,7 +170,7 @@ class AsyncioLink(Link):
     def after_cancellation(self, recover: Callable[[], None]) -> None:
         # `asyncio.run` cancels all tasks too, but it closes this link before the timer fires.
         if not self._loop.is_closed():
-            self._loop.call_later(_SHUTDOWN_SECONDS, lambda: self.is_closed or recover())
+            self._loop.call_later(_SHUTDOWN_SECONDS, lambda: None if self.is_closed else recover())
 
     async def in_thread(self, work: Callable[[], object]) -> None:
         await asyncio.to_thread(work)
