@@ -1,9 +1,8 @@
-"""Feature flags as a web service: every instance answers from memory, and hears of each change at once.
+"""Feature flags as a web service: each instance serves them from a local mirror that follows etcd.
 
 ETCDCTL_ENDPOINTS=localhost:2379 uvicorn service:app --loop uvloop
 """
 
-import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -12,28 +11,14 @@ from fastapi import FastAPI, HTTPException
 import dualmode
 
 PREFIX = "flags/"
-etcd = dualmode.AsyncClient.from_env()  # opens with the first call
-flags: dict[str, str] = {}
-
-
-async def follow(revision: int) -> None:
-    async with etcd.watch(PREFIX, prefix=True, from_revision=revision) as events:
-        async for event in events:
-            name = event.name.removeprefix(PREFIX)
-            if event.is_delete:
-                flags.pop(name, None)
-            else:
-                flags[name] = event.text
+etcd = dualmode.AsyncClient.from_env()  # connects on the first call
+flags = etcd.mirror(PREFIX)
 
 
 @asynccontextmanager
 async def lifespan(_: FastAPI) -> AsyncIterator[None]:
-    known = await etcd.get_prefix(PREFIX)
-    flags.update({one.name.removeprefix(PREFIX): one.text for one in known})
-    following = asyncio.create_task(follow(known.revision + 1))
-    yield
-    following.cancel()
-    await etcd.aclose()
+    async with etcd, flags:
+        yield
 
 
 app = FastAPI(lifespan=lifespan)
@@ -41,7 +26,7 @@ app = FastAPI(lifespan=lifespan)
 
 @app.get("/flags")
 async def all_flags() -> dict[str, str]:
-    return flags
+    return {flag.name.removeprefix(PREFIX): flag.text for flag in flags.values()}
 
 
 @app.put("/flags/{name}")
@@ -51,11 +36,12 @@ async def set_flag(name: str, value: str) -> int:
 
 @app.post("/flags/{name}/next")
 async def count_up(name: str) -> int:
-    """One instance after the other."""
+    """Increment a flag. The lock serializes the instances, and its condition rejects a holder that has lost it."""
     async with etcd.lock(f"locks/{name}", ttl=5, timeout=10) as lock:
         found = await etcd.get(PREFIX + name)
         if found is None:
-            raise HTTPException(404, f"there is no flag {name}")
+            raise HTTPException(404, f"flag {name} does not exist")
         value = int(found.text) + 1
-        await etcd.transact(lock.condition, then=[dualmode.Put(PREFIX + name, str(value))])
+        if not await etcd.transact(lock.condition, then=[dualmode.Put(PREFIX + name, str(value))]):
+            raise HTTPException(503, "the lock was lost; try again")
         return value

@@ -1,4 +1,4 @@
-"""Short links with Flask. Without ETCDCTL_ENDPOINTS it brings an etcd of its own, for development.
+"""A link shortener on Flask. If ETCDCTL_ENDPOINTS is not set, it starts its own member for development.
 
 gunicorn --preload --workers 2 --max-requests 1000 links:app
 """
@@ -10,7 +10,7 @@ from werkzeug.wrappers import Response
 
 import dualmode
 
-# Made once, before gunicorn forks its workers; they share both.
+# Created once, before gunicorn forks. All workers use the same member and inherit the client.
 member = None if "ETCDCTL_ENDPOINTS" in os.environ else dualmode.Member().start()
 etcd = member.client() if member else dualmode.Client.from_env()
 app = Flask(__name__)
@@ -34,5 +34,5 @@ def follow(name: str) -> Response | tuple[str, int]:
 
 @app.get("/<name>/workers")
 def workers(name: str) -> list[str]:
-    """The processes that have served it."""
+    """Return the IDs of the worker processes that have served this link."""
     return [one.name.rpartition("/")[2] for one in etcd.scan(f"visits/{name}/", keys_only=True)]

@@ -1,20 +1,21 @@
-"""How many there are of what: no article is sold twice, however many sell at once."""
+"""An inventory that never sells the same item twice, however many clients sell concurrently."""
 
 import dualmode
-from dualmode import Key, Put
 
 
 class SoldOutError(Exception):
-    """There is none left."""
+    """The article is out of stock."""
 
 
 async def sell(etcd: dualmode.AsyncClient, article: str) -> int:
-    """Takes one off the shelf; gives how many are left."""
-    while True:
-        found = await etcd.get(f"stock/{article}")
+    """Sell one item and return how many are left. Raises SoldOutError."""
+
+    async def take_one(stm: dualmode.AsyncSTM) -> int:
+        found = await stm.get(f"stock/{article}")
         if found is None or found.text == "0":
             raise SoldOutError(article)
         left = int(found.text) - 1
-        unchanged = Key(found.key).mod_revision == found.mod_revision
-        if await etcd.transact(unchanged, then=[Put(found.key, str(left))]):
-            return left
+        stm.put(found.key, str(left))
+        return left
+
+    return await etcd.run_transaction(take_one, timeout=60)

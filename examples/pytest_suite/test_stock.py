@@ -1,4 +1,4 @@
-"""pytest -n 2, with pytest-asyncio and pytest-xdist."""
+"""Tests that use dualmode's fixtures. Run them with `pytest -n 2`; they need pytest-asyncio and pytest-xdist."""
 
 import asyncio
 
@@ -16,10 +16,10 @@ async def test_nothing_is_sold_twice(async_etcd: dualmode.AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("there_is", ["0", None])
-async def test_nothing_is_left(async_etcd: dualmode.AsyncClient, there_is: str | None) -> None:
-    if there_is is not None:
-        await async_etcd.put("stock/lamp", there_is)
+@pytest.mark.parametrize("stock", ["0", None])
+async def test_an_article_can_be_sold_out(async_etcd: dualmode.AsyncClient, stock: str | None) -> None:
+    if stock is not None:
+        await async_etcd.put("stock/lamp", stock)
     with pytest.raises(SoldOutError):
         await sell(async_etcd, "lamp")
 
@@ -28,9 +28,9 @@ def test_each_test_begins_with_an_empty_store(etcd: dualmode.Client) -> None:
     assert etcd.count("") == 0
 
 
-def test_sales_go_on_without_the_leader(etcd_cluster: dualmode.Cluster) -> None:
+def test_sales_continue_after_the_leader_fails(etcd_cluster: dualmode.Cluster) -> None:
     async def sell_one() -> int:
-        async with etcd_cluster.leader.async_client() as etcd:  # the next one, once it is elected
+        async with etcd_cluster.leader.async_client() as etcd:  # waits for the new leader
             await etcd.put("stock/lamp", "1")
             return await sell(etcd, "lamp")
 
