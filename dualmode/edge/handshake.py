@@ -144,7 +144,7 @@ class Handshake:
             _log.debug(
                 "the client uses a protocol that this port does not serve",
                 peer=self.peer.address,
-                protocol=protocol.value,
+                speech=protocol.value,
             )
             self._socket_stream.send(_TLS_ON_PLAIN if protocol is WireProtocol.TLS else b"")
         return False
