@@ -30,7 +30,7 @@ from dualmode.http.native import ClientConnection, ServerConnection
 from dualmode.http.options import Http2Options
 from dualmode.member.kv.read_caches import ReadCaches
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY
+from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.rpc.grpc.framing import frame
@@ -184,7 +184,7 @@ def applied_puts() -> Iterator[Callable[[], None]]:
                 store.begin_pass()
                 for _ in range(PUTS_OF_A_PASS):
                     index += 1
-                    applier.apply(requests.PUT, puts[index % 1000], NOBODY, index)
+                    applier.apply(requests.PUT, puts[index % 1000], ANONYMOUS, index)
                 store.end_pass(index, 1)
 
         yield run

@@ -88,7 +88,7 @@ class Reader:
         )
         while not response.measure():
             pass
-        message = b"".join(response.pieces())
+        message = b"".join(response.chunks())
         response.close()
         return message
 

@@ -50,7 +50,7 @@ DRAIN_TIMEOUT_SECONDS: Final = 5.0
 TICK_SECONDS: Final = 0.5
 #: The time within which most responses are sent. An HTTP/1.1 client that has half-closed its connection for longer is
 #: considered gone.
-USUAL_ANSWER_SECONDS: Final = 0.1
+TYPICAL_RESPONSE_SECONDS: Final = 0.1
 #: The time from connecting to the server's first bytes, after which a client tries another endpoint. It allows for a
 #: lost SYN (1 s) and its retransmission.
 CONNECT_TIMEOUT_SECONDS: Final = 5.0

@@ -73,10 +73,10 @@ def _run_as(program: str) -> int:
 
     A shell requests completions by setting the variable `_PROGRAM_COMPLETE`.
     """
-    if program in ("dualmode", "etcdctl", "etcdutl") and (asked := os.environ.get(f"_{program.upper()}_COMPLETE")):
+    if program in ("dualmode", "etcdctl", "etcdutl") and (requested := os.environ.get(f"_{program.upper()}_COMPLETE")):
         from dualmode.ctl.program import complete
 
-        return complete(program, asked)
+        return complete(program, requested)
     if program in ("etcdctl", "etcdutl"):
         return _ctl(sys.argv[1:], program)
     return main(sys.argv[1:], os.environ)

@@ -18,7 +18,7 @@ class Caller(Enum):
     ANYONE = "anyone"  # No login is required.
     HANDLER = "handler"  # The handler checks permissions, because they depend on the request.
     USER = "user"  # Any existing user.
-    USER_TO_ASK = "user to ask"  # Any user may list alarms; only root may change them.
+    USER_TO_LIST = "user to list"  # Any user may list alarms; only root may change them.
     ROOT = "root"
 
 
@@ -83,7 +83,7 @@ ROWS: Final = (
     _row(f"{_CLUSTER}/MemberList",    _USER, _READS,  _NONE, "/v3/cluster/member/list"),
     _row(f"{_CLUSTER}/MemberPromote", _ROOT, _WRITES, _NONE, "/v3/cluster/member/promote"),
 
-    _row(f"{_MAINTENANCE}/Alarm",      Caller.USER_TO_ASK, _WRITES, _NONE, "/v3/maintenance/alarm"),
+    _row(f"{_MAINTENANCE}/Alarm",      Caller.USER_TO_LIST, _WRITES, _NONE, "/v3/maintenance/alarm"),
     _row(f"{_MAINTENANCE}/Status",     _USER, _READS,   _NONE,       "/v3/maintenance/status"),
     _row(f"{_MAINTENANCE}/Defragment", _ROOT, _WRITES,  _NONE,       "/v3/maintenance/defragment"),
     _row(f"{_MAINTENANCE}/Hash",       _ROOT, _READS,   _NONE,       "/v3/maintenance/hash"),

@@ -119,10 +119,10 @@ class UnaryCall(_Call):
 
     async def result(self) -> bytes:
         """Wait for the response and return it. Raises CallError. Cancelling the task cancels the call."""
-        await self._until_answered()
+        await self._until_response()
         return _only(self._messages)
 
-    async def _until_answered(self) -> None:
+    async def _until_response(self) -> None:
         try:
             while not self.is_ended:
                 await self._changed.wait()
@@ -146,9 +146,9 @@ class LongUnaryCall(UnaryCall):
 
     async def long_result(self) -> bytes | bytearray:
         """Wait for the response and return it, as `result` does."""
-        await self._until_answered()
-        answers: list[bytes | bytearray] = [*self._messages, *self._lent]
-        return _only(answers)
+        await self._until_response()
+        responses: list[bytes | bytearray] = [*self._messages, *self._lent]
+        return _only(responses)
 
     def _unframe(self, data: bytes) -> list[bytes]:
         self._unframer.feed(data)

@@ -51,21 +51,21 @@ class Channel:
         self._heads = RequestHeads(target)
 
     @property
-    def has_room(self) -> bool:
+    def has_capacity(self) -> bool:
         """Whether a call can start immediately."""
         return self._connection is not None and self._connection.can_open_stream
 
     @property
     def is_full(self) -> bool:
         """Whether the open connection has reached the server's limit on concurrent streams."""
-        return self._connection is not None and self._connection.is_open and not self.has_room
+        return self._connection is not None and self._connection.is_open and not self.has_capacity
 
     async def wait_for_room(self) -> None:
         """Wait until a full connection has a free stream. Another waiting task may take it first."""
         if self._connection is not None and self.is_full:
-            room = trio.Event()
-            self._connection.when_room(room.set)
-            await room.wait()
+            capacity = trio.Event()
+            self._connection.when_capacity(capacity.set)
+            await capacity.wait()
 
     async def unary(self, path: str, message: bytes, metadata: Metadata = (), timeout: float | None = None) -> bytes:
         """Make a unary call and return the response. Raises CallError.
@@ -112,7 +112,7 @@ class Channel:
         if self._connection is not None:
             self._connection.close()
             self._flusher.flush()
-            self._connection.cut()
+            self._connection.abort()
 
     async def _ready(self) -> UpstreamConnection:
         """Return a connection that has a free stream."""

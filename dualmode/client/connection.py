@@ -108,7 +108,7 @@ class UpstreamConnection:
         self._flusher = flusher
         self._sinks: dict[int, ResponseSink] = {}
         self._is_over = False
-        self._cut_at = math.inf
+        self._abort_at = math.inf
         self._newest_stream = 0
         self._newest_sent_stream = 0
         #: How many streams this side has cancelled.
@@ -121,8 +121,8 @@ class UpstreamConnection:
         self._is_greeted = False
         self._reason = "transport is closing"
         #: When bytes last arrived from the server.
-        self.heard_at = trio.current_time()
-        self._when_room: list[Callable[[], None]] = []
+        self.received_at = trio.current_time()
+        self._when_capacity: list[Callable[[], None]] = []
         self._at_flush: list[Callable[[], None]] = []
         self._after_read: list[Callable[[], None]] = []
 
@@ -148,7 +148,7 @@ class UpstreamConnection:
         """Limit the sum of open and cancelled streams to `count`."""
         self._stream_allowance = count
         with self._flusher:
-            self._room()
+            self._check_capacity()
 
     @property
     def completed_streams(self) -> int:
@@ -183,7 +183,7 @@ class UpstreamConnection:
             self.cancelled_streams += 1
             self._http.reset_stream(stream_id, error_code)
             self._flusher.mark(self)
-            self._room()
+            self._check_capacity()
 
     def acknowledge(self, stream_id: int, flow_bytes: int) -> None:
         """Return flow-control credit for consumed bytes."""
@@ -199,9 +199,9 @@ class UpstreamConnection:
         """The bytes of all streams that wait for flow-control credit, plus those in the socket's send queue."""
         return self._socket_stream.unsent_bytes + sum(map(self._http.unsent_bytes, self._sinks))
 
-    def when_room(self, call: Callable[[], None]) -> None:
+    def when_capacity(self, call: Callable[[], None]) -> None:
         """Call `call` once, when a stream can be opened again or the connection has closed."""
-        self._when_room.append(call)
+        self._when_capacity.append(call)
 
     def at_flush(self, call: Callable[[], None]) -> None:
         """Call `call` once, before the next write.
@@ -222,7 +222,7 @@ class UpstreamConnection:
             self._http.close()
             self._flusher.mark(self)
 
-    def cut(self, reason: str = "") -> None:
+    def abort(self, reason: str = "") -> None:
         """Abort the connection immediately."""
         self._reason = reason or self._reason
         self.leaving.set()
@@ -266,7 +266,7 @@ class UpstreamConnection:
         if data == b"":  # TLS has no complete record yet
             return True
         with self._flusher:
-            now = self.heard_at = trio.current_time()
+            now = self.received_at = trio.current_time()
             self._handle(self._http.receive(data or b"", now))
             self._flusher.mark(self)
         if data is None or self._socket_stream.is_finishing:
@@ -339,7 +339,7 @@ class UpstreamConnection:
                         sink.on_end(trailers)
                     # The server no longer reads the request. This does nothing if the request is complete.
                     self._http.reset_stream(stream_id, ErrorCode.CANCEL)
-                    self._room()
+                    self._check_capacity()
                 case StreamReset(stream_id, error_code, by_peer):
                     self._on_reset(stream_id, error_code, by_peer)
                 case StreamDrained(stream_id):
@@ -349,7 +349,7 @@ class UpstreamConnection:
                 case GoawayReceived(last_stream_id):
                     self._on_goaway(last_stream_id)
         if self._after_read:
-            self._after_read = self._tell_all(self._after_read)
+            self._after_read = self._notify_all(self._after_read)
 
     def _on_response(self, event: ResponseReceived) -> None:
         stream_id, trailers = event.stream_id, event.trailers
@@ -366,8 +366,8 @@ class UpstreamConnection:
         if sink is not None:
             sink.on_response(event.status, event.fields, event.data, trailers)
         self._http.reset_stream(stream_id, ErrorCode.CANCEL)  # as after StreamEnded
-        if self._when_room:
-            self._room()
+        if self._when_capacity:
+            self._check_capacity()
 
     def _on_reset(self, stream_id: int, error_code: int, by_peer: bool) -> None:
         sink = self._sinks.pop(stream_id, None)
@@ -375,18 +375,18 @@ class UpstreamConnection:
             refused = by_peer and error_code == ErrorCode.REFUSED_STREAM
             reason = self._reason if self._is_over else ""
             sink.on_reset(error_code, not refused and stream_id <= self._newest_sent_stream, reason)
-        self._room()
+        self._check_capacity()
 
     def _on_goaway(self, last_stream_id: int) -> None:
         self.leaving.set()
         for stream_id in [number for number in self._sinks if number > last_stream_id]:
             sink = self._sinks.pop(stream_id)
             sink.on_reset(ErrorCode.REFUSED_STREAM, False, "the server is going away")
-        self._room()
+        self._check_capacity()
 
-    def _room(self) -> None:
-        if self._when_room and (not self.is_open or self.can_open_stream):
-            waiting, self._when_room = self._when_room, []
+    def _check_capacity(self) -> None:
+        if self._when_capacity and (not self.is_open or self.can_open_stream):
+            waiting, self._when_capacity = self._when_capacity, []
             for call in waiting:
                 call()
 
@@ -395,7 +395,7 @@ class UpstreamConnection:
         if self.rounds is not None and self.rounds.defer_flush(self):
             return
         if self._at_flush:
-            self._at_flush = self._tell_all(self._at_flush)
+            self._at_flush = self._notify_all(self._at_flush)
         self.is_dirty = False
         try:
             data = self._http.take_output()
@@ -404,13 +404,13 @@ class UpstreamConnection:
                 self._socket_stream.send(data)
             if self._http.is_finished and not self._socket_stream.is_finishing:
                 self.leaving.set()
-                self._cut_at = trio.current_time() + limits.LINGER_SECONDS
+                self._abort_at = trio.current_time() + limits.LINGER_SECONDS
                 self._socket_stream.finish()
         except Exception:
             _log.exception(
                 "connection to a server failed; this is a bug in dualmode, please report it", server=str(self.target)
             )
-            self.cut()
+            self.abort()
 
     def send_now(self) -> None:
         """Do nothing. `flusher.Flushable` requires this method, but requests can wait for `flush`."""
@@ -421,8 +421,8 @@ class UpstreamConnection:
             with trio.move_on_after(limits.TICK_SECONDS):
                 await self.ended.wait()
             now = trio.current_time()
-            if now >= self._cut_at:
-                self.cut()
+            if now >= self._abort_at:
+                self.abort()
                 continue
             with self._flusher:
                 try:
@@ -432,14 +432,14 @@ class UpstreamConnection:
                         "connection to a server failed; this is a bug in dualmode, please report it",
                         server=str(self.target),
                     )
-                    self.cut()
+                    self.abort()
                 self._flusher.mark(self)
 
     def sent_all(self) -> None:
         """Notify the sinks that the socket's send queue is empty."""
         with self._flusher:
             for sink in list(self._sinks.values()):
-                self._tell(sink.on_drained)
+                self._notify(sink.on_drained)
 
     def _forget(self) -> None:
         self.leaving.set()
@@ -447,18 +447,18 @@ class UpstreamConnection:
         self._socket_stream.abort()
         sinks, self._sinks = self._sinks, {}
         for stream_id, sink in sinks.items():
-            self._tell(sink.on_reset, ErrorCode.CANCEL, stream_id <= self._newest_sent_stream, self._reason)
-        self._tell(self._room)
-        self._at_flush = self._tell_all(self._at_flush)
+            self._notify(sink.on_reset, ErrorCode.CANCEL, stream_id <= self._newest_sent_stream, self._reason)
+        self._notify(self._check_capacity)
+        self._at_flush = self._notify_all(self._at_flush)
         self.ended.set()
 
-    def _tell_all(self, calls: list[Callable[[], None]]) -> list[Callable[[], None]]:
+    def _notify_all(self, calls: list[Callable[[], None]]) -> list[Callable[[], None]]:
         """Run all callbacks, including those appended meanwhile, and return an empty list to replace `calls`."""
         for call in calls:
-            self._tell(call)
+            self._notify(call)
         return []
 
-    def _tell(self, call: Callable[..., None], *args: Any) -> None:
+    def _notify(self, call: Callable[..., None], *args: Any) -> None:
         """Run a callback and log its exception, so that one failure does not affect the other streams."""
         try:
             call(*args)

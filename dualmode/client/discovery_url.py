@@ -24,7 +24,7 @@ else:
     httpx = lazily("httpx")
 
 #: The signature of `registered_peers`.
-AskRegistry = Callable[[str], Awaitable[list[Url]]]
+RegistryQuery = Callable[[str], Awaitable[list[Url]]]
 
 
 async def registered_peers(url: str) -> list[Url]:
@@ -45,11 +45,11 @@ async def registered_peers(url: str) -> list[Url]:
 
 
 async def _node(client: httpx.AsyncClient, url: str) -> Any:
-    answer = await client.get(url)
-    if answer.status_code != 200:
-        raise PeerError(f"{answer.status_code} {answer.text.strip()[:200]}")
+    response = await client.get(url)
+    if response.status_code != 200:
+        raise PeerError(f"{response.status_code} {response.text.strip()[:200]}")
     try:
-        return answer.json()["node"]
+        return response.json()["node"]
     except (ValueError, KeyError, TypeError):
         raise PeerError("not a discovery URL: the response is not an etcd v2 key") from None
 

@@ -36,8 +36,8 @@ class EtcdClient:
 
     async def call(self, path: str, request: Any, response_class: Any) -> Any:
         """Call the unary method at `path` and return a `response_class` message."""
-        answer = await self.channel.unary(path, request.SerializeToString(), self.metadata, self.timeout)
-        return response_class.FromString(answer)
+        response = await self.channel.unary(path, request.SerializeToString(), self.metadata, self.timeout)
+        return response_class.FromString(response)
 
     async def range(self, key: bytes, range_end: bytes = b"", **fields: Any) -> Any:
         """Read a range and return the RangeResponse."""

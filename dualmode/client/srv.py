@@ -32,12 +32,12 @@ async def look_up_records(name: str) -> list[SrvRecord]:
     import dns.exception
 
     try:
-        answer = await dns.asyncresolver.resolve(name, "SRV")
+        response = await dns.asyncresolver.resolve(name, "SRV")
     except dns.exception.DNSException as error:
         raise PeerError(f"error querying DNS SRV records for {name}: {error}") from None
     records = [
         SrvRecord(record.target.to_text(omit_final_dot=True), record.port, record.priority, record.weight)
-        for record in answer
+        for record in response
     ]
     return sorted(records, key=lambda record: (record.priority, -record.weight))
 

@@ -80,18 +80,18 @@ def _create(words: Sequence[str], dir: Path, hosts: str, client_cn: str, days: i
     maker = _Maker(dir, force)
     maker.check("ca", ["server", "peer", "proxy", *client_names])
     authority = maker.take("ca", partial(make_ca, now, days))
-    is_ours = partial(is_issued_by, authority)
+    is_issued_by_ca = partial(is_issued_by, authority)
     wanted = {general_name(name) for name in names} if hosts != _HOSTS else set()
     for name in ("server", "peer"):
         maker.take(
             name,
             partial(issue, authority, name, names, SERVER, now, days),
-            lambda certificate: is_ours(certificate) and wanted <= hosts_of(certificate),
+            lambda certificate: is_issued_by_ca(certificate) and wanted <= hosts_of(certificate),
         )
     # The proxy's certificate has no common name, or members would treat all its clients as that user.
-    maker.take("proxy", partial(issue, authority, "", (), CLIENT, now, days), is_ours)
+    maker.take("proxy", partial(issue, authority, "", (), CLIENT, now, days), is_issued_by_ca)
     for name, user in zip(client_names, users, strict=True):
-        maker.take(name, partial(issue, authority, user, (), CLIENT, now, days), is_ours)
+        maker.take(name, partial(issue, authority, user, (), CLIENT, now, days), is_issued_by_ca)
 
 
 def _show(words: Sequence[str], ca: str) -> None:

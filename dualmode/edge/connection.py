@@ -62,7 +62,7 @@ class Host(Protocol):
 
 
 #: Responses of at least this size are written immediately. Smaller ones are written together.
-LONG_ANSWER_BYTES: Final = 64 * 1024
+LARGE_RESPONSE_BYTES: Final = 64 * 1024
 #: Spreads the reconnects of clients that connected together.
 _MAX_AGE_JITTER: Final = (0.9, 1.1)
 
@@ -128,7 +128,7 @@ class Connection(FlusherMember):
         self._http.respond(stream_id, head, body, trailers)  # type: ignore[union-attr]
         if self._streams.sinks:
             self._streams.sinks.pop(stream_id, None)
-        if len(body) >= LONG_ANSWER_BYTES:
+        if len(body) >= LARGE_RESPONSE_BYTES:
             self.send_now()  # joining many large responses would only copy them
         if not self.is_dirty:
             self._flusher.mark(self)
@@ -175,7 +175,7 @@ class Connection(FlusherMember):
     def is_awaited(self, stream_id: int) -> bool:
         if not self._is_open(stream_id):
             return False
-        return self._http1 is None or not self._socket_stream.has_been_left(limits.USUAL_ANSWER_SECONDS)
+        return self._http1 is None or not self._socket_stream.has_been_left(limits.TYPICAL_RESPONSE_SECONDS)
 
     def _is_open(self, stream_id: int) -> bool:
         http = self._http
@@ -203,7 +203,7 @@ class Connection(FlusherMember):
         try:
             self._server.polling.watch(self._socket_stream.sock, self._on_readable)
         except (OSError, trio.ClosedResourceError):
-            self.cut()  # the kernel's limit on watched descriptors is reached, or the server has stopped
+            self.abort()  # the kernel's limit on watched descriptors is reached, or the server has stopped
             return False
         return True
 
@@ -229,8 +229,8 @@ class Connection(FlusherMember):
         socket_stream = self._socket_stream
         if socket_stream.is_closed:
             return
-        if socket_stream.tls is None and socket_stream.has_been_left(limits.USUAL_ANSWER_SECONDS):
-            self.cut()  # the client gave up while it was queued
+        if socket_stream.tls is None and socket_stream.has_been_left(limits.TYPICAL_RESPONSE_SECONDS):
+            self.abort()  # the client gave up while it was queued
             return
         self._deadline = self._server.now() + remaining_seconds
         if self.begin():
@@ -258,12 +258,12 @@ class Connection(FlusherMember):
             else:
                 _log.debug("closed connection after a protocol error", peer=self.peer.address, error=str(error))
             self._socket_stream.finish()
-            self.cut()
+            self.abort()
         except OSError:
-            self.cut()  # the peer reset the connection
+            self.abort()  # the peer reset the connection
         except Exception:
             _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.cut()
+            self.abort()
 
     def _open(self, data: bytes | None) -> None:
         """Continue the handshake, and create the HTTP engine as soon as the protocol is known."""
@@ -311,7 +311,7 @@ class Connection(FlusherMember):
         """Whether to keep reading. A peer that does not read its responses is not read from."""
         if self._http1 is not None and not self._http1.wants_input:
             return False
-        return self._has_room
+        return self._has_capacity
 
     def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
         """Stop reading and run `wait` in a task, which resumes reading or closes the connection."""
@@ -331,7 +331,7 @@ class Connection(FlusherMember):
         HTTP/1.1 has no other flow control, so this also waits while a request body or pipelined requests pile up.
         """
         while not self._wants_input and not self.is_ending:
-            if not self._has_room:
+            if not self._has_capacity:
                 await self._socket_stream.wait_for_room()
                 self._resume_requests()
             else:
@@ -346,11 +346,11 @@ class Connection(FlusherMember):
         if self._socket_stream.unsent_bytes:
             self._wait_in_task(self._send_rest)
         else:
-            self.cut()
+            self.abort()
 
     async def _send_rest(self) -> None:
         await self._socket_stream.wait_until_sent()
-        self.cut()
+        self.abort()
 
     # --- Sending, timers and closing -----------------------------------------------------------------------------
 
@@ -365,7 +365,7 @@ class Connection(FlusherMember):
                 self._socket_stream.send(data)
         except Exception:
             _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.cut()
+            self.abort()
 
     def flush(self) -> None:
         """Write the engine's output, serve pipelined requests, and close if finished. The flusher calls this."""
@@ -382,12 +382,12 @@ class Connection(FlusherMember):
                 self._end()
         except Exception:
             _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-            self.cut()
+            self.abort()
 
     def _advance(self, http1: Http1ServerConnection) -> None:
         """Serve the pipelined requests that an earlier response has unblocked."""
         served = 0
-        while http1.has_more and self._has_room:
+        while http1.has_more and self._has_capacity:
             events = http1.tick(self._server.now())
             if not events:
                 break
@@ -398,7 +398,7 @@ class Connection(FlusherMember):
         self._wanted.set()
 
     @property
-    def _has_room(self) -> bool:
+    def _has_capacity(self) -> bool:
         """Whether the peer is reading its responses. While it is not, its pipelined requests wait."""
         return self._socket_stream.unsent_bytes <= self._unsent_bytes
 
@@ -411,15 +411,15 @@ class Connection(FlusherMember):
         """Check the timers. The server calls this and flushes afterwards."""
         if self._deadline is not None:
             if now >= self._deadline and not self._is_still_sending(now):
-                self.cut()
+                self.abort()
         elif self._http is not None and self._enforce_lifetime(now):
             http1 = self._http1
             try:
-                events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_room)
+                events = self._http.tick(now) if http1 is None else http1.tick(now, self._has_capacity)
                 self._streams.handle(self, events)
             except Exception:
                 _log.exception("connection failed; this is a bug in dualmode, please report it", peer=self.peer.address)
-                self.cut()
+                self.abort()
             self._flusher.mark(self)
 
     def _enforce_lifetime(self, now: float) -> bool:
@@ -431,11 +431,11 @@ class Connection(FlusherMember):
             except PeerError as error:
                 if options.tls.refusals.take(now, str(error)) is not None:
                     _log.warning("closed connection", peer=self.peer.address, error=str(error))
-                self.cut()
+                self.abort()
                 return False
         if now >= self._age_limit:
             if self._is_past_max_age:
-                self.cut()
+                self.abort()
                 return False
             self._is_past_max_age = True
             self._age_limit = now + (options.max_age_grace_seconds or math.inf)
@@ -445,7 +445,7 @@ class Connection(FlusherMember):
     def close(self) -> None:
         """Begin a graceful close: calls in flight may finish, and new ones are refused."""
         if self._http is None:
-            self.cut()
+            self.abort()
         elif not self.is_ending:
             self._http.close()
             self._flusher.mark(self)
@@ -458,11 +458,11 @@ class Connection(FlusherMember):
         """
         if self.is_ending:
             if not self._socket_stream.unsent_bytes:
-                self.cut()
+                self.abort()
         elif self._http is not None and self._http1 is None:
             self.tick(self._server.now() + limits.HTTP2_GOAWAY_GRACE_SECONDS)
 
-    def cut(self) -> None:
+    def abort(self) -> None:
         """Abort the connection and cancel all its calls."""
         if self._socket_stream.is_closed:
             return
@@ -478,7 +478,7 @@ class Connection(FlusherMember):
                     "closing a connection failed; this is a bug in dualmode, please report it",
                     peer=self.peer.address,
                 )
-        self._streams.cut(self)
+        self._streams.abort(self)
         self._server.forget(self)
 
     def _end(self) -> None:

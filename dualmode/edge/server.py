@@ -113,7 +113,7 @@ class Server:
                     for connection in list(self.connections):
                         connection.leave()
         for connection in list(self.connections):
-            connection.cut()
+            connection.abort()
         with trio.move_on_after(self.options.linger_seconds):
             await self._until_empty()
         if self._scope is not None:
@@ -125,7 +125,7 @@ class Server:
             await self.polling.run()
         finally:
             for connection in list(self.connections):
-                connection.cut()
+                connection.abort()
 
     def start_task(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         """Start a task that is cancelled when the server stops."""
@@ -147,7 +147,7 @@ class Server:
     async def _accept(self, listener: Listener) -> None:
         try:
             while True:
-                await self._until_room()
+                await self._until_capacity()
                 await trio.lowlevel.wait_readable(listener.sock)
                 if not self._accept_some(listener):
                     await trio.sleep(self.options.accept_pause_seconds)
@@ -202,7 +202,7 @@ class Server:
                 refused=admission.refused,
             )
 
-    async def _until_room(self) -> None:
+    async def _until_capacity(self) -> None:
         if len(self.connections) >= self.options.connections and not self._one_less.is_awaited:
             _log.warning(
                 "too many connections; new ones wait until the open file limit (ulimit -n, LimitNOFILE) permits them",

@@ -26,9 +26,9 @@ from dualmode.runtime import platform
 from dualmode.runtime.waking import Signal
 
 #: Buffers passed to one sendmsg call. This is below IOV_MAX on every system.
-PIECES_PER_SEND: Final = 64
+CHUNKS_PER_SEND: Final = 64
 #: Queued buffers are joined up to this size, because copying them costs less than keeping them apart.
-SMALL_PIECE_BYTES: Final = 4 * 1024
+SMALL_CHUNK_BYTES: Final = 4 * 1024
 
 
 class SocketStream:
@@ -39,10 +39,10 @@ class SocketStream:
     """
 
     __slots__ = (
+        "_capacity",
         "_has_peer_ended",
         "_is_known_to_trio",
         "_on_sent",
-        "_room",
         "_start_task",
         "_unsent",
         "is_broken",
@@ -68,7 +68,7 @@ class SocketStream:
         self._unsent: deque[memoryview] | None = None
         #: The size of `_unsent`.
         self.unsent_bytes = 0
-        self._room = Signal()
+        self._capacity = Signal()
         #: Whether sending has failed because the peer is gone. The reader finds that out separately.
         self.is_broken = False
         self.is_finishing = False
@@ -97,14 +97,14 @@ class SocketStream:
     def _opened(self, data: bytes) -> bytes | None:
         return data or None if self.tls is None else self.decrypt(data)
 
-    def has_been_left(self, patience_seconds: float) -> bool:
-        """Return whether the peer has half-closed and has sent nothing for `patience_seconds`.
+    def has_been_left(self, timeout_seconds: float) -> bool:
+        """Return whether the peer has half-closed and has sent nothing for `timeout_seconds`.
 
         Such a peer could still be reading, but is usually gone. The kernel is asked, so the result is right even if
         this process was stalled or has not read the end of file.
         """
         idle_seconds = platform.half_closed_idle_seconds(self.sock)
-        return idle_seconds is not None and idle_seconds >= patience_seconds
+        return idle_seconds is not None and idle_seconds >= timeout_seconds
 
     def discard(self) -> bool:
         """Read and drop available input. Return False at end of file or after a reset."""
@@ -174,7 +174,7 @@ class SocketStream:
 
     async def _wait_until_unsent(self, at_most_bytes: int) -> None:
         while self.unsent_bytes > at_most_bytes and not self.is_broken:
-            await self._room.wait()
+            await self._capacity.wait()
 
     def _send_raw(self, data: bytes) -> None:
         if not data or self.is_broken:
@@ -194,13 +194,13 @@ class SocketStream:
             self._queue(self._unsent, memoryview(data)[sent:])
             self._start_task(self._write)
 
-    def _queue(self, unsent: deque[memoryview], piece: memoryview) -> None:
-        self.unsent_bytes += len(piece)
-        if unsent and len(unsent[-1]) + len(piece) <= SMALL_PIECE_BYTES:
+    def _queue(self, unsent: deque[memoryview], chunk: memoryview) -> None:
+        self.unsent_bytes += len(chunk)
+        if unsent and len(unsent[-1]) + len(chunk) <= SMALL_CHUNK_BYTES:
             # Thousands of small responses to a peer that is not reading should not cost an object each.
-            unsent[-1] = memoryview(b"".join((unsent[-1], piece)))
+            unsent[-1] = memoryview(b"".join((unsent[-1], chunk)))
         else:
-            unsent.append(piece)
+            unsent.append(chunk)
 
     async def _write(self) -> None:
         """Write the queue as the peer makes room."""
@@ -223,14 +223,14 @@ class SocketStream:
 
     def _send_some(self, unsent: deque[memoryview]) -> None:
         """Write several queued buffers in one call. Raises BlockingIOError if the kernel accepts nothing."""
-        sent = self.sock.sendmsg(list(islice(unsent, PIECES_PER_SEND)))
+        sent = self.sock.sendmsg(list(islice(unsent, CHUNKS_PER_SEND)))
         self.unsent_bytes -= sent
         while sent:
-            piece = unsent.popleft()
-            if sent < len(piece):
-                unsent.appendleft(piece[sent:])
+            chunk = unsent.popleft()
+            if sent < len(chunk):
+                unsent.appendleft(chunk[sent:])
                 return
-            sent -= len(piece)
+            sent -= len(chunk)
 
     # --- Ending ----------------------------------------------------------------------------------------------
 
@@ -270,4 +270,4 @@ class SocketStream:
         self._wake_reader()
 
     def _wake_reader(self) -> None:
-        self._room.set()
+        self._capacity.set()

@@ -118,7 +118,7 @@ class Streams:
         finally:
             self._scopes.discard(scope)
 
-    def cut(self, link: Link) -> None:
+    def abort(self, link: Link) -> None:
         """Reset every sink and cancel every task, because the connection has closed."""
         for stream_id in list(self.sinks):
             self._reset(link, stream_id, ErrorCode.CANCEL)

@@ -33,8 +33,8 @@ def _page(url: str, path: str, files: Mapping[str, Any], timeout_seconds: float)
     connection = _connection(url, files, timeout_seconds)
     try:
         connection.request("GET", path)
-        answer = connection.getresponse()
-        return answer.read() if answer.status == 200 else None
+        response = connection.getresponse()
+        return response.read() if response.status == 200 else None
     except (OSError, http.client.HTTPException):
         return None
     finally:

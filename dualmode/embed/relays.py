@@ -73,12 +73,12 @@ class Relays:
         self._run(lambda: self._isolated.add(name))  # From here on, new connections check for themselves.
         owners = connection_owners(self._pids())
 
-        def cut_existing() -> None:
+        def drop_existing() -> None:
             for connection in self._connections:
                 if name in (connection.destination, owners.get(connection.ports)):
-                    self._cut(connection)
+                    self._abort(connection)
 
-        self._run(cut_existing)
+        self._run(drop_existing)
 
     def is_isolated(self, name: str) -> bool:
         """Return whether the member `name` is isolated."""
@@ -122,7 +122,7 @@ class Relays:
         for server in self._servers:
             server.close()
 
-    def _cut(self, connection: _Connection) -> None:
+    def _abort(self, connection: _Connection) -> None:
         connection.is_cut = True
         if not self._is_silent:
             connection.abort()
@@ -146,7 +146,7 @@ class Relays:
         self._connections.add(connection)
         try:
             if await self._touches_isolated_member(connection):
-                self._cut(connection)
+                self._abort(connection)
             await asyncio.gather(_pipe(connection, reader, member_writer), _pipe(connection, member_reader, writer))
         finally:
             self._connections.discard(connection)

@@ -62,14 +62,14 @@ class PingEnforcement:
 class Keepalive:
     """The timer that pings a silent peer and gives up on one that does not respond. Both roles use it."""
 
-    __slots__ = ("_interval_seconds", "_ping_sent_at", "_timeout_seconds", "last_heard_at")
+    __slots__ = ("_interval_seconds", "_ping_sent_at", "_timeout_seconds", "last_received_at")
 
     def __init__(self, options: Http2Options) -> None:
         self._interval_seconds = options.keepalive_interval_seconds
         self._timeout_seconds = options.keepalive_timeout_seconds
         self._ping_sent_at: float | None = None
         #: Updated by the connection at every read.
-        self.last_heard_at = 0.0
+        self.last_received_at = 0.0
 
     def look(self, now: float, may_ping: bool) -> Due:
         """Return the action that is due. `may_ping` is False while a ping would violate the peer's rules."""
@@ -77,13 +77,13 @@ class Keepalive:
             return Due.NOTHING
         sent = self._ping_sent_at
         if sent is not None:
-            if self.last_heard_at >= sent:
+            if self.last_received_at >= sent:
                 self._ping_sent_at = None
             elif now - sent >= self._timeout_seconds:
                 return Due.GIVE_UP
             else:
                 return Due.NOTHING
-        if may_ping and now - self.last_heard_at >= self._interval_seconds:
+        if may_ping and now - self.last_received_at >= self._interval_seconds:
             self._ping_sent_at = now
             return Due.PING
         return Due.NOTHING

@@ -189,12 +189,12 @@ def peer_bindings(transport: PeerTransport) -> Bindings:
         "etcd_network_peer_round_trip_time_seconds": per_peer(lambda peer: peer.counters.round_trip_seconds),
         "etcd_network_snapshot_send_success": per_peer(lambda peer: peer.counters.sent_snapshots.done),
         "etcd_network_snapshot_send_failures": per_peer(lambda peer: peer.counters.sent_snapshots.failed),
-        "etcd_network_snapshot_send_inflights_total": per_peer(lambda peer: peer.counters.sent_snapshots.under_way),
+        "etcd_network_snapshot_send_inflights_total": per_peer(lambda peer: peer.counters.sent_snapshots.in_flight),
         "etcd_network_snapshot_send_total_duration_seconds": per_peer(
             lambda peer: peer.counters.sent_snapshots.seconds
         ),
         "etcd_network_snapshot_receive_inflights_total": per_peer(
-            lambda peer: peer.counters.received_snapshots.under_way
+            lambda peer: peer.counters.received_snapshots.in_flight
         ),
         "etcd_network_snapshot_receive_total_duration_seconds": per_peer(
             lambda peer: peer.counters.received_snapshots.seconds

@@ -74,7 +74,7 @@ class Peering:
             interval_seconds=member.settings.corrupt_check_seconds,
             compaction_interval_seconds=member.settings.compact_hash_check_seconds,
         )
-        self._answers = MemberPeerService(
+        self._peer_service = MemberPeerService(
             self._replica,
             member.cluster,
             member.lease,
@@ -84,7 +84,7 @@ class Peering:
             watches=lambda: client_watches(member.watch_hub, member.access.name_of),
         )
         member.compactor.before_deletion = self._keep_compaction_hash
-        self.overview = Overview(self._replica, self.client, self._answers)
+        self.overview = Overview(self._replica, self.client, self._peer_service)
         #: The caller starts its task once the replica runs, because no leader can be known before that.
         self.quorum = QuorumMonitor(self._replica, self.transport.active_since, member.settings.election_seconds)
 
@@ -95,7 +95,7 @@ class Peering:
 
     def mux(self) -> Mux:
         """Return the mux of the peer listener."""
-        return peer_mux(self.transport, self._answers)
+        return peer_mux(self.transport, self._peer_service)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run the transport and the cluster's background tasks until cancelled."""

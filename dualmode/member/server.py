@@ -68,7 +68,7 @@ from dualmode.peer.identity_headers import is_before
 from dualmode.raft import RawNode
 from dualmode.rpc.calls import Method, Reply
 from dualmode.rpc.fair_queue import Party
-from dualmode.rpc.long_work import LongWork
+from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc import Commit
@@ -333,13 +333,13 @@ class MemberServer:
         self.prechecks = PrecheckingProposer(replica.pending, replica.applier)
         self.leader_streams = LeaderStreams()
         #: Schedules incremental work fairly, one step per event-loop iteration.
-        self.long_work = LongWork(give_way=self.disk_sync.let_finish)
-        watches_turn = partial(self.long_work.step, Party("", "watches"))
+        self.step_scheduler = StepScheduler(before_step=self.disk_sync.let_finish)
+        watches_turn = partial(self.step_scheduler.step, Party("", "watches"))
         self.watch = WatchService(self.watch_hub, self.leader_streams, self.access.check_read, watches_turn)
         self._make_lease_services()
         #: The limits on the size of a Range.
         self.range_limit = RangeLimit(
-            settings.max_range_keys, settings.max_range_bytes, RefusalLog("refused a range that exceeds a limit").tell
+            settings.max_range_keys, settings.max_range_bytes, RefusalLog("refused a range that exceeds a limit").record
         )
         self.kv = KvService(
             replica,
@@ -348,7 +348,7 @@ class MemberServer:
             self.access,
             settings.slow_apply_seconds,
             propose_prechecked=self.prechecks.propose,
-            long_work=self.long_work,
+            scheduler=self.step_scheduler,
             range_limit=self.range_limit,
         )
         self.range_stream = RangeStream(replica, self.kv.large_responses)
@@ -372,7 +372,7 @@ class MemberServer:
             settings.heartbeat_seconds,
             self.store_guard,
             self.prechecks.propose,
-            turn=partial(self.long_work.step, Party("", "hashes")),
+            turn=partial(self.step_scheduler.step, Party("", "hashes")),
         )
         self.limits = LimitsService(self.prefix_quotas, self.store, self.headers)
         self.snapshot = SnapshotService(

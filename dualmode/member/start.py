@@ -78,10 +78,10 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
         claim(settings.data_dir, Mode.MEMBER)
         tracker = DataDirTracker(settings.member_dir)
         is_forced = tracker.should_force(cluster.force_new_cluster)
-        urls_alone = tuple(map(str, cluster.advertise_peer_urls)) if is_forced else None
+        forced_peer_urls = tuple(map(str, cluster.advertise_peer_urls)) if is_forced else None
         wanted_bytes = settings.wal_segment_bytes
         size = max(wanted_bytes, WAL_SMALLEST_SEGMENT_BYTES) if wanted_bytes else segment_bytes(wal_dir)
-        opened = open_member(settings.member_dir, wal_dir, bootstrap, urls_alone, size, lock)
+        opened = open_member(settings.member_dir, wal_dir, bootstrap, forced_peer_urls, size, lock)
     except BaseException:
         serving.abandon()
         raise

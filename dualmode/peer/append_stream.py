@@ -214,8 +214,8 @@ def _end_of_message(source: bytes | bytearray, start: int) -> int:
 
 
 def _number(source: bytes | bytearray, position: int) -> int | None:
-    piece = source[position : position + _NUMBER]
-    return int.from_bytes(piece, "big") if len(piece) == _NUMBER else None
+    chunk = source[position : position + _NUMBER]
+    return int.from_bytes(chunk, "big") if len(chunk) == _NUMBER else None
 
 
 def _check_size(size: int) -> None:

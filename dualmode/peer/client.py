@@ -67,13 +67,13 @@ class PeerClient:
         self,
         tls: ClientTls | None,
         timeout_seconds: float = limits.PEER_CALL_SECONDS,
-        answer_bytes: int = PEER_RESPONSE_BYTES,
+        max_response_bytes: int = PEER_RESPONSE_BYTES,
         local_address: str | None = None,
     ) -> None:
         """Connections originate from `local_address`, or from the system's default if it is None."""
-        self._answer_bytes = answer_bytes
+        self._max_response_bytes = max_response_bytes
         self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
-        self._lease_connections = LeaseConnections(self._tls, local_address, answer_bytes)
+        self._lease_connections = LeaseConnections(self._tls, local_address, max_response_bytes)
         self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
@@ -275,7 +275,7 @@ class PeerClient:
                         self._call_slots,
                         http.stream(method, url, content=body or None, headers=headers) as response,
                     ):
-                        return await _read(url, response, self._answer_bytes)
+                        return await _read(url, response, self._max_response_bytes)
         except trio.TooSlowError:
             raise PeerError(f"{url}: no response within {timeout_seconds:g} s") from None
         except (httpx.HTTPError, httpx.InvalidURL, OSError) as error:
@@ -284,8 +284,8 @@ class PeerClient:
 
 async def _read(url: str, response: httpx.Response, max_bytes: int) -> _Response:
     content = bytearray()
-    async for piece in response.aiter_bytes():
-        content += piece
+    async for chunk in response.aiter_bytes():
+        content += chunk
         if len(content) > max_bytes:
             raise PeerError(f"{url}: the response exceeds {max_bytes} bytes")
     return _Response(url, response.status_code, response.headers.get(CLUSTER.decode(), ""), bytes(content))

@@ -46,13 +46,13 @@ class _H11Body:
         """Return the body bytes contained in `data` and in h11's buffer. Raises `PeerError`."""
         if data:
             self._connection.receive_data(data)
-        pieces: list[bytes] = []
+        chunks: list[bytes] = []
         while not self.is_over and (event := _next(self._connection)) is not h11.NEED_DATA:
             if type(event) is h11.Data:
-                pieces.append(bytes(event.data))
+                chunks.append(bytes(event.data))
             else:
                 self.is_over = True
-        return b"".join(pieces)
+        return b"".join(chunks)
 
 
 class OpenedStream:

@@ -13,17 +13,17 @@ from dualmode.runtime.metrics import Histogram, exponential_buckets
 class SnapshotCounters:
     """Counters of the snapshots sent to, or received from, one peer."""
 
-    __slots__ = ("done", "failed", "seconds", "under_way")
+    __slots__ = ("done", "failed", "in_flight", "seconds")
 
     def __init__(self) -> None:
-        self.done = self.failed = self.under_way = 0
+        self.done = self.failed = self.in_flight = 0
         self.seconds = Histogram(exponential_buckets(0.1, 2, 10))
 
     @contextmanager
     def counting(self) -> Iterator[None]:
         """Count the enclosed snapshot transfer, as failed if the block raises."""
         began = trio.current_time()
-        self.under_way += 1
+        self.in_flight += 1
         try:
             yield
         except BaseException:
@@ -33,7 +33,7 @@ class SnapshotCounters:
             self.done += 1
             self.seconds.observe(trio.current_time() - began)
         finally:
-            self.under_way -= 1
+            self.in_flight -= 1
 
 
 class PeerCounters:

@@ -73,7 +73,7 @@ class Pipeline:
         self._identity = identity
         self._client = client
         self._start_task = start_task
-        self._under_way = 0
+        self._in_flight = 0
         self._waiting: deque[Message] = deque()
 
     def send(self, message: Message) -> bool:
@@ -81,9 +81,9 @@ class Pipeline:
 
         A proposal is never queued here, because its client must be able to cancel it until it is sent.
         """
-        if self._under_way < PEER_POSTS:
+        if self._in_flight < PEER_POSTS:
             is_begun = self._start_task(self._post_all, message)
-            self._under_way += is_begun
+            self._in_flight += is_begun
             return is_begun
         if message.type is MessageType.PROPOSAL or len(self._waiting) >= PEER_WAITING_POSTS:
             return False
@@ -97,7 +97,7 @@ class Pipeline:
             while self._waiting:
                 await self._post(self._waiting.popleft())
         finally:
-            self._under_way -= 1
+            self._in_flight -= 1
 
     async def _post(self, message: Message) -> None:
         peer = self._peer

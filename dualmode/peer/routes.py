@@ -325,9 +325,9 @@ class PeerEndpoints:
         return 200, _json([one.to_json() for one in self._service.watches()]), JSON
 
 
-async def _leased(asked: Awaitable[Any]) -> Any:
+async def _leased(requested: Awaitable[Any]) -> Any:
     try:
-        return await asked
+        return await requested
     except RpcError as refused:
         if refused == errors.LEASE_NOT_FOUND:
             raise _EndpointError(404, "lease not found") from None

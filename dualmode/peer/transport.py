@@ -295,10 +295,10 @@ class PeerTransport:
     async def _probe_one(self, peer: RemotePeer) -> None:
         began, url = trio.current_time(), peer.urls[0]
         try:
-            asked_at = time.time()
+            requested_at = time.time()
             async with self._client() as http:
                 response = await http.get(f"{url}/raft/probing")
-            peer.compare_clock(clock_difference(response.content, asked_at, time.time()))
+            peer.compare_clock(clock_difference(response.content, requested_at, time.time()))
         except (httpx.HTTPError, OSError, ValueError):
             peer.avoid(url)
             return

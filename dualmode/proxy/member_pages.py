@@ -31,8 +31,8 @@ def add_member_pages(builder: MuxBuilder, pages: Iterable[bytes], forward: Route
 class PlainNamesRoute:
     """A route that forwards a request only if its path is a plain name directly inside a directory."""
 
-    def __init__(self, folder: bytes, route: Route) -> None:
-        self._path = re.compile(re.escape(folder) + rb"[A-Za-z0-9_-]*")
+    def __init__(self, directory: bytes, route: Route) -> None:
+        self._path = re.compile(re.escape(directory) + rb"[A-Za-z0-9_-]*")
         self._route = route
         self.body_limit = route.body_limit
 

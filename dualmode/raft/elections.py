@@ -139,8 +139,8 @@ def handle_vote_response(core: Core, message: Message) -> None:
     wanted = MessageType.VOTE_RESPONSE if core.state == StateType.CANDIDATE else MessageType.PRE_VOTE_RESPONSE
     if message.type != wanted:
         return
-    answer = f"{wanted.printed} rejection" if message.reject else wanted.printed
-    core.logger.info(f"{core.id:x} received {answer} from {message.sender:x} at term {core.term}")
+    response = f"{wanted.printed} rejection" if message.reject else wanted.printed
+    core.logger.info(f"{core.id:x} received {response} from {message.sender:x} at term {core.term}")
     core.tracker.record_vote(message.sender, not message.reject)
     granted, rejected, result = core.tracker.tally()
     core.logger.info(f"{core.id:x} has received {granted} {wanted.printed} votes and {rejected} vote rejections")

@@ -245,13 +245,14 @@ class Log:
         """Return the next entries to apply; call `accept_applying` next. `allow_unstable` includes unsaved ones."""
         if not self.has_next_committed(allow_unstable):
             return []
-        room = self.max_applying_size - self.applying_size
-        if room <= 0:
+        capacity = self.max_applying_size - self.applying_size
+        if capacity <= 0:
             fatal(
-                self.logger, f"applying entry size ({self.max_applying_size}-{self.applying_size})={room} not positive"
+                self.logger,
+                f"applying entry size ({self.max_applying_size}-{self.applying_size})={capacity} not positive",
             )
         try:
-            return self.slice(self.applying + 1, self._appliable_to(allow_unstable) + 1, room)
+            return self.slice(self.applying + 1, self._appliable_to(allow_unstable) + 1, capacity)
         except StorageUnready as error:
             fatal(self.logger, f"unexpected error when getting unapplied entries ({error})")
 

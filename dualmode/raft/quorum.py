@@ -43,10 +43,10 @@ def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteRes
     if not voters:
         return VoteResult.WON
     needed = len(voters) // 2 + 1
-    answers = [votes.get(voter) for voter in voters]
-    if answers.count(True) >= needed:
+    responses = [votes.get(voter) for voter in voters]
+    if responses.count(True) >= needed:
         return VoteResult.WON
-    if answers.count(True) + answers.count(None) >= needed:
+    if responses.count(True) + responses.count(None) >= needed:
         return VoteResult.PENDING
     return VoteResult.LOST
 

@@ -29,7 +29,7 @@ def _serve(core: Core, request: Message) -> None:
         or core.config.read_only == ReadOnlyOption.LEASE_BASED
         or _is_confirmed_by_requester(core, request)
     ):
-        _answer(core, core.log.commit, request)
+        _respond(core, core.log.commit, request)
         return
     core.reads.add(core.log.commit, request)
     core.reads.acknowledge_all(core.id)
@@ -69,10 +69,10 @@ def confirm(core: Core, response: Message) -> None:
     configuration = core.tracker.configuration
     position = quorum.joint_committed(configuration.incoming, configuration.outgoing, core.reads.acknowledged)
     for index, request in core.reads.release(position):
-        _answer(core, index, request)
+        _respond(core, index, request)
 
 
-def _answer(core: Core, index: int, request: Message) -> None:
+def _respond(core: Core, index: int, request: Message) -> None:
     if request.sender in (NONE, core.id):
         core.read_states.append(ReadState(index, request.entries[0].data))
     else:

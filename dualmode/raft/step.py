@@ -76,7 +76,7 @@ def step(core: Core, message: Message) -> None:
         if not _follow_higher_term(core, message):
             return
     elif 0 < message.term < core.term:
-        _answer_lower_term(core, message)
+        _respond_to_lower_term(core, message)
         return
     handler = _HANDLERS[core.state].get(message.type)
     if handler is not None:
@@ -111,7 +111,7 @@ def _in_lease(core: Core) -> bool:
     return core.config.check_quorum and core.leader != NONE and core.election_elapsed < core.config.election_ticks
 
 
-def _answer_lower_term(core: Core, message: Message) -> None:
+def _respond_to_lower_term(core: Core, message: Message) -> None:
     """Drop a message from an earlier term, but tell its sender the current term if it could otherwise get stuck."""
     kind = message.type
     if kind in (MessageType.HEARTBEAT, MessageType.APPEND) and (core.config.check_quorum or core.config.pre_vote):

@@ -46,14 +46,14 @@ class CallTimes:
         """Return a function that records the duration of a call and whether it succeeded."""
         by_success: dict[bool, Histogram] = {}
         if method.service in _REQUESTS:
-            for is_good in (True, False):
-                by_success[is_good] = Histogram(REQUEST_BOUNDS_SECONDS)
-                self.requests[method.name, str(is_good).lower()] = by_success[is_good]
+            for is_ok in (True, False):
+                by_success[is_ok] = Histogram(REQUEST_BOUNDS_SECONDS)
+                self.requests[method.name, str(is_ok).lower()] = by_success[is_ok]
 
-        def note(seconds: float, is_good: bool) -> None:
+        def note(seconds: float, is_ok: bool) -> None:
             histogram.observe(seconds)
             if by_success:
-                by_success[is_good].observe(seconds)
+                by_success[is_ok].observe(seconds)
 
         return note
 
@@ -62,11 +62,11 @@ class CallTimes:
 
         def handle(call: UnaryCall, message: bytes) -> None:
             began = now()
-            timed = _TimedCall(call, lambda is_good: note(now() - began, is_good))
+            timed = _TimedCall(call, lambda is_ok: note(now() - began, is_ok))
             try:
                 handler(cast(UnaryCall, timed), message)
             except Exception:
-                timed.note(is_good=False)
+                timed.note(is_ok=False)
                 raise
 
         return handle
@@ -95,19 +95,19 @@ class _TimedCall:
         return getattr(self._call, name)
 
     def reply(self, message: bytes) -> None:
-        self.note(is_good=True)
+        self.note(is_ok=True)
         self._call.reply(message)
 
     async def reply_long(self, size_bytes: int, chunks: Iterator[bytes], turn: Turn) -> None:
         await self._call.reply_long(size_bytes, chunks, turn)
-        self.note(is_good=True)
+        self.note(is_ok=True)
 
     def fail(self, error: RpcError) -> None:
-        self.note(is_good=False)
+        self.note(is_ok=False)
         self._call.fail(error)
 
-    def note(self, is_good: bool) -> None:
+    def note(self, is_ok: bool) -> None:
         """Report the outcome, unless one was reported already."""
         note, self._note = self._note, None
         if note is not None:
-            note(is_good)
+            note(is_ok)

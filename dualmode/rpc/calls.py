@@ -68,7 +68,7 @@ class UnaryCall(Reply, Protocol):
     @property
     def peer(self) -> PeerIdentity: ...
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Set the function to call if the client leaves before the response.
 
         A call has one such callback, which must be set before the handler returns.
@@ -107,10 +107,10 @@ class ServerStream(Protocol):
         Raises `RpcError` CANCELLED if the client has left.
         """
 
-    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
-        """Offer messages that arrive while `receive` is waiting to `answer` first, which avoids waking the handler.
+    def respond_immediately(self, respond: Callable[[list[bytes]], int]) -> None:
+        """Pass messages to `respond` first if they arrive while `receive` is waiting, which avoids waking the task.
 
-        `answer` returns how many messages it handled, counting from the first, and must not raise. The rest are
+        `respond` returns how many messages it handled, counting from the first, and must not raise. The rest are
         received as usual. A transport may never call it.
         """
 
@@ -136,7 +136,7 @@ class ServerStream(Protocol):
     def on_drained(self, callback: Callable[[], None]) -> None:
         """Register a function to call whenever the unsent bytes fall below the low-water mark."""
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Register a function to call once when the client leaves."""
 
     def end(self, error: RpcError | None = None) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 #: How long a client may read nothing of its response. This outlasts a transient network outage.
-PATIENCE_SECONDS: Final = 60.0
+READER_TIMEOUT_SECONDS: Final = 60.0
 
 #: Messages of at least this size are sent in chunks of `_CHUNK_BYTES`. Smaller ones take at most a millisecond.
 LONG_MESSAGE_BYTES: Final = 1024 * 1024
@@ -30,7 +30,7 @@ UNREAD: Final = RpcError(Code.RESOURCE_EXHAUSTED, "etcdserver: the client is not
 
 
 @contextmanager
-def patience(seconds: float = PATIENCE_SECONDS) -> Iterator[None]:
+def reader_timeout(seconds: float = READER_TIMEOUT_SECONDS) -> Iterator[None]:
     """Raise `UNREAD` if the block, which waits for a client to read, takes longer than `seconds`."""
     with trio.move_on_after(seconds) as scope:
         yield
@@ -51,7 +51,7 @@ class LongBody(Protocol):
         """End the response. With an error, the message stays incomplete."""
 
 
-def cut(message: bytes) -> Iterator[bytes]:
+def in_chunks(message: bytes) -> Iterator[bytes]:
     """Yield a complete message in chunks."""
     for start in range(0, len(message), _CHUNK_BYTES):
         yield message[start : start + _CHUNK_BYTES]
@@ -60,11 +60,13 @@ def cut(message: bytes) -> Iterator[bytes]:
 class LargeResponse:
     """A large response in progress, and the Sink of its stream."""
 
-    __slots__ = ("_drained", "_link", "_patience_seconds", "_scope", "_stream_id", "is_gone")
+    __slots__ = ("_drained", "_link", "_scope", "_stream_id", "_timeout_seconds", "is_gone")
 
-    def __init__(self, link: Connection | Link, stream_id: int, patience_seconds: float = PATIENCE_SECONDS) -> None:
+    def __init__(
+        self, link: Connection | Link, stream_id: int, timeout_seconds: float = READER_TIMEOUT_SECONDS
+    ) -> None:
         self._link = link
-        self._patience_seconds = patience_seconds
+        self._timeout_seconds = timeout_seconds
         self._stream_id = stream_id
         self._drained = Signal()
         self._scope = trio.CancelScope()
@@ -81,10 +83,10 @@ class LargeResponse:
                 if chunk:
                     body.send(chunk)
                 if link.unsent_bytes(stream_id) > limits.STREAM_UNSENT_BYTES:
-                    await self._wait_for_room()
+                    await self._wait_for_capacity()
                 await turn()
 
-    async def _wait_for_room(self) -> None:
+    async def _wait_for_capacity(self) -> None:
         """Wait until the client has read enough. Raises `UNREAD` if it reads nothing for too long.
 
         The timeout frees the slot for other large responses. A wake-up does not prove progress, because bytes may only
@@ -92,14 +94,14 @@ class LargeResponse:
         """
         link, stream_id = self._link, self._stream_id
         unsent_bytes = link.unsent_bytes(stream_id)
-        end = trio.current_time() + self._patience_seconds
+        end = trio.current_time() + self._timeout_seconds
         while unsent_bytes > limits.STREAM_UNSENT_BYTES:
             with trio.move_on_at(end) as scope:
                 await self._drained.wait()
             left_bytes = link.unsent_bytes(stream_id)
             if left_bytes < unsent_bytes:
                 unsent_bytes = left_bytes
-                end = trio.current_time() + self._patience_seconds
+                end = trio.current_time() + self._timeout_seconds
             elif scope.cancelled_caught:
                 raise UNREAD
 

@@ -61,7 +61,7 @@ class LocalCall(AwaitableReply):
         self.metadata: Metadata = metadata or CallMetadata(())
         self.peer = peer
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Do nothing: a local caller does not report that it has stopped waiting."""
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:

@@ -29,9 +29,9 @@ class StreamBase:
     """
 
     __slots__ = (
+        "_disconnect_callbacks",
         "_drained",
         "_drained_callbacks",
-        "_gone_callbacks",
         "_scope",
         "entry",
         "inbox",
@@ -52,7 +52,7 @@ class StreamBase:
         self._scope = scope_for(metadata.timeout_seconds)
         self._drained = Signal()
         self._drained_callbacks: list[Callable[[], None]] = []
-        self._gone_callbacks: list[Callable[[], None]] = []
+        self._disconnect_callbacks: list[Callable[[], None]] = []
         entry.counters.started += 1
 
     @property
@@ -113,11 +113,11 @@ class StreamBase:
             self.entry.counters.received_one(len(message))
         return message
 
-    def respond_immediately(self, answer: Callable[[list[bytes]], int]) -> None:
+    def respond_immediately(self, respond: Callable[[list[bytes]], int]) -> None:
         received = self.entry.counters.received_many
 
         def offered(messages: list[bytes]) -> int:
-            answered = answer(messages)
+            answered = respond(messages)
             received(answered, sum(map(len, messages[:answered])))
             return answered
 
@@ -147,10 +147,10 @@ class StreamBase:
     def on_drained(self, callback: Callable[[], None]) -> None:
         self._drained_callbacks.append(callback)
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
         """Register a function to call when the client leaves. Calls it immediately if the stream has ended."""
         if self.is_open:
-            self._gone_callbacks.append(callback)
+            self._disconnect_callbacks.append(callback)
         else:
             callback()
 
@@ -171,7 +171,7 @@ class StreamBase:
         if not self.is_open:
             return
         self._close(Code.CANCELLED)
-        for callback in self._gone_callbacks:
+        for callback in self._disconnect_callbacks:
             callback()
         self._scope.cancel()
 

@@ -13,7 +13,7 @@ from dualmode.http.interface import Pairs
 from dualmode.http.routing import Link, PeerIdentity
 from dualmode.rpc.calls import Turn
 from dualmode.rpc.handler_errors import status_of
-from dualmode.rpc.large_response import LargeResponse, LongBody, cut
+from dualmode.rpc.large_response import LargeResponse, LongBody, in_chunks
 from dualmode.rpc.metadata import CallMetadata
 from dualmode.rpc.method_table import Entry
 from dualmode.rpc.tasks import run_call, scope_for
@@ -31,7 +31,16 @@ class UnaryBase:
     response.
     """
 
-    __slots__ = ("_gone", "_has_deadline", "deadline_seconds", "entry", "is_over", "link", "metadata", "stream_id")
+    __slots__ = (
+        "_has_deadline",
+        "_on_disconnect",
+        "deadline_seconds",
+        "entry",
+        "is_over",
+        "link",
+        "metadata",
+        "stream_id",
+    )
 
     #: Set by `Deadlines`.
     deadline_seconds: float
@@ -44,7 +53,7 @@ class UnaryBase:
         self.metadata = metadata
         #: Whether the call has been responded to or its client has left.
         self.is_over = False
-        self._gone: Callable[[], None] | None = None
+        self._on_disconnect: Callable[[], None] | None = None
         self._has_deadline = False
 
     @property
@@ -92,14 +101,14 @@ class UnaryBase:
         if self.metadata.timeout_seconds is not None:
             self._has_deadline = True
             self.entry.shared.deadlines.park(self, self.metadata.timeout_seconds)
-        return self if self._gone is not None else None
+        return self if self._on_disconnect is not None else None
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
-        self._gone = callback
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
+        self._on_disconnect = callback
 
     def spawn(self, function: Callable[..., Awaitable[Any]], *args: Any) -> None:
         scope = scope_for(self.metadata.timeout_seconds)
-        self.on_gone(scope.cancel)
+        self.on_disconnect(scope.cancel)
         method = self.entry.method
 
         async def run() -> None:
@@ -135,7 +144,7 @@ class UnaryBase:
 
     def _reply_in_chunks(self, message: bytes) -> None:
         """Send a complete response that is too large for one event-loop iteration."""
-        self.spawn(self.reply_long, len(message), cut(message), trio.lowlevel.checkpoint)
+        self.spawn(self.reply_long, len(message), in_chunks(message), trio.lowlevel.checkpoint)
 
     def _long_body(self, size_bytes: int) -> LongBody:
         """Return the transport's encoder for a large message of `size_bytes`."""
@@ -158,5 +167,5 @@ class UnaryBase:
             return
         self.end()
         self.entry.counters.ended(Code.CANCELLED)
-        if self._gone is not None:
-            self._gone()
+        if self._on_disconnect is not None:
+            self._on_disconnect()

@@ -18,7 +18,7 @@ from dualmode.errors import LimitReached
 from dualmode.http.interface import Fields, RequestHead
 from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 from dualmode.rpc.calls import Metadata
-from dualmode.rpc.gateway import responses as answers
+from dualmode.rpc.gateway import responses as gateway_responses
 from dualmode.rpc.gateway.json_paths import GATEWAY_PREFIXES
 from dualmode.rpc.gateway.request import json_metadata
 from dualmode.rpc.grpc.status import error_only
@@ -84,7 +84,7 @@ class ClientLimits:
         """Charge one request to the client `name`, or return the error if it is over its limit."""
         refusal = self.buckets.take(name, self.now())
         if refusal is not None:
-            self._refusal_log.tell(refusal.option, client=name)
+            self._refusal_log.record(refusal.option, client=name)
         return refusal
 
 
@@ -154,4 +154,4 @@ def _refuse(link: Link, stream_id: int, head: RequestHead, error: LimitReached) 
     if is_grpc(head):
         link.respond(stream_id, error_only(error), b"")
     else:
-        answers.refuse(link, stream_id, error)
+        gateway_responses.refuse(link, stream_id, error)

@@ -25,7 +25,7 @@ class RefusalLog:
         self._refusals = LogLimiter()
         self._suppressed: Counter[str] = Counter()
 
-    def tell(self, option: str, **whose: str) -> None:
+    def record(self, option: str, **whose: str) -> None:
         """Log that the limit `option` refused a request, unless too many lines were logged recently.
 
         `whose` holds the log fields that identify the client or prefix. The `untold` field counts its suppressed lines.

@@ -263,7 +263,7 @@ async def test_cancelling_a_stream_tells_both_ends() -> None:
 async def test_a_lost_connection_is_made_again() -> None:
     def crash(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         for connection in list(servers[0].connections):
-            connection.cut()
+            connection.abort()
 
     servers: list[Server] = []
     async with channel_to(crash=crash) as (channel, server):
@@ -298,7 +298,7 @@ async def test_a_faulty_sink_keeps_no_other_call_from_its_end() -> None:
         connection.open_stream(head, Faulty(connection), end=True)
         nursery.start_soon(call)
         await until(lambda: connection.open_streams == 2)
-        connection.cut()
+        connection.abort()
         await until(lambda: bool(errors))
         assert errors[0].code is Code.UNAVAILABLE
         assert await channel.unary("/s/echo", b"next") == b"next"
@@ -319,7 +319,7 @@ async def test_what_had_not_left_says_so() -> None:
             connection._flusher.is_gathering = True  # so that the request stays here
             nursery.start_soon(call)
             await until(lambda: connection.open_streams == 1)
-            connection.cut()
+            connection.abort()
             connection._flusher.flush()
         assert (errors[0].code, errors[0].may_have_left) == (Code.UNAVAILABLE, False)
         assert server.accepted == 1

@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from dualmode import limits
-from dualmode.edge.connection import LONG_ANSWER_BYTES, PIPELINED_PER_SEND
+from dualmode.edge.connection import LARGE_RESPONSE_BYTES, PIPELINED_PER_SEND
 from dualmode.edge.mux import MuxBuilder
 from dualmode.edge.options import ServerOptions
 from dualmode.http.h1 import Http1ServerConnection
@@ -24,7 +24,7 @@ REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
 class LongAnswers:
     """A route of them."""
 
-    def __init__(self, size_bytes: int = LONG_ANSWER_BYTES) -> None:
+    def __init__(self, size_bytes: int = LARGE_RESPONSE_BYTES) -> None:
         self.size_bytes = size_bytes
         self.count = 0
         self.greatest_depth = 0
@@ -57,7 +57,7 @@ async def test_none_is_served_inside_another() -> None:
     assert depths[0] == depths[1]
 
 
-@pytest.mark.parametrize("size_bytes", [LONG_ANSWER_BYTES, LONG_ANSWER_BYTES - 1])
+@pytest.mark.parametrize("size_bytes", [LARGE_RESPONSE_BYTES, LARGE_RESPONSE_BYTES - 1])
 async def test_who_does_not_read_is_not_answered_without_end(size_bytes: int) -> None:
     answers, count = LongAnswers(size_bytes), 1000
     async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (server, address):
@@ -69,7 +69,7 @@ async def test_who_does_not_read_is_not_answered_without_end(size_bytes: int) ->
         for _ in range(50):
             connection.tick(trio.current_time())
             server.flusher.flush()
-        most_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND) * LONG_ANSWER_BYTES
+        most_bytes = limits.CONNECTION_UNSENT_BYTES + (1 + PIPELINED_PER_SEND) * LARGE_RESPONSE_BYTES
         assert connection._socket_stream.unsent_bytes <= most_bytes
         assert await received(client, count * size_bytes) >= count * size_bytes
     assert answers.count == count

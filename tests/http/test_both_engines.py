@@ -23,7 +23,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.http.native.flow import HTTP2_QUEUED_PIECE_BYTES
+from dualmode.http.native.flow import HTTP2_QUEUED_CHUNK_BYTES
 from dualmode.http.options import (
     HTTP2_LOW_WATER_BYTES,
     HTTP2_SETTINGS_TIMEOUT_SECONDS,
@@ -364,7 +364,7 @@ def test_answers_that_nobody_takes_are_bounded(engine: str) -> None:
     assert wire.server.open_streams == 0
 
 
-PIECE_BYTES = HTTP2_QUEUED_PIECE_BYTES
+PIECE_BYTES = HTTP2_QUEUED_CHUNK_BYTES
 
 
 def stalled(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:

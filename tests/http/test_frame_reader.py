@@ -43,7 +43,7 @@ def test_a_frame_in_many_pieces_is_joined_once() -> None:
     found = []
     for at in range(0, len(whole), 100):
         found += reader.frames(whole[at : at + 100], 0.0)
-        assert len(reader._pieces) <= len(whole) // 100 + 1
+        assert len(reader._chunks) <= len(whole) // 100 + 1
     assert [len(each[3]) for each in found] == [1 << 20]
 
 

@@ -29,7 +29,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.limits import USUAL_ANSWER_SECONDS
+from dualmode.limits import TYPICAL_RESPONSE_SECONDS
 
 HEAD = Fields((b":status", b"200"), (b"content-type", b"application/json"))
 TRAILERS = Fields((b"grpc-status", b"0"))
@@ -477,8 +477,8 @@ def test_who_has_closed_its_half_for_long_may_be_gone() -> None:
     wire.feed(GET)
     assert wire.server.is_awaited(1, 100.0)
     wire.feed(b"")
-    assert wire.server.is_awaited(1, USUAL_ANSWER_SECONDS / 2)
-    assert not wire.server.is_awaited(1, USUAL_ANSWER_SECONDS)
+    assert wire.server.is_awaited(1, TYPICAL_RESPONSE_SECONDS / 2)
+    assert not wire.server.is_awaited(1, TYPICAL_RESPONSE_SECONDS)
     wire.server.respond(1, HEAD, b"answer")  # it is answered all the same
     wire.output += wire.server.take_output()
     assert wire.responses(b"GET") == [(200, b"answer")]

@@ -53,7 +53,7 @@ def test_a_silent_peer_is_pinged_and_given_up() -> None:
 def test_anything_heard_counts_as_an_answer() -> None:
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
     assert keepalive.look(10, True) is Due.PING
-    keepalive.last_heard_at = 11
+    keepalive.last_received_at = 11
     assert keepalive.look(13, True) is Due.NOTHING
     assert keepalive.look(20, True) is Due.NOTHING
     assert keepalive.look(21, True) is Due.PING

@@ -61,7 +61,7 @@ async def running_member(
     disk: DiskCalls = KERNEL,
     environment: Environment | None = None,
     segment_bytes: int = limits.WAL_SEGMENT_BYTES,
-    alone_at: tuple[str, ...] | None = None,
+    forced_peer_urls: tuple[str, ...] | None = None,
     peers: Peers | None = None,
     watch_bounds: WatchBounds = DEFAULT_BOUNDS,
     **options: Any,
@@ -69,7 +69,7 @@ async def running_member(
     """A member on what is in `directory`, leading; stopped in order at the end."""
     (directory / "member").mkdir(parents=True, exist_ok=True)
     opened = open_member(
-        directory / "member", directory / "member" / "wal", BOOTSTRAP, alone_at, segment_bytes, disk=disk
+        directory / "member", directory / "member" / "wal", BOOTSTRAP, forced_peer_urls, segment_bytes, disk=disk
     )
     try:
         settings = CoreSettings(directory, free_space_bytes=0, **options)

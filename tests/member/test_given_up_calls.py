@@ -21,7 +21,7 @@ from dualmode.edge.options import ServerOptions
 from dualmode.edge.server import Server
 from dualmode.http.interface import ErrorCode, Fields
 from dualmode.http.native import ClientConnection
-from dualmode.limits import USUAL_ANSWER_SECONDS
+from dualmode.limits import TYPICAL_RESPONSE_SECONDS
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.rpc.gateway.routes import json_routes
@@ -117,7 +117,7 @@ async def test_json_writes_whose_clients_went_while_the_member_was_frozen_are_no
             json_put(port, b"gone %d" % number).close()
         late = json_put(port, b"late")
         late.shutdown(socket.SHUT_WR)
-        time.sleep(2 * USUAL_ANSWER_SECONDS)  # noqa: ASYNC251 - the loop stands still
+        time.sleep(2 * TYPICAL_RESPONSE_SECONDS)  # noqa: ASYNC251 - the loop stands still
         await trio.lowlevel.wait_readable(late)
         assert late.recv(4096).startswith(b"HTTP/1.1 499 ")
         answer = b""

@@ -188,7 +188,7 @@ async def test_where_nobody_has_said_whom_to_trust_a_peer_is_verified_all_the_sa
 async def test_an_answer_without_end_is_not_read_to_its_end() -> None:
     async with saying(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 5000) as url:
         with pytest.raises(PeerError, match="exceeds 1000 bytes"):
-            await PeerClient(None, answer_bytes=1000).members(url)
+            await PeerClient(None, max_response_bytes=1000).members(url)
 
 
 class Certificates:

@@ -93,7 +93,7 @@ async def test_a_peer_that_only_closes_its_streams_is_not_reported_down(tmp_path
         introduce(a, b)
         await connected(a, b)
         for connection in list(b.server.connections):
-            connection.cut()
+            connection.abort()
         await connected(a, b)
         await check_talk(a, b)
         assert a.heard.down == []

@@ -101,10 +101,10 @@ class FakeUpstreams:
         for call in waiting:
             call(self.ready)
 
-    def when_room(self, full: Any, call: Callable[[], None]) -> None:
+    def when_capacity(self, full: Any, call: Callable[[], None]) -> None:
         self.waiting_for_room.append(call)
 
-    def with_room(self, full: Any) -> None:
+    def with_capacity(self, full: Any) -> None:
         """Return None; there is no other connection."""
 
     def open_stream(self, head: Fields, sink: Any, body: bytes = b"", end: bool = False) -> int:

@@ -8,7 +8,7 @@ import trio.testing
 
 from dualmode import limits
 from dualmode.errors import RpcError
-from dualmode.rpc.large_response import PATIENCE_SECONDS, UNREAD, LargeResponse
+from dualmode.rpc.large_response import READER_TIMEOUT_SECONDS, UNREAD, LargeResponse
 from tests.rpc.fake_link import FakeLink
 
 PIECES = [b"a" * 1000] * 5
@@ -69,7 +69,7 @@ async def test_who_takes_nothing_at_all_is_given_up(autojump_clock: trio.testing
 
     async def wake() -> None:
         while is_woken:
-            await trio.sleep(PATIENCE_SECONDS / 3)
+            await trio.sleep(READER_TIMEOUT_SECONDS / 3)
             reply.on_drained()
 
     began = trio.current_time()
@@ -79,7 +79,7 @@ async def test_who_takes_nothing_at_all_is_given_up(autojump_clock: trio.testing
             await reply.send(Body(), iter(PIECES), trio.lowlevel.checkpoint)
         nursery.cancel_scope.cancel()
     assert caught.value == UNREAD
-    assert trio.current_time() - began == pytest.approx(PATIENCE_SECONDS)
+    assert trio.current_time() - began == pytest.approx(READER_TIMEOUT_SECONDS)
 
 
 async def test_it_ends_with_its_client() -> None:

@@ -152,7 +152,7 @@ async def test_handlers_may_be_called_from_within() -> None:
             call.reply(message + (call.metadata.token or "").encode())
 
     def handler(call: UnaryCall, message: bytes) -> None:
-        call.on_gone(lambda: None)
+        call.on_disconnect(lambda: None)
         assert call.peer.address == "local"
         call.spawn(later, call, message)
 

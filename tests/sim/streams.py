@@ -113,7 +113,7 @@ class ClientStream:
     def on_drained(self, callback: Callable[[], None]) -> None:
         self._on_drained.append(callback)
 
-    def on_gone(self, callback: Callable[[], None]) -> None:
+    def on_disconnect(self, callback: Callable[[], None]) -> None:
         self._on_gone.append(callback)
 
     def end(self, error: RpcError | None = None) -> None:

@@ -13,10 +13,10 @@ def test_what_was_not_told_is_counted_for_each_by_itself() -> None:
     with capture_logs() as lines:
         for name, times in (("a", 5), ("b", 4), ("c", 1)):
             for _ in range(times):
-                limits.tell("max", client=name)
+                limits.record("max", client=name)
         clock[0] = 60.0
         for name in ("a", "b", "c"):
-            limits.tell("max", client=name)
+            limits.record("max", client=name)
     assert [(line["client"], line["untold"]) for line in lines] == [
         *[("a", 0)] * 3,
         *[("b", 0)] * 3,
@@ -30,5 +30,5 @@ def test_what_was_not_told_is_counted_for_each_by_itself() -> None:
 
 def test_nobody_in_particular() -> None:
     with capture_logs() as lines:
-        RefusalLog("met").tell("max")
+        RefusalLog("met").record("max")
     assert lines == [{"event": "met", "limit": "--max", "untold": 0, "log_level": "warning"}]

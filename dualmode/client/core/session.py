@@ -185,7 +185,7 @@ class Session:
         self._newest_stream = self._newest_sent_stream = 0
         self._resets_left = _RESET_BURST
         self._is_greeted = self._is_verified = self._is_leaving = self._must_probe = False
-        self._heard_at = self._stream_freed_at = now
+        self._received_at = self._stream_freed_at = now
         self._probed_at: float | None = None
         self._reason = "transport is closing"
         self._tls = None
@@ -217,7 +217,7 @@ class Session:
         if self.is_over or self._is_leaving:
             exchange.end(status.lost(self._reason, may_have_left=False))
             return
-        if self._is_verified and now - self._heard_at > IDLE_SECONDS:
+        if self._is_verified and now - self._received_at > IDLE_SECONDS:
             self._is_verified = False
             self._probe(now)
         if self._is_verified and not self._held and self._http.can_open_stream():
@@ -264,7 +264,7 @@ class Session:
         error = CallError(Code.DEADLINE_EXCEEDED, "context deadline exceeded", may_have_left=exchange.stream_id > 0)
         if not self.is_connected:
             error = self.not_sent("no response in time")
-        if self._is_greeted and self._heard_at > exchange.since and self._probed_at is None:
+        if self._is_greeted and self._received_at > exchange.since and self._probed_at is None:
             self._cancel(exchange, error)
         else:
             self._probe(now)
@@ -299,7 +299,7 @@ class Session:
                 return
             is_closed = is_closed or self._tls.is_closed_by_peer
         if data:
-            self._heard_at, self._probed_at = now, None
+            self._received_at, self._probed_at = now, None
             was_verified = self._is_verified
             self._is_greeted = self._is_verified = True
             self.is_suspect = False
@@ -366,7 +366,7 @@ class Session:
     def _check_silence(self, exchange: Exchange, now: float) -> None:
         """Tell a slow call from a dead connection by probing the server."""
         silence_seconds = exchange.silence_seconds
-        due_at = max(self._heard_at, exchange.since) + silence_seconds
+        due_at = max(self._received_at, exchange.since) + silence_seconds
         if now >= due_at:
             due_at = self._probe(now) + silence_seconds
         if now < due_at:

@@ -25,8 +25,10 @@ def options_of(environment: Mapping[str, str], arguments: Mapping[str, Any]) -> 
     if "user" in arguments:
         options["password"] = password if arguments["user"] else ""
     elif "ETCDCTL_USER" in given:  # as in etcdctl, a colon belongs to the name if the password is separate
-        name, _, beside = (given["ETCDCTL_USER"], "", password) if password else given["ETCDCTL_USER"].partition(":")
-        options |= {"user": name, "password": beside}
+        name, _, inline_password = (
+            (given["ETCDCTL_USER"], "", password) if password else given["ETCDCTL_USER"].partition(":")
+        )
+        options |= {"user": name, "password": inline_password}
     if "ETCDCTL_INSECURE_SKIP_TLS_VERIFY" in given:
         options["insecure"] = given["ETCDCTL_INSECURE_SKIP_TLS_VERIFY"] in _TRUE
     if "ETCDCTL_COMMAND_TIMEOUT" in given:

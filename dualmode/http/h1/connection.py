@@ -116,8 +116,8 @@ class Http1ServerConnection:
         """Return the exchange's parser. For a cached head, create it now and replay the request into it."""
         if exchange.parser is None:
             parser = exchange.parser = h11.Connection(h11.SERVER, max_incomplete_event_size=HTTP1_HEADER_BYTES)
-            for piece in exchange.raw:
-                parser.receive_data(piece)
+            for chunk in exchange.raw:
+                parser.receive_data(chunk)
             while not isinstance(parser.next_event(), h11.EndOfMessage):
                 pass
         return exchange.parser
@@ -187,7 +187,7 @@ class Http1ServerConnection:
         elif self._half_closed_at is not None and now - self._half_closed_at >= HALF_CLOSED_SECONDS:
             self._end("", ErrorCode.NO_ERROR)
         elif not exchange.request_done and exchange.body_limit >= 0:
-            self._check_body(now - exchange.heard_at)
+            self._check_body(now - exchange.received_at)
         return self._take_events()
 
     def _check_waiting(self, waited_seconds: float) -> None:
@@ -259,7 +259,7 @@ class Http1ServerConnection:
         usual.
         """
         since = self._half_closed_at
-        return self._current(stream_id) is not None and (since is None or now - since < limits.USUAL_ANSWER_SECONDS)
+        return self._current(stream_id) is not None and (since is None or now - since < limits.TYPICAL_RESPONSE_SECONDS)
 
     def unsent_bytes(self, stream_id: int) -> int:
         """Return 0, because HTTP/1.1 queues nothing per stream. The owner watches the socket's queue."""
@@ -367,15 +367,15 @@ class Http1ServerConnection:
         """Pass the input that belongs to this request to h11, and handle the resulting events."""
         parser = self._parser_of(exchange)
         if self._input:
-            exchange.heard_at = self._now
+            exchange.received_at = self._now
             if exchange.remaining_bytes == CHUNKED:
                 parser.receive_data(bytes(self._input))
                 self._input.clear()
             elif exchange.remaining_bytes:
-                piece = bytes(self._input[: exchange.remaining_bytes])
-                del self._input[: len(piece)]
-                exchange.remaining_bytes -= len(piece)
-                parser.receive_data(piece)
+                chunk = bytes(self._input[: exchange.remaining_bytes])
+                del self._input[: len(chunk)]
+                exchange.remaining_bytes -= len(chunk)
+                parser.receive_data(chunk)
         while not self._is_ended:
             event = parser.next_event()
             if isinstance(event, h11.Data):

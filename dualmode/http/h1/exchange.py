@@ -30,12 +30,12 @@ class Exchange:
         "body",
         "body_limit",
         "head",
-        "heard_at",
         "is_announced",
         "is_bodiless",
         "is_chunked",
         "parser",
         "raw",
+        "received_at",
         "remaining_bytes",
         "request_done",
         "response_started",
@@ -55,7 +55,7 @@ class Exchange:
         self.remaining_bytes = remaining_bytes
         self.body_limit = STREAMED
         self.body = bytearray()
-        self.heard_at = now
+        self.received_at = now
         self.unacknowledged = 0
         #: Whether the driver has received an event for the request.
         self.is_announced = False

@@ -71,7 +71,7 @@ class Connection:
     def start(self, now: float) -> None:
         """Queue a client's preface, SETTINGS, and the WINDOW_UPDATE that opens the connection's window."""
         self._now = self._settings_sent_at = now
-        self._keepalive.last_heard_at = self._budgets.refilled_at = now
+        self._keepalive.last_received_at = self._budgets.refilled_at = now
         self._h2.initiate_connection()
         extra_bytes = self._options.connection_window_bytes - _DEFAULT_WINDOW_BYTES
         if extra_bytes > 0:
@@ -250,19 +250,19 @@ class Connection:
         if queue is None:
             return
         stream_id = stream.stream_id
-        while queue.pieces:
-            room = min(self._h2.local_flow_control_window(stream_id), self._h2.max_outbound_frame_size)
-            if room <= 0:
+        while queue.chunks:
+            capacity = min(self._h2.local_flow_control_window(stream_id), self._h2.max_outbound_frame_size)
+            if capacity <= 0:
                 break
             self._streamed_bytes -= queue.streamed_bytes
-            piece = queue.take(room)
+            chunk = queue.take(capacity)
             self._streamed_bytes += queue.streamed_bytes
-            ends = queue.ends and not queue.pieces and queue.trailers is None
-            self._h2.send_data(stream_id, bytes(piece), end_stream=ends)
+            ends = queue.ends and not queue.chunks and queue.trailers is None
+            self._h2.send_data(stream_id, bytes(chunk), end_stream=ends)
             if ends:
                 self._our_half_ended(stream)
                 return
-        if not queue.pieces:
+        if not queue.chunks:
             stream.queue = None
             if queue.ends:
                 if queue.trailers is None:
@@ -303,7 +303,7 @@ class Connection:
         if self._is_ended:
             return self._take_events()
         self._now = now
-        self._keepalive.last_heard_at = now
+        self._keepalive.last_received_at = now
         if not data:
             self._end("", ErrorCode.NO_ERROR, ErrorCode.CANCEL)
             return self._take_events()

@@ -130,14 +130,14 @@ class ServerConnection(Connection):
             super()._our_half_ended(stream)
             return
         stream.we_ended, stream.queue, stream.body_limit = True, None, DROPPED
-        stream.answered_at = self._now
+        stream.responded_at = self._now
         self._credit(stream.stream_id, stream.unacknowledged)
         stream.unacknowledged = 0
 
     def _check_timeouts(self, now: float) -> None:
         super()._check_timeouts(now)
         for stream in list(self._streams.values()):
-            if stream.we_ended and now - stream.answered_at >= HTTP2_UNWANTED_BODY_SECONDS:
+            if stream.we_ended and now - stream.responded_at >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream.stream_id, ErrorCode.NO_ERROR)
 
     def _check_ping_rate(self) -> None:

@@ -10,7 +10,6 @@ class Stream:
     """The state that the engine keeps in addition to h2's own stream."""
 
     __slots__ = (
-        "answered_at",
         "body",
         "body_limit",
         "has_length",
@@ -20,6 +19,7 @@ class Stream:
         "is_whole",
         "peer_ended",
         "queue",
+        "responded_at",
         "stream_id",
         "trailers",
         "unacknowledged",
@@ -44,7 +44,7 @@ class Stream:
         #: Whether the client declared a non-zero body length.
         self.has_length = False
         #: When the response ended, if the request had not ended by then.
-        self.answered_at = 0.0
+        self.responded_at = 0.0
 
     @property
     def is_announced(self) -> bool:

@@ -161,7 +161,7 @@ class Connection:
         self._now = now
         self._settings_sent_at = now
         self._reader.partial_since = now  # start the timeout for the peer's preface
-        self._keepalive.last_heard_at = now
+        self._keepalive.last_received_at = now
         self._budgets.refilled_at = now
         self._outgoing.parts.append(_greeting(self._options, self._is_client))
 
@@ -528,7 +528,7 @@ class Connection:
             return self._take_events()
         self._now = now
         self._reads += 1
-        self._keepalive.last_heard_at = now
+        self._keepalive.last_received_at = now
         if not data:
             self._end("", ErrorCode.NO_ERROR, ErrorCode.CANCEL)
             return self._take_events()

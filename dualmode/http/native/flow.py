@@ -13,7 +13,7 @@ from typing import Final
 from dualmode.http.interface import Fields
 
 #: The memory overhead counted for each queued chunk, so that many small chunks also reach the limit.
-HTTP2_QUEUED_PIECE_BYTES: Final = 256
+HTTP2_QUEUED_CHUNK_BYTES: Final = 256
 
 MAX_WINDOW: Final = 2**31 - 1
 
@@ -48,12 +48,12 @@ class SendQueue:
     Chunks are memory views, so that a large one can be split into frames without repeated copying.
     """
 
-    __slots__ = ("ends", "is_whole", "pieces", "size_bytes", "trailers")
+    __slots__ = ("chunks", "ends", "is_whole", "size_bytes", "trailers")
 
     def __init__(self, is_whole: bool = False) -> None:
         #: Whether this is a complete response from `respond`, which has a separate limit.
         self.is_whole = is_whole
-        self.pieces: deque[memoryview] = deque()
+        self.chunks: deque[memoryview] = deque()
         self.size_bytes = 0
         self.ends = False
         self.trailers: Fields | None = None
@@ -61,21 +61,21 @@ class SendQueue:
     @property
     def streamed_bytes(self) -> int:
         """The memory that the queue counts toward the limit on streamed responses."""
-        return 0 if self.is_whole else self.size_bytes + len(self.pieces) * HTTP2_QUEUED_PIECE_BYTES
+        return 0 if self.is_whole else self.size_bytes + len(self.chunks) * HTTP2_QUEUED_CHUNK_BYTES
 
     def add(self, data: bytes) -> None:
         """Queue body bytes."""
         if data:
-            self.pieces.append(memoryview(data))
+            self.chunks.append(memoryview(data))
             self.size_bytes += len(data)
 
     def take(self, size_bytes: int) -> memoryview:
         """Remove and return up to `size_bytes` from the first chunk. The queue must not be empty."""
-        piece = self.pieces[0]
-        if len(piece) <= size_bytes:
-            self.pieces.popleft()
+        chunk = self.chunks[0]
+        if len(chunk) <= size_bytes:
+            self.chunks.popleft()
         else:
-            self.pieces[0] = piece[size_bytes:]
-            piece = piece[:size_bytes]
-        self.size_bytes -= len(piece)
-        return piece
+            self.chunks[0] = chunk[size_bytes:]
+            chunk = chunk[:size_bytes]
+        self.size_bytes -= len(chunk)
+        return chunk

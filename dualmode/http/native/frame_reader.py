@@ -16,14 +16,14 @@ Frame = tuple[int, int, int, bytes]
 class FrameReader:
     """The frame parser of one connection."""
 
-    __slots__ = ("_needed_bytes", "_pieces", "_pieces_bytes", "_preface_left", "_too_long", "error", "partial_since")
+    __slots__ = ("_chunks", "_chunks_bytes", "_needed_bytes", "_preface_left", "_too_long", "error", "partial_since")
 
     def __init__(self, frame_bytes: int, preface: bytes) -> None:
         self._preface_left = preface
         #: The smallest first word of a frame header whose length exceeds the limit.
         self._too_long = (frame_bytes + 1) << 8
-        self._pieces: list[bytes] = []
-        self._pieces_bytes = 0
+        self._chunks: list[bytes] = []
+        self._chunks_bytes = 0
         self._needed_bytes = 0
         #: When the incomplete frame began to arrive, or None if there is none. Further bytes do not reset it.
         self.partial_since: float | None = None
@@ -36,14 +36,14 @@ class FrameReader:
         Raises Http2ConnectionError for a wrong preface. The reader cannot be used after an error.
         """
         found: list[Frame] = []
-        if self._pieces_bytes:
-            self._pieces.append(data)
-            self._pieces_bytes += len(data)
-            if self._pieces_bytes < self._needed_bytes:
+        if self._chunks_bytes:
+            self._chunks.append(data)
+            self._chunks_bytes += len(data)
+            if self._chunks_bytes < self._needed_bytes:
                 return found
-            data = b"".join(self._pieces)
-            self._pieces.clear()
-            self._pieces_bytes = 0
+            data = b"".join(self._chunks)
+            self._chunks.clear()
+            self._chunks_bytes = 0
         at = self._read_preface(data) if self._preface_left else 0
         size_bytes = len(data)
         too_long = self._too_long
@@ -60,8 +60,8 @@ class FrameReader:
             found.append((word & 0xFF, flags, stream_id & MAX_STREAM_ID, data[at + HEADER_BYTES : end]))
             at = end
         if at < size_bytes:
-            self._pieces.append(data[at:])
-            self._pieces_bytes = size_bytes - at
+            self._chunks.append(data[at:])
+            self._chunks_bytes = size_bytes - at
             self._needed_bytes = needed
             if self.partial_since is None or at:
                 self.partial_since = now

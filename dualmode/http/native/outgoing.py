@@ -147,16 +147,16 @@ class Outgoing:
         queue = stream.queue
         assert queue is not None, "only streams with a queue are pumped"
         self.streamed_bytes -= queue.streamed_bytes
-        while queue.pieces and frames:
+        while queue.chunks and frames:
             size_bytes = min(self.window, stream.send_window, self.frame_bytes)
             if size_bytes <= 0:
                 break
-            piece = queue.take(size_bytes)
-            self.queued_bytes -= len(piece)
-            self._write_data(stream, piece, end=queue.ends and not queue.pieces and queue.trailers is None)
+            chunk = queue.take(size_bytes)
+            self.queued_bytes -= len(chunk)
+            self._write_data(stream, chunk, end=queue.ends and not queue.chunks and queue.trailers is None)
             frames -= 1
         self.streamed_bytes += queue.streamed_bytes
-        if queue.pieces:
+        if queue.chunks:
             if stream.send_window > 0:
                 self.waiting[stream.stream_id] = stream
             return False

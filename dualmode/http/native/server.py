@@ -62,7 +62,7 @@ class ServerConnection(Connection):
         #: The size of the partly received bodies of all streams.
         self._gathered_bytes = 0
         #: The streams whose response is complete while their body is still arriving, with the time of the response.
-        self._answered_early: dict[int, float] = {}
+        self._responded_early: dict[int, float] = {}
 
     # --- Requests ------------------------------------------------------------------------------------------------
 
@@ -228,7 +228,7 @@ class ServerConnection(Connection):
         if stream.body is not None:
             self._stop_gathering(stream)
         if stream.state == HALF_CLOSED_LOCAL:
-            del self._answered_early[stream.stream_id]
+            del self._responded_early[stream.stream_id]
 
     def is_awaited(self, stream_id: int, now: float) -> bool:
         """Return whether the stream has been neither reset nor completely responded to."""
@@ -339,14 +339,14 @@ class ServerConnection(Connection):
         """Accept and discard the rest of a request body."""
         stream.state = HALF_CLOSED_LOCAL
         stream.body_limit = DROPPED
-        self._answered_early[stream.stream_id] = self._now
+        self._responded_early[stream.stream_id] = self._now
         self._incoming.consumed += stream.unacknowledged
         stream.unacknowledged = 0
         self._credit_stream(stream)
 
     def _check_timeouts(self, now: float) -> None:
         super()._check_timeouts(now)
-        for stream_id, since in list(self._answered_early.items()):
+        for stream_id, since in list(self._responded_early.items()):
             if now - since >= HTTP2_UNWANTED_BODY_SECONDS:
                 self.reset_stream(stream_id, ErrorCode.NO_ERROR)
 

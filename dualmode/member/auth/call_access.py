@@ -13,7 +13,7 @@ from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.member.state.auth.accounts import Accounts
 from dualmode.member.state.auth.authorization import AttachedKeys, Authorizer
-from dualmode.member.state.auth.caller import NOBODY, ROOT, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, ROOT, Caller
 from dualmode.member.state.auth.management import Tokens
 from dualmode.member.state.auth.permissions import Permissions
 from dualmode.member.state.kv.transaction import Transaction
@@ -49,9 +49,9 @@ class Access:
     # --- Identity --------------------------------------------------------------------------------------------
 
     def caller_of(self, call: ClientCall) -> Caller:
-        """Return the user of a call, or NOBODY if it is anonymous. Raises INVALID_AUTH_TOKEN."""
+        """Return the user of a call, or ANONYMOUS if it has none. Raises INVALID_AUTH_TOKEN."""
         if not self._accounts.is_enabled:
-            return NOBODY
+            return ANONYMOUS
         metadata = call.metadata
         if metadata.token is not None:
             caller = self._tokens.caller_of(metadata.token, self._accounts.revision)
@@ -63,7 +63,7 @@ class Access:
         # gateway is part of the listener, so it sees the client's own certificate.
         is_relayed = metadata.is_gateway and metadata.get(_FOREIGN_GATEWAY) is not None
         if name is None or not self._trusts_certificates or is_relayed:
-            return NOBODY
+            return ANONYMOUS
         return Caller(name, self._accounts.revision)
 
     def named_caller_of(self, call: ClientCall) -> Caller:
@@ -72,7 +72,7 @@ class Access:
         Raises USER_EMPTY, so anonymous clients cannot fill the log.
         """
         caller = self.caller_of(call)
-        if caller is NOBODY and self._accounts.is_enabled:
+        if caller is ANONYMOUS and self._accounts.is_enabled:
             raise errors.USER_EMPTY
         return caller
 
@@ -95,7 +95,7 @@ class Access:
 
     def root(self) -> Caller:
         """Return the caller for the member's own proposals, such as the revocation of expired leases."""
-        return Caller(ROOT, self._accounts.revision) if self._accounts.is_enabled else NOBODY
+        return Caller(ROOT, self._accounts.revision) if self._accounts.is_enabled else ANONYMOUS
 
     # --- Permissions -----------------------------------------------------------------------------------------
 

@@ -63,7 +63,7 @@ def guarded(method: Method, access: Access) -> Method:
     handler: Any = method.handler
 
     def unary(call: UnaryCall, message: bytes) -> None:
-        if caller is Caller.USER_TO_ASK and decode(method.request, message).action == _GET:
+        if caller is Caller.USER_TO_LIST and decode(method.request, message).action == _GET:
             access.check_user(call)
         else:
             check(call)

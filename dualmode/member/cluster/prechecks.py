@@ -14,7 +14,7 @@ from dualmode.member.state import requests
 from dualmode.member.state.alarms import CORRUPT
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.auth.authorization import Authorizer
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv import nested_ranges
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.member.state.missing_checks import PERMISSIONS_UNDER_ALARM, RANGES
@@ -35,7 +35,7 @@ class PrecheckingProposer:
         self._applier = applier
         self._authorizer = Authorizer(applier.accounts, applier.store.leases)
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
+    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request like `PendingRequests.propose`, or raise the error with which it would be refused."""
         if not self._applier.missing_checks.checks:
             self._pending.propose(kind, message, request, reply, caller)

@@ -39,12 +39,12 @@ class QueueEntry:
             if not before.kvs:
                 break
             has_waited = True
-            await self._wait_until_gone(before.kvs[0].key, before.header.revision + 1)
+            await self._wait_until_deleted(before.kvs[0].key, before.header.revision + 1)
         if has_waited and not call.is_awaited:
             self.abandon()
             raise errors.REQUEST_CANCELED
 
-    async def _wait_until_gone(self, key: bytes, start_revision: int) -> None:
+    async def _wait_until_deleted(self, key: bytes, start_revision: int) -> None:
         with self._client.watch(concurrency.watch(key, start_revision)) as watch:
             try:
                 while not any(event.type == _DELETE for event in (await watch.next()).events):

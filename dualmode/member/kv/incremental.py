@@ -196,7 +196,7 @@ def is_limited(request: etcdserverpb.RangeRequest) -> bool:
 
 
 class IncrementalRange:
-    """A RangeResponse read from a view. Call `measure` until it returns True, then send `pieces`."""
+    """A RangeResponse read from a view. Call `measure` until it returns True, then send `chunks`."""
 
     def __init__(
         self,
@@ -251,7 +251,7 @@ class IncrementalRange:
                 self._kept = None
         return False
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """Return the serialized response in chunks, one step each. Chunks may be empty."""
         return self._read() if self._kept is None else iter(self._kept)
 
@@ -367,7 +367,7 @@ class DeferredRanges:
 
 
 class IncrementalTxn:
-    """A TxnResponse whose ranges are read from one view. Call `measure` until it returns True, then send `pieces`."""
+    """A TxnResponse whose ranges are read from one view. Call `measure` until it returns True, then send `chunks`."""
 
     def __init__(self, view: View, range_limit: RangeLimit, bounds: StepBounds) -> None:
         self._view = view
@@ -386,11 +386,11 @@ class IncrementalTxn:
         self.size_bytes = _size_of(self._parts)
         return True
 
-    def pieces(self) -> Iterator[bytes]:
+    def chunks(self) -> Iterator[bytes]:
         """Yield the serialized response, one step per chunk. Chunks may be empty."""
         for part in self._parts:
             if isinstance(part, IncrementalRange):
-                yield from part.pieces()
+                yield from part.chunks()
             else:
                 yield part
 

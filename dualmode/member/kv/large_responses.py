@@ -27,8 +27,8 @@ from dualmode.member.state.kv.ranges import count_field
 from dualmode.member.state.kv.transaction import Transaction
 from dualmode.rpc.calls import ClientCall, ServerStream, UnaryCall
 from dualmode.rpc.fair_queue import Party
-from dualmode.rpc.large_response import patience
-from dualmode.rpc.long_work import LongWork
+from dualmode.rpc.large_response import reader_timeout
+from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.varints import varint
 from dualmode.storage.mvcc.store import Store
 
@@ -42,14 +42,14 @@ class LargeResponses:
         counts: Counts,
         header_field: Callable[[int], bytes],
         access: Access,
-        long_work: LongWork,
+        scheduler: StepScheduler,
         range_limit: RangeLimit,
     ) -> None:
         self._store = store
         self._counts = counts
         self._header_field = header_field
         self._access = access
-        self._long_work = long_work
+        self._scheduler = scheduler
         self._range_limit = range_limit
 
     async def range(self, call: UnaryCall, request: etcdserverpb.RangeRequest) -> None:
@@ -62,17 +62,17 @@ class LargeResponses:
         As in etcd, the last message also carries the header, `more` and `count`, so a short range is one message.
         """
         party = self._access.party_of(stream)
-        async with self._long_work.place(party):
+        async with self._scheduler.place(party):
             response = await self._begin_range(stream, request, party)
             unsent = b""
             try:
                 for records in response.records():
                     if records:
                         if unsent:
-                            with patience():
+                            with reader_timeout():
                                 await stream.send(stream_response(unsent))
                         unsent = records
-                    await self._long_work.step(party)
+                    await self._scheduler.step(party)
                 await stream.send(stream_response(response.header_field + unsent + response.ending()))
             finally:
                 response.close()
@@ -86,7 +86,7 @@ class LargeResponses:
                 total = self._counts.total(self._store, request.key, request.range_end, request.revision)
                 return self._header_field(self._store.revision) + count_field(total)
             except CountIncompleteError as long:
-                await finish_count(self._counts, long, lambda: self._long_work.step(party))
+                await finish_count(self._counts, long, lambda: self._scheduler.step(party))
 
     async def txn(self, call: UnaryCall, transaction: Transaction) -> None:
         """Respond to a read-only transaction."""
@@ -107,12 +107,12 @@ class LargeResponses:
         self, call: UnaryCall, begin: Callable[[Party], Awaitable[IncrementalRange | IncrementalTxn]]
     ) -> None:
         party = self._access.party_of(call)
-        async with self._long_work.place(party):
+        async with self._scheduler.place(party):
             response = await begin(party)
             try:
                 while not response.measure():
-                    await self._long_work.step(party)
-                await call.reply_long(response.size_bytes, response.pieces(), lambda: self._long_work.step(party))
+                    await self._scheduler.step(party)
+                await call.reply_long(response.size_bytes, response.chunks(), lambda: self._scheduler.step(party))
             finally:
                 response.close()
 
@@ -143,7 +143,7 @@ class LargeResponses:
                 if is_limited(request):
                     total = self._counts.total(store, request.key, request.range_end, revision)
             except CountIncompleteError as long:
-                await finish_count(self._counts, long, lambda: self._long_work.step(party))
+                await finish_count(self._counts, long, lambda: self._scheduler.step(party))
                 continue
             return IncrementalRange(
                 store.view_at(revision),

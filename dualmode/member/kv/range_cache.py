@@ -250,7 +250,7 @@ class RangeCache:
             segment.renew(self._element_of)
         is_hot, segment.last_use = segment.last_use > 0, self._reads
         if segment.count > maximum or segment.low < low or (high is not None and _is_before(high, segment.high)):
-            return segment.cut(low, high, maximum)
+            return segment.slice(low, high, maximum)
         segment.is_hot = is_hot
         return segment.elements, segment.count, None
 
@@ -265,8 +265,8 @@ class RangeCache:
         if not changes:
             return self._part_of(segment, low, high, maximum)
         if segment.count + len(changes) > maximum:
-            return segment.changed(changes, self._element_of).cut(low, high, maximum)
-        return *segment.cut_changed(low, high, changes, self._element_of), None
+            return segment.changed(changes, self._element_of).slice(low, high, maximum)
+        return *segment.slice_changed(low, high, changes, self._element_of), None
 
     def on_change(self, commits: Iterable[Commit] | None) -> None:
         """Record the commits of an apply batch. None means that the changes are unknown, and clears the cache."""
@@ -367,13 +367,13 @@ class RangeCache:
     def _evict(self) -> None:
         """Shrink to 75% of the budget. Segments that were read only once go first, then the least recently used."""
         excess = self.size_bytes - self._budget_bytes * 3 // 4
-        gone: set[bytes] = set()
+        removed: set[bytes] = set()
         for segment in sorted(self._segments, key=attrgetter("is_hot", "last_use")):
             if excess <= 0:
                 break
             excess -= segment.size_bytes
-            gone.add(segment.low)
-        self._keep([segment for segment in self._segments if segment.low not in gone])
+            removed.add(segment.low)
+        self._keep([segment for segment in self._segments if segment.low not in removed])
 
     def _keep(self, segments: list[Segment]) -> None:
         self._segments = segments

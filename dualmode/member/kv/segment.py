@@ -99,7 +99,7 @@ class Segment:
         #: Whether the whole segment has been read more than once.
         self.is_hot = False
 
-    def cut(self, low: bytes, high: bytes | None, maximum: int = sys.maxsize) -> tuple[bytes, int, bytes | None]:
+    def slice(self, low: bytes, high: bytes | None, maximum: int = sys.maxsize) -> tuple[bytes, int, bytes | None]:
         """Return the elements of the first `maximum` keys in [low, high), their number, and the next start key.
 
         The start key is None unless the segment has more records in the interval.
@@ -113,7 +113,7 @@ class Segment:
         start = sum(lengths[:first])
         return self.elements[start : start + sum(lengths[first:end])], end - first, rest
 
-    def cut_changed(
+    def slice_changed(
         self, low: bytes, high: bytes | None, changes: dict[bytes, bytes], element_of: Callable[[bytes], bytes]
     ) -> tuple[bytes, int]:
         """Return the elements of all keys in [low, high) with `changes` applied, and their number.

@@ -23,14 +23,14 @@ from dualmode.member.lease.interface import ProposeFor
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import requests
 from dualmode.member.state.applier import Operations
-from dualmode.member.state.auth.caller import NOBODY
+from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.member.state.kv import fast_path, ranges
 from dualmode.member.state.kv.counts import CountIncompleteError
 from dualmode.member.state.kv.ranges import ReadTooLargeError
 from dualmode.member.state.kv.transaction import Transaction, parse_transaction
 from dualmode.rpc.calls import Kind, Method, Reply, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.rpc.long_work import LongWork
+from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.storage.mvcc.large_records import TooManyLargeRecordsError
 
 _SERVICE: Final = "etcdserverpb.KV"
@@ -57,7 +57,7 @@ class KvService:
         access: Access,
         slow_read_seconds: float,
         propose_prechecked: ProposeFor,
-        long_work: LongWork,
+        scheduler: StepScheduler,
         range_limit: RangeLimit,
     ) -> None:
         """`propose_prechecked` is used for requests that etcd members of this cluster might apply differently."""
@@ -73,9 +73,9 @@ class KvService:
         self.counts = self._caches.counts
         self.key_count = KeyCount(replica.store, self.counts)
         self._store.on_change = self._caches.on_change
-        self._long_work = long_work
+        self._scheduler = scheduler
         self.large_responses = LargeResponses(
-            replica.store, self.counts, replica.applier.headers.field, access, long_work, range_limit
+            replica.store, self.counts, replica.applier.headers.field, access, scheduler, range_limit
         )
         self._slow_reads = SlowReads(slow_read_seconds, replica.counters)
         self._max_txn_operations = max_txn_operations
@@ -155,7 +155,7 @@ class KvService:
         """Finish the count and respond to the range. Concurrent writes may make further counts necessary."""
         pending: CountIncompleteError | None = first
         party = self._access.party_of(call)
-        turn = lambda: self._long_work.step(party)  # noqa: E731
+        turn = lambda: self._scheduler.step(party)  # noqa: E731
         try:
             while pending is not None:
                 await finish_count(self.counts, pending, turn)
@@ -216,7 +216,7 @@ class KvService:
         self._propose(requests.TXN, message, transaction, call, reply)
 
     def _propose(self, kind: int, message: bytes, request: Any, call: UnaryCall, reply: Reply) -> None:
-        caller = self._access.named_caller_of(call) if self._accounts.is_enabled else NOBODY
+        caller = self._access.named_caller_of(call) if self._accounts.is_enabled else ANONYMOUS
         if kind != requests.PUT and self._missing_checks.checks:
             self._propose_prechecked(kind, message, request, reply, caller)
         else:

@@ -12,7 +12,7 @@ from google.protobuf.message import Message
 
 from dualmode.api import etcdserverpb
 from dualmode.member.replica.replica_counters import ReplicaCounters
-from dualmode.member.replica.trace import tell_slow
+from dualmode.member.replica.trace import log_slow
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
 
@@ -51,7 +51,7 @@ class SlowReads:
         self._counters.slow_applies += 1
         text = " ".join(str(request).split())
         LOOP_MONITOR.note(took, request=prefix + text[:LOGGED_REQUEST_CHARACTERS], size_bytes=len(response))
-        tell_slow(
+        log_slow(
             _log,
             took,
             self._threshold_seconds,

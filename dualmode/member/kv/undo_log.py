@@ -109,10 +109,10 @@ class UndoLog:
     def _evict(self) -> None:
         """Discard the oldest changes: a quarter of them if none are indexed, and otherwise just the excess."""
         if not self._sorted:
-            gone = self._fresh[: len(self._fresh) // 4 + 1]
-            del self._fresh[: len(gone)]
-            self.start = gone[-1][0]
-            self._size_bytes -= sum([len(key) + len(before) + _CHANGE_OVERHEAD_BYTES for _, key, before in gone])
+            removed = self._fresh[: len(self._fresh) // 4 + 1]
+            del self._fresh[: len(removed)]
+            self.start = removed[-1][0]
+            self._size_bytes -= sum([len(key) + len(before) + _CHANGE_OVERHEAD_BYTES for _, key, before in removed])
         while self._size_bytes > self._budget_bytes and self._sorted:
             revision, key, before = self._sorted.popleft()
             self.start = revision

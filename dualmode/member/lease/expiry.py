@@ -18,7 +18,7 @@ from dualmode.errors import RpcError
 from dualmode.member.lease.interface import Leader, ProposeFor
 from dualmode.member.lease.lessor import Lessor
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
 
@@ -46,7 +46,7 @@ class LeaseExpiry:
         leader: Leader,
         propose: ProposeFor,
         *,
-        propose_for: Callable[[], Caller] = lambda: NOBODY,
+        propose_for: Callable[[], Caller] = lambda: ANONYMOUS,
         extend_seconds: float,
         now: Callable[[], float] = trio.current_time,
         interval_seconds: float = limits.LEASE_EXPIRY_INTERVAL_SECONDS,
@@ -93,10 +93,10 @@ class LeaseExpiry:
 
     async def _revoke_expired(self) -> None:
         while self._lessor.has_expired(self._now()):
-            room = LEASE_REVOKES_IN_FLIGHT - self._in_flight
-            if room <= 0:
+            capacity = LEASE_REVOKES_IN_FLIGHT - self._in_flight
+            if capacity <= 0:
                 return
-            for lease_id in self._lessor.expired(self._now(), room):
+            for lease_id in self._lessor.expired(self._now(), capacity):
                 request = etcdserverpb.LeaseRevokeRequest(ID=lease_id)
                 self._start(requests.LEASE_REVOKE, request)
             await trio.lowlevel.checkpoint()

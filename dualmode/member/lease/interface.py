@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 
 from dualmode.api import etcdserverpb
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.rpc.calls import Reply, ServerStream, UnaryCall
 
 #: Propose (request kind, serialized request, decoded request, reply). Raises `RpcError` if the proposal is refused.
@@ -70,7 +70,7 @@ class NoGuard:
     auth_revision = 0
 
     def check_user(self, call: UnaryCall | ServerStream) -> Caller:
-        return NOBODY
+        return ANONYMOUS
 
     def check_renewal(self, stream: ServerStream, lease_id: int) -> None:
         pass

@@ -20,7 +20,7 @@ from dualmode.member.lease.lessor import Lease, Lessor
 from dualmode.member.lease.renewals import MEMBER_RENEWALS, STREAM_RENEWALS, RenewalQueue, StreamRenewals
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY
+from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.peer.renewal_batches import NOT_FOUND, RETRY
 from dualmode.rpc.calls import Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
@@ -237,7 +237,7 @@ class LeaseService:
                 request.checkpoints.add(ID=lease_id)
         if request.checkpoints:
             done = AwaitableReply()
-            self._propose(requests.LEASE_CHECKPOINT, request.SerializeToString(), request, done, NOBODY)
+            self._propose(requests.LEASE_CHECKPOINT, request.SerializeToString(), request, done, ANONYMOUS)
             await done.result()
 
     # --- Queries -------------------------------------------------------------------------------------------------

@@ -21,7 +21,7 @@ from dualmode.member.maintenance.facts import alarm_text
 from dualmode.member.maintenance.hashes import Hasher
 from dualmode.member.replica.replica import Replica
 from dualmode.member.state import downgrade, requests
-from dualmode.member.state.auth.caller import NOBODY
+from dualmode.member.state.auth.caller import ANONYMOUS
 from dualmode.rpc.calls import Kind, Method, Turn, UnaryCall
 from dualmode.rpc.decode import decode
 from dualmode.rpc.local_calls import AwaitableReply
@@ -114,7 +114,7 @@ class MaintenanceService:
         Listing also goes through the log, so a client refused for space sees the alarm.
         """
         request = decode(etcdserverpb.AlarmRequest, message)
-        self._propose(requests.ALARM, message, request, call, NOBODY)
+        self._propose(requests.ALARM, message, request, call, ANONYMOUS)
 
     # --- Hashes ------------------------------------------------------------------------------------------------
 

@@ -148,7 +148,7 @@ class PrefixQuotas:
             refusal = usage.refusal(keys, size_bytes)
             if refusal is not None:
                 self.refusals[refusal.option] += 1
-                self._met.tell(refusal.option, prefix=usage.limit.prefix.decode("utf-8", "backslashreplace"))
+                self._met.record(refusal.option, prefix=usage.limit.prefix.decode("utf-8", "backslashreplace"))
                 raise refusal
         grows = any(keys > 0 or size_bytes > 0 for keys, size_bytes in growth.values())
         if not grows and not estimate.deleted:

@@ -113,7 +113,7 @@ class BatchApplier:
         self.conf_state = applied.conf_state
         reply = self._changes.take(applied.change_id)
         if reply is not None:
-            responses.append((reply, applied.fault or b""))
+            responses.append((reply, applied.error or b""))
 
 
 def _respond(responses: Responses) -> None:
@@ -168,16 +168,16 @@ class ApplyScheduler:
         while start < len(entries):
             if start:
                 await trio.lowlevel.checkpoint()
-            piece = entries[start : start + PROPOSALS_PER_BATCH]
-            count = self.large_deletions.batch_length(piece)
-            if not count and not self.large_deletions.is_prepared(piece[0]):
-                return piece[0].index - 1
-            if count < len(piece):
-                piece = piece[: count or 1]  # A prepared entry gets a batch of its own.
+            chunk = entries[start : start + PROPOSALS_PER_BATCH]
+            count = self.large_deletions.batch_length(chunk)
+            if not count and not self.large_deletions.is_prepared(chunk[0]):
+                return chunk[0].index - 1
+            if count < len(chunk):
+                chunk = chunk[: count or 1]  # A prepared entry gets a batch of its own.
             if not self._store.backend.can_write:
                 await self.until_writable()
-            self.apply(piece)
-            start += len(piece)
+            self.apply(chunk)
+            start += len(chunk)
         return entries[-1].index
 
     def apply(self, entries: list[Entry]) -> None:

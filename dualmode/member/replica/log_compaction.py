@@ -180,11 +180,11 @@ class LogCompactor:
         large that sending a snapshot is faster. A single-member cluster keeps none.
         """
         conf_state, index = snapshot.conf_state, snapshot.index
-        is_alone = len(conf_state.voters) == 1 and not (conf_state.learners or conf_state.voters_outgoing)
+        is_only_member = len(conf_state.voters) == 1 and not (conf_state.learners or conf_state.voters_outgoing)
         followed = self._followed_index()
         wanted = index - self._snapshot_catch_up_entries
         low = max(self._storage.first_index(), (wanted if followed is None else min(wanted, followed)) + 1)
-        if is_alone or low > index:
+        if is_only_member or low > index:
             return index
         last = index_before_tail(self._storage.entries(low, index + 1), _CATCH_UP_BYTES)
         needed = self._needed_index()

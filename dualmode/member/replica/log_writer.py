@@ -73,17 +73,17 @@ class LogWriter:
         """Return whether `ready` commits a membership change, and so must be synced before its messages are sent."""
         return bool(self._changes) and ready.hard_state is not None and ready.hard_state.commit >= self._changes[0]
 
-    def write_now(self, ready: Ready, is_alone: bool) -> bool:
+    def write_now(self, ready: Ready, has_single_client: bool) -> bool:
         """Persist `ready` on the event loop if that is expected to be quick. If this returns False, call `write`.
 
-        `is_alone` means that no other client would be delayed, which makes a longer sync acceptable.
+        `has_single_client` means that no other client would be delayed, which makes a longer sync acceptable.
         """
         settles_change = self.settles_change(ready)
         if not ready.entries and not ready.must_sync and not settles_change:
             self._take_state(ready)
             return True
         disk = self._disk_sync
-        if self._lock.locked() or self._wal.is_full or not (disk.is_quick or (is_alone and disk.is_bearable)):
+        if self._lock.locked() or self._wal.is_full or not (disk.is_quick or (has_single_client and disk.is_bearable)):
             return False
         self._take_state(ready)
         must_sync = self._append(ready.entries)
@@ -119,7 +119,7 @@ class LogWriter:
             if (must_sync or settles_change) and self._fsync:
                 await self._sync()
             if self._wal.is_full:
-                await self._cut()
+                await self._rotate()
         finally:
             self._lock.release()
         self._keep(ready.entries)
@@ -224,9 +224,9 @@ class LogWriter:
                 )
                 await trio.sleep(self._full_retry_seconds)
 
-    async def _cut(self) -> None:
+    async def _rotate(self) -> None:
         try:
-            await self._disk_sync.run(self._wal.cut_if_full)
+            await self._disk_sync.run(self._wal.rotate_if_full)
         except NoSpaceError as error:
             # The current segment keeps growing, and the next batch tries again.
             _log.error(

@@ -95,22 +95,22 @@ def open_member(
     member_dir: Path,
     wal_dir: Path,
     bootstrap: Bootstrap,
-    alone_at: tuple[str, ...] | None = None,
+    forced_peer_urls: tuple[str, ...] | None = None,
     segment_bytes: int = limits.WAL_SEGMENT_BYTES,
     lock: DirectoryLock | None = None,
     disk: DiskCalls = KERNEL,
 ) -> OpenMember:
     """Open the member in `member_dir`, creating it from `bootstrap` if it has never run.
 
-    `alone_at` forces a new cluster of only this member, with those peer URLs. `lock` is the lock on `member_dir`, if
-    the caller already holds it; it is released on failure and when the member is closed.
+    `forced_peer_urls` forces a new cluster of only this member, with those peer URLs. `lock` is the lock on
+    `member_dir`, if the caller already holds it; it is released on failure and when the member is closed.
 
     Raises `StorageError` if the data is damaged, locked or not writable, and `StartError` if `bootstrap` does not
     include this member or the log ends before the store.
     """
     lock = lock or DirectoryLock(member_dir)
     try:
-        return _open(member_dir, wal_dir, bootstrap, alone_at, segment_bytes, lock, disk)
+        return _open(member_dir, wal_dir, bootstrap, forced_peer_urls, segment_bytes, lock, disk)
     except BaseException:
         lock.release()
         raise
@@ -120,7 +120,7 @@ def _open(
     member_dir: Path,
     wal_dir: Path,
     bootstrap: Bootstrap,
-    alone_at: tuple[str, ...] | None,
+    forced_peer_urls: tuple[str, ...] | None,
     segment_bytes: int,
     lock: DirectoryLock,
     disk: DiskCalls,
@@ -131,7 +131,7 @@ def _open(
         _make_log(wal_dir, bootstrap)
     directory = store_directories.select(member_dir, wal_dir)
     stored = StoredState.read(directory)
-    wal, recovered = stored.open_log(wal_dir, segment_bytes, disk, is_forced=alone_at is not None)
+    wal, recovered = stored.open_log(wal_dir, segment_bytes, disk, is_forced=forced_peer_urls is not None)
     with ExitStack() as on_failure:
         on_failure.callback(wal.close)
         if recovered.repaired:
@@ -143,9 +143,9 @@ def _open(
         on_failure.callback(backend.close)
         store = Store(backend)
         applied = LogSnapshot(store.applied_index, store.applied_term, Membership(store).conf_state())
-        if alone_at is not None and not is_new:
+        if forced_peer_urls is not None and not is_new:
             recovered = continue_after_store(wal, recovered, store, applied)
-            recovered = remove_other_members(wal, recovered, applied, alone_at)
+            recovered = remove_other_members(wal, recovered, applied, forced_peer_urls)
         log_snapshot = LogSnapshot.read(store)
         store_directories.remove_unused(member_dir)
         on_failure.pop_all()

@@ -27,7 +27,7 @@ from dualmode.member.replica.proposals import (
 from dualmode.member.replica.reads import LinearizableReads, Read
 from dualmode.member.replica.replica_counters import ReplicaCounters
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.raft import ConfChange, Entry, EntryType
 from dualmode.rpc.calls import Reply
 from dualmode.rpc.local_calls import AwaitableReply
@@ -105,7 +105,7 @@ class PendingRequests:
 
     # --- Called by services ------------------------------------------------------------------------------------
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
+    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         """Propose a request, whose outcome is passed to `reply`. Raises `RpcError` if it is rejected immediately.
 
         `message` is the request as the client serialised it, and `request` is its decoded form. `caller` is the
@@ -129,9 +129,11 @@ class PendingRequests:
         """Propose an entry whose data is already encoded. Raises STOPPED."""
         if self._is_stopped:
             raise errors.STOPPED
-        self._enter(data, request_id, kind, request, reply, NOBODY)
+        self._enter(data, request_id, kind, request, reply, ANONYMOUS)
 
-    def propose_as_leader(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
+    def propose_as_leader(
+        self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS
+    ) -> None:
         """Propose a decision that is valid only in the leader's current term. Raises STOPPED or NOT_LEADER.
 
         If the term ends before the entry is appended, `reply` fails with LEADER_CHANGED.
@@ -163,20 +165,20 @@ class PendingRequests:
         self.changes.add(change, reply, self._deadlines.deadline)
         self._wake()
 
-    def when_readable(self, answer: Callable[[], None], reply: Reply) -> None:
-        """Call `answer` once every write acknowledged before this call is visible on this member.
+    def when_readable(self, respond: Callable[[], None], reply: Reply) -> None:
+        """Call `respond` once every write acknowledged before this call is visible on this member.
 
-        A timeout, or an `RpcError` from a deferred `answer`, is passed to `reply`. A leader that is the only voter
-        calls `answer` immediately.
+        A timeout, or an `RpcError` from a deferred `respond`, is passed to `reply`. A leader that is the only voter
+        calls `respond` immediately.
         """
         if self.can_read_now:
-            answer()
+            respond()
         elif self._is_stopped:
             raise errors.STOPPED
         elif len(self.reads) >= WAITING_READS:
             raise errors.TOO_MANY_REQUESTS
         else:
-            self.reads.add(Read(answer, reply, self._deadlines.deadline))
+            self.reads.add(Read(respond, reply, self._deadlines.deadline))
             self._wake()
 
     async def wait_until_readable(self) -> None:
@@ -244,7 +246,7 @@ class PendingRequests:
         """Fail the requests that have timed out by `now`, with the most specific error that is known."""
         self.now = now
         self.note_reset()  # A disconnected client sends no reset, but its deadline may have passed.
-        if self.changes.ask_again(now):
+        if self.changes.retry(now):
             self._wake()
         over = self._deadlines.tick(now)
         proposals = [*self.waiting.expired(over), *self.incoming.expired(over)]

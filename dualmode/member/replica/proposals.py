@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, Final
 
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.raft import ConfChange, ConfChangeType
 from dualmode.rpc.calls import Reply
 
@@ -40,7 +40,7 @@ class Proposal:
         request: Any,
         reply: Reply,
         deadline: float,
-        caller: Caller = NOBODY,
+        caller: Caller = ANONYMOUS,
         request_id: int = 0,
         term: int = 0,
     ) -> None:
@@ -142,13 +142,13 @@ class WaitingProposals:
     def enter(self, first_index: int, term: int, batch: list[Proposal]) -> list[Proposal]:
         """Track a batch that was appended at `first_index`, and return the earlier proposals that it overwrote."""
         by_index = self._by_index
-        lost = self._cut(first_index) if by_index and next(reversed(by_index)) >= first_index else []
+        lost = self._remove_from(first_index) if by_index and next(reversed(by_index)) >= first_index else []
         for index, proposal in enumerate(batch, first_index):
             proposal.term = term
             by_index[index] = proposal
         return lost
 
-    def _cut(self, first_index: int) -> list[Proposal]:
+    def _remove_from(self, first_index: int) -> list[Proposal]:
         by_index = self._by_index
         return [by_index.pop(index) for index in list(by_index) if index >= first_index]
 
@@ -265,7 +265,7 @@ class ProposedChanges:
             self._incoming.remove(proposed)
         return proposed.reply
 
-    def ask_again(self, now: float) -> bool:
+    def retry(self, now: float) -> bool:
         """Requeue the changes whose entries are overdue, and return whether there were any."""
         overdue = [
             one for at, one in self._in_log.values() if at <= now and one.change.type != ConfChangeType.UPDATE_NODE

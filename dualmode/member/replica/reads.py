@@ -25,10 +25,10 @@ READ_INDEX_RETRY_SECONDS: Final = 0.5
 class Read:
     """A waiting linearizable read. The class is kept small, because one is created per read."""
 
-    __slots__ = ("answer", "deadline", "reply")
+    __slots__ = ("deadline", "reply", "respond")
 
-    def __init__(self, answer: Callable[[], None], reply: Reply, deadline: float) -> None:
-        self.answer = answer
+    def __init__(self, respond: Callable[[], None], reply: Reply, deadline: float) -> None:
+        self.respond = respond
         self.reply = reply
         #: In seconds on trio's clock.
         self.deadline = deadline
@@ -36,7 +36,7 @@ class Read:
     def serve(self) -> None:
         """Perform the read, passing any `RpcError` to its reply."""
         try:
-            self.answer()
+            self.respond()
         except RpcError as error:
             self.reply.fail(error)
 
@@ -47,16 +47,16 @@ class LinearizableReads:
     def __init__(self, next_context: Callable[[], int]) -> None:
         self._next_context = next_context
         self._gathering: list[Read] = []
-        self._asking: list[Read] = []
+        self._confirming: list[Read] = []
         self._contexts: set[bytes] = set()
-        self._asked_at = 0.0
+        self._requested_at = 0.0
         #: The confirmed rounds in order, each with the index that it waits for.
         self._applying: deque[tuple[int, list[Read]]] = deque()
         #: Metrics: rounds that were retried or could not start, and rounds whose reads timed out.
         self.slow_rounds = self.failed_rounds = 0
 
     def __len__(self) -> int:
-        return len(self._gathering) + len(self._asking) + sum(len(reads) for _, reads in self._applying)
+        return len(self._gathering) + len(self._confirming) + sum(len(reads) for _, reads in self._applying)
 
     def add(self, read: Read) -> None:
         """Add a read to the next round."""
@@ -64,39 +64,39 @@ class LinearizableReads:
 
     def begin(self, now: float) -> bytes | None:
         """Return the context for a ReadIndex request, if a round should start or be retried now."""
-        if self._asking:
-            if now - self._asked_at < READ_INDEX_RETRY_SECONDS:
+        if self._confirming:
+            if now - self._requested_at < READ_INDEX_RETRY_SECONDS:
                 return None
-            self.slow_rounds += self._asked_at >= 0  # A retry after a leader change does not count.
+            self.slow_rounds += self._requested_at >= 0  # A retry after a leader change does not count.
         elif self._gathering:
-            self._asking, self._gathering = self._gathering, []
+            self._confirming, self._gathering = self._gathering, []
             self._contexts.clear()
         else:
             return None
-        self._asked_at = now
+        self._requested_at = now
         context = self._next_context().to_bytes(8, "big")
         self._contexts.add(context)
         return context
 
-    def ask_again(self) -> None:
+    def retry(self) -> None:
         """Make the current round due for a retry, because the leader has changed."""
-        self._asked_at = -READ_INDEX_RETRY_SECONDS
+        self._requested_at = -READ_INDEX_RETRY_SECONDS
 
     @property
     def has_unconfirmed(self) -> bool:
         """Whether any read still lacks its read index."""
-        return bool(self._gathering or self._asking)
+        return bool(self._gathering or self._confirming)
 
     @property
     def is_waiting_to_begin(self) -> bool:
         """Whether `begin` would start a new round."""
-        return bool(self._gathering) and not self._asking
+        return bool(self._gathering) and not self._confirming
 
     def on_index(self, context: bytes, index: int) -> None:
         """Record the read index of the current round. A response with any other context is ignored."""
-        if self._asking and context in self._contexts:
-            self._applying.append((index, self._asking))
-            self._asking = []
+        if self._confirming and context in self._contexts:
+            self._applying.append((index, self._confirming))
+            self._confirming = []
 
     def applied(self, index: int) -> list[Read]:
         """Remove and return the reads that can be served now that `index` has been applied."""
@@ -111,12 +111,12 @@ class LinearizableReads:
     def expired(self, now: float) -> list[Read]:
         """Remove and return the reads that have timed out."""
         late: list[Read] = []
-        if self._asking and self._asking[0].deadline <= now:
+        if self._confirming and self._confirming[0].deadline <= now:
             self.failed_rounds += 1
-        elif not self._asking and self._gathering and self._gathering[0].deadline <= now:  # No leader.
+        elif not self._confirming and self._gathering and self._gathering[0].deadline <= now:  # No leader.
             self.slow_rounds += 1
             self.failed_rounds += 1
-        for reads in (self._gathering, self._asking, *(reads for _, reads in self._applying)):
+        for reads in (self._gathering, self._confirming, *(reads for _, reads in self._applying)):
             if reads and reads[0].deadline <= now:
                 late += [read for read in reads if read.deadline <= now]
                 reads[:] = [read for read in reads if read.deadline > now]
@@ -124,7 +124,7 @@ class LinearizableReads:
 
     def all(self) -> list[Read]:
         """Remove and return all reads."""
-        removed = self._gathering + self._asking + [read for _, reads in self._applying for read in reads]
-        self._gathering, self._asking = [], []
+        removed = self._gathering + self._confirming + [read for _, reads in self._applying for read in reads]
+        self._gathering, self._confirming = [], []
         self._applying.clear()
         return removed

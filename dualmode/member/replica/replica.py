@@ -30,7 +30,7 @@ from dualmode.member.replica.peer_messages import PeerMessages
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.pending_requests import PendingRequests
 from dualmode.member.replica.replica_counters import ReplicaCounters
-from dualmode.member.replica.trace import Trace, tell_slow
+from dualmode.member.replica.trace import Trace, log_slow
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.conf_changes import changes_members
@@ -59,9 +59,9 @@ LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
 #: WAL writes without a read from a second client connection, after which the first client counts as alone.
-WRITES_UNTIL_ALONE: Final = 16
+WRITES_UNTIL_SINGLE_CLIENT: Final = 16
 #: A write of more entries than this serves concurrent requests, even if they share a connection.
-_ENTRIES_WHEN_ALONE: Final = 2
+_SINGLE_CLIENT_ENTRIES: Final = 2
 
 #: When the messages of a Ready may be sent.
 _BEFORE_WRITE: Final = 0
@@ -174,7 +174,7 @@ class Replica:
         self._error: Exception | None = None
         self._applied_term = store.applied_term
         self._client_switches = 0
-        self._writes_until_alone = 0
+        self._writes_until_single_client = 0
         self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
         #: The interface for the peer transport.
@@ -360,7 +360,7 @@ class Replica:
         node, reads = self.node, self.pending.reads
         while True:
             if reads.has_unconfirmed:
-                self._ask_for_reads()
+                self._request_read_index()
             if not node.has_ready():
                 return
             batch = self._begin(node.ready())
@@ -386,7 +386,7 @@ class Replica:
     def _complete_now(self, batch: _Batch) -> bool:
         """Complete `batch` without waiting. If this returns False, `_complete_blocked` continues it."""
         ready = batch.ready
-        if ready.snapshot is not None or not self._log_writer.write_now(ready, self._is_alone(ready)):
+        if ready.snapshot is not None or not self._log_writer.write_now(ready, self._has_single_client(ready)):
             return False
         self._after_write(batch)
         if ready.committed_entries and not self.applying.apply_now(ready.committed_entries):
@@ -409,16 +409,16 @@ class Replica:
         self._finish(batch, applied)
         self._blocked = None
 
-    def _is_alone(self, ready: Ready) -> bool:
+    def _has_single_client(self, ready: Ready) -> bool:
         """Return whether blocking the event loop to write `ready` would delay no client other than its own."""
         if not ready.entries:
             return False
-        if self._flusher.client_switches != self._client_switches or len(ready.entries) > _ENTRIES_WHEN_ALONE:
+        if self._flusher.client_switches != self._client_switches or len(ready.entries) > _SINGLE_CLIENT_ENTRIES:
             self._client_switches = self._flusher.client_switches
-            self._writes_until_alone = WRITES_UNTIL_ALONE
-        elif self._writes_until_alone:
-            self._writes_until_alone -= 1
-        return not self._writes_until_alone
+            self._writes_until_single_client = WRITES_UNTIL_SINGLE_CLIENT
+        elif self._writes_until_single_client:
+            self._writes_until_single_client -= 1
+        return not self._writes_until_single_client
 
     def _after_write(self, batch: _Batch) -> None:
         ready = batch.ready
@@ -442,7 +442,7 @@ class Replica:
         self._note_leadership()
         if trace.took_seconds() > self._slow_apply_seconds:
             self.counters.slow_applies += 1
-            tell_slow(
+            log_slow(
                 _log,
                 trace.took_seconds(),
                 self._slow_apply_seconds,
@@ -463,7 +463,7 @@ class Replica:
             pending.fail(pending.waiting.take_abandoned(term, node.transfer_term == term), errors.TIMEOUT_LEADER_FAIL)
         if self.leadership.look(pending.now):
             self.counters.leader_changes += self.leadership.leader != 0  # Losing a leader does not count as a change.
-            pending.reads.ask_again()
+            pending.reads.retry()
             self._wake_up()
 
     async def _prepare(self) -> None:
@@ -495,7 +495,7 @@ class Replica:
         except ProposalDropped:
             self.leadership.refused()
 
-    def _ask_for_reads(self) -> None:
+    def _request_read_index(self) -> None:
         if self.node.leader == 0:
             return
         context = self.pending.reads.begin(self.pending.now)

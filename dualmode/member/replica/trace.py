@@ -34,7 +34,7 @@ class Trace:
         return lines
 
 
-def tell_slow(logger: Any, took_seconds: float, expected_seconds: float, **facts: Any) -> None:
+def log_slow(logger: Any, took_seconds: float, expected_seconds: float, **facts: Any) -> None:
     """Log etcd's warning about an operation that exceeded --warning-apply-duration."""
     logger.warning(
         "apply request took too long",

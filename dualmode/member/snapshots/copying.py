@@ -56,7 +56,7 @@ def copy_member(
     check_is_unused(target, new_wal_dir)
     with creating_member_dir(target, new_wal_dir) as new_member_dir:
         old_log = new_member_dir / "wal.copied"
-        opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, progress, alone_at=_PEER_URLS)
+        opened = open_copy(member_dir, wal_dir, new_member_dir, old_log, progress, forced_peer_urls=_PEER_URLS)
         try:
             _begin_log(new_wal_dir, opened)
             waiting = opened.raft_storage.last_index() - opened.store.applied_index
@@ -72,11 +72,12 @@ def open_copy(
     target: Path,
     target_wal_dir: Path,
     progress: ProgressCallback,
-    alone_at: tuple[str, ...] | None = None,
+    forced_peer_urls: tuple[str, ...] | None = None,
 ) -> OpenMember:
     """Copy a stopped member's store into `target` and its log to `target_wal_dir`, and open the copy.
 
-    Recovery modifies files, so the original is never opened. See `open_member` for `alone_at`. Raises StorageError.
+    Recovery modifies files, so the original is never opened. See `open_member` for `forced_peer_urls`. Raises
+    StorageError.
     """
     segments = [path for _, _, path in newest_run(list_segments(wal_dir))]
     if not segments:
@@ -89,7 +90,7 @@ def open_copy(
         copy_files([*segments, *wal_dir.glob(SYNC_MARK_NAME)], target_wal_dir)
     except OSError as error:
         raise StorageError(f"cannot copy {member_dir}: {error}") from error
-    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), alone_at)
+    return open_member(target, target_wal_dir, Bootstrap("", {}, ""), forced_peer_urls)
 
 
 def copy_files(files: list[Path], target: Path) -> None:
@@ -114,7 +115,7 @@ def _begin_log(wal_dir: Path, opened: OpenMember) -> None:
             for index in range(storage.first_index(), end, _BATCH_ENTRIES):
                 wal.append(storage.entries(index, min(index + _BATCH_ENTRIES, end)))
                 wal.sync()
-                wal.cut_if_full()
+                wal.rotate_if_full()
             wal.append([], storage.initial_state()[0])
         finally:
             wal.close()

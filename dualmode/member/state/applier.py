@@ -17,7 +17,7 @@ from dualmode.member.state import leases as lease_apply
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.auth.authorization import Authorizer
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.auth.management import Management, check_grant
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.downgrade import Downgrade, parse_version
@@ -104,9 +104,9 @@ class Applier:
         headers: ResponseHeaders,
         management: Management,
         quota: Quota = UNLIMITED,
-        on_no_room: Callable[[], None] = lambda: None,
+        on_quota_exceeded: Callable[[], None] = lambda: None,
     ) -> None:
-        """`on_no_room` is called during the apply batch after a request that exceeds the quota has been applied."""
+        """`on_quota_exceeded` is called within the apply batch, after applying a request that exceeds the quota."""
         self.store = store
         self._leases = leases
         self.alarms = alarms
@@ -115,7 +115,7 @@ class Applier:
         self.counts = ApplyCounts()
         self.downgrade = Downgrade(store)
         self.quota = quota
-        self.on_no_room = on_no_room
+        self.on_quota_exceeded = on_quota_exceeded
         self.accounts = management.accounts
         self.missing_checks = MissingChecks(store)
         self._authorizer = Authorizer(management.accounts, store.leases, self.missing_checks)
@@ -336,7 +336,7 @@ class Applier:
         if self.accounts.is_enabled and not (types and is_before_3_6):
             self._authorizer.check(kind, request, caller)
 
-    def apply(self, kind: int, request: Any, caller: Caller = NOBODY, index: int = 0) -> bytes | RpcError:
+    def apply(self, kind: int, request: Any, caller: Caller = ANONYMOUS, index: int = 0) -> bytes | RpcError:
         """Apply the request of the entry at `index` on behalf of `caller`.
 
         Return the serialized response or the error.
@@ -346,14 +346,14 @@ class Applier:
             return self._header_field()
         self._index = index
         quota, size_bytes = self.quota, self.store.state.record_bytes
-        had_room = size_bytes < quota.sure_bytes or quota.has_room(size_bytes, kind, request)
+        had_capacity = size_bytes < quota.sure_bytes or quota.has_capacity(size_bytes, kind, request)
         try:
             if self.accounts.is_enabled or not self.alarms.is_quiet:
                 self._check(kind, request, caller)
             response = effect(request)
         except RpcError as error:
             return error.forget_raising()
-        if had_room:
+        if had_capacity:
             return response
-        self.on_no_room()
+        self.on_quota_exceeded()
         return errors.NO_SPACE

@@ -14,7 +14,7 @@ from google.protobuf.message import DecodeError
 
 from dualmode.api import etcdserverpb, membershippb
 from dualmode.member.state import legacy_requests, lenient_decoding, missing_checks, names
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv import fast_path
 from dualmode.member.state.kv.transaction import have_distinct_keys, parse_transaction
 from dualmode.runtime.varints import LOW_BITS, read_varint, varint
@@ -135,9 +135,9 @@ class _Ids:
     __slots__ = ("high", "high_varint", "lead")
 
     def __init__(self) -> None:
-        self.turn_to(0)
+        self.set_high_bits(0)
 
-    def turn_to(self, high: int) -> None:
+    def set_high_bits(self, high: int) -> None:
         """Cache the encoding of new high bits."""
         self.high = high
         self.high_varint = varint(high)
@@ -147,16 +147,16 @@ class _Ids:
 _ids: Final = _Ids()
 
 
-def encode(kind: int, message: bytes, request_id: int, caller: Caller = NOBODY) -> bytes:
+def encode(kind: int, message: bytes, request_id: int, caller: Caller = ANONYMOUS) -> bytes:
     """Return the data of a log entry that carries the serialized request `message` as field `kind` for `caller`."""
     ids, high = _ids, request_id >> 14
     if high != ids.high:
-        ids.turn_to(high)
+        ids.set_high_bits(high)
     low = LOW_BITS[request_id & 0x3FFF]
-    if caller is NOBODY and kind < _HEADER:  # the common case without authentication
+    if caller is ANONYMOUS and kind < _HEADER:  # the common case without authentication
         return b"".join((_TAGS[kind], varint(len(message)), message, ids.lead, low, ids.high_varint))
     header = b"\x08" + low + ids.high_varint
-    if caller is not NOBODY:
+    if caller is not ANONYMOUS:
         username = names.encode(caller.username)
         header += b"\x12" + varint(len(username)) + username + b"\x18" + varint(caller.auth_revision)
     header_field = _HEADER_TAG + varint(len(header)) + header
@@ -176,7 +176,7 @@ class Decoded:
     request_id: int
     caller: Caller
 
-    def __init__(self, kind: int, request: Any, request_id: int, caller: Caller = NOBODY) -> None:
+    def __init__(self, kind: int, request: Any, request_id: int, caller: Caller = ANONYMOUS) -> None:
         self.kind = kind
         self.request = request
         self.request_id = request_id
@@ -265,7 +265,7 @@ def _read_header(data: bytes, position: int) -> tuple[int, Caller]:
 
 
 def _caller_of(header: etcdserverpb.RequestHeader) -> Caller:
-    return Caller(header.username, header.auth_revision) if header.username or header.auth_revision else NOBODY
+    return Caller(header.username, header.auth_revision) if header.username or header.auth_revision else ANONYMOUS
 
 
 def _of_legacy(request: Any | None, request_id: int) -> Decoded:

@@ -110,7 +110,7 @@ class Delivery:
             if (
                 equal.from_revision > first_revision
                 or equal.wants_fragments
-                or not (needed_bytes <= stream.room or self._makes_room(stream, needed_bytes))
+                or not (needed_bytes <= stream.capacity or self._refresh_capacity(stream, needed_bytes))
             ):
                 addressed.append(stream)
                 for watcher in tuple(equal.watchers):
@@ -124,16 +124,16 @@ class Delivery:
                     addressed.append(stream)
                 self._send_to_all(equal, responses, at_once)
 
-    def _makes_room(self, stream: WatchStream, needed_bytes: int) -> bool:
+    def _refresh_capacity(self, stream: WatchStream, needed_bytes: int) -> bool:
         """Recompute the stream's capacity, and return whether `needed_bytes` fit."""
-        return not stream.is_full(self.turn) and needed_bytes <= stream.room
+        return not stream.is_full(self.turn) and needed_bytes <= stream.capacity
 
     def _send_to_all(self, equal: EqualWatchers, responses: list[_Response], at_once: bool) -> None:
         """Send responses to equal watchers as one byte string each. This is the hot path."""
         stream, count = equal.stream, len(equal.watchers)
         for response in responses:
             data = response.frames_for(equal.ids)
-            stream.room -= len(data)
+            stream.capacity -= len(data)
             if at_once:
                 stream.stream.send_frames(data, count)
             else:
@@ -148,7 +148,7 @@ class Delivery:
         stream = watcher.stream
         for response in responses:
             batch = response.batch
-            if stream.room < 0 and stream.is_full(self.turn):
+            if stream.capacity < 0 and stream.is_full(self.turn):
                 self._pause(watcher, batch.first_revision)
                 return
             head = response.head + watcher.id_field
@@ -157,7 +157,7 @@ class Delivery:
             else:
                 messages = [head + batch.body]
             for message in messages:
-                stream.room -= len(message)
+                stream.capacity -= len(message)
                 stream.outgoing.append(frame(message))
             stream.outgoing_count += len(messages)
             watcher.is_quiet = False

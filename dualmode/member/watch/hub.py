@@ -208,7 +208,7 @@ class WatchHub:
         The response is sent as soon as no watcher of the stream is behind. There is none if the stream has no watchers,
         or has one that starts at a future revision.
         """
-        stream.is_progress_asked = True
+        stream.is_progress_requested = True
         self._send_progress_if_synced(stream)
 
     # --- Progress ----------------------------------------------------------------------------------------------
@@ -232,9 +232,9 @@ class WatchHub:
                 watcher.is_quiet = True
 
     def _send_progress_if_synced(self, stream: WatchStream) -> None:
-        if not stream.is_progress_asked or stream.lagging:
+        if not stream.is_progress_requested or stream.lagging:
             return
-        stream.is_progress_asked = False
+        stream.is_progress_requested = False
         present = [watcher for watcher in stream.watchers.values() if not watcher.is_ended]
         if present and not any(map(self._is_future, present)):
             stream.send(self._header_field(self.revision) + encoding.watch_id_field(encoding.NO_WATCH))

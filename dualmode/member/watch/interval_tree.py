@@ -103,16 +103,16 @@ def _split(node: N | None, at: N) -> tuple[N | None, N | None]:
     return before, node
 
 
-def _remove(node: N | None, gone: N) -> N | None:
+def _remove(node: N | None, removed: N) -> N | None:
     assert node is not None
-    if node is gone:
-        merged: N | None = _merge(gone.left, gone.right)
-        gone.left = gone.right = None
+    if node is removed:
+        merged: N | None = _merge(removed.left, removed.right)
+        removed.left = removed.right = None
         return merged
-    if gone.order < node.order:
-        node.left = _remove(node.left, gone)
+    if removed.order < node.order:
+        node.left = _remove(node.left, removed)
     else:
-        node.right = _remove(node.right, gone)
+        node.right = _remove(node.right, removed)
     node.refresh()
     return node
 

@@ -65,6 +65,6 @@ class LargeRevision:
 
     def deliver(self, delivery: Delivery) -> None:
         """Send the revision to every watcher that it matches. A watcher whose stream is full is paused."""
-        for (group, wants), pieces in self._encoded.items():
+        for (group, wants), chunks in self._encoded.items():
             watchers = [one for one in group.watchers() if one.wants == wants and one.from_revision <= self.revision]
-            delivery.send_revision(self.revision, pieces, watchers)
+            delivery.send_revision(self.revision, chunks, watchers)

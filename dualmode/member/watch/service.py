@@ -79,7 +79,7 @@ class WatchService:
             self.hub.drained(watch_stream)
 
         stream.on_drained(on_drained)
-        stream.on_gone(changed.set)
+        stream.on_disconnect(changed.set)
         try:
             with self._leader_streams.holding(stream):
                 while (message := await stream.receive()) is not None:

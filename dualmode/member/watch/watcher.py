@@ -128,16 +128,16 @@ class WatchStream:
         "_turn_bytes",
         "auth_revision",
         "call",
+        "capacity",
         "is_closed",
         "is_draining",
-        "is_progress_asked",
+        "is_progress_requested",
         "lagging",
         "next_watch_id",
         "outgoing",
         "outgoing_count",
         "paused",
         "progress_due",
-        "room",
         "send",
         "stream",
         "user",
@@ -160,7 +160,7 @@ class WatchStream:
         self.outgoing: list[bytes] = []
         self.outgoing_count = 0
         #: Bytes that may be sent before `is_full` must be called again. Counting down is cheaper than checking.
-        self.room = 0
+        self.capacity = 0
         self._allowed = 0
         self._turn = 0
         self._turn_bytes = 0
@@ -170,7 +170,7 @@ class WatchStream:
         #: The number of watchers that are paused or catching up.
         self.lagging = 0
         #: Whether a progress request is waiting for the lagging watchers.
-        self.is_progress_asked = False
+        self.is_progress_requested = False
         #: When the next progress notification is due. Infinite until a watcher requests notifications.
         self.progress_due = math.inf
         self.is_closed = False
@@ -188,16 +188,16 @@ class WatchStream:
             self.stream.send_frames(outgoing[0] if len(outgoing) == 1 else b"".join(outgoing), count)
 
     def is_full(self, turn: int) -> bool:
-        """Recompute `room` for the iteration `turn`, and return whether the stream is full."""
+        """Recompute `capacity` for the iteration `turn`, and return whether the stream is full."""
         self.send_outgoing()  # queued messages count as unsent only after this
         if turn != self._turn:
             self._turn, self._turn_bytes = turn, 0
-        self._turn_bytes += self._allowed - self.room
-        room = self._bounds.unsent_bytes - self.stream.unsent_bytes
+        self._turn_bytes += self._allowed - self.capacity
+        capacity = self._bounds.unsent_bytes - self.stream.unsent_bytes
         if self._turn_bytes > self._bounds.turn_bytes:
-            room = min(room, -1)
-        self.room = self._allowed = room
-        return room < 0
+            capacity = min(capacity, -1)
+        self.capacity = self._allowed = capacity
+        return capacity < 0
 
     def free_watch_id(self) -> int:
         """Allocate the next ID that no watcher of this stream has."""

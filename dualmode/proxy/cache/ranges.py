@@ -24,18 +24,18 @@ Identity = Hashable
 class CacheEntry:
     """One cached response."""
 
-    __slots__ = ("answer", "expires_at", "key", "watch_id")
+    __slots__ = ("expires_at", "key", "response", "watch_id")
 
-    def __init__(self, key: tuple[Identity, bytes], answer: bytes, watch_id: int, expires_at: float) -> None:
+    def __init__(self, key: tuple[Identity, bytes], response: bytes, watch_id: int, expires_at: float) -> None:
         self.key = key
         #: The RangeResponse with its gRPC frame header.
-        self.answer = answer
+        self.response = response
         self.watch_id = watch_id
         self.expires_at = expires_at
 
     @property
     def size_bytes(self) -> int:
-        return len(self.answer) + len(self.key[1])
+        return len(self.response) + len(self.key[1])
 
 
 class RangeCache:
@@ -68,17 +68,17 @@ class RangeCache:
             return None
         self.hits += 1
         self._entries.move_to_end(key)
-        return entry.answer
+        return entry.response
 
     def put(
-        self, identity: Identity, request: bytes, answer: bytes, now: float, keep_seconds: float
+        self, identity: Identity, request: bytes, response: bytes, now: float, keep_seconds: float
     ) -> CacheEntry | None:
         """Cache a response and return its entry, or None if it is too large.
 
         The caller must create the entry's watch.
         """
         key = identity, request
-        entry = CacheEntry(key, answer, self._next_watch_id, now + keep_seconds)
+        entry = CacheEntry(key, response, self._next_watch_id, now + keep_seconds)
         if entry.size_bytes > self.response_limit_bytes:
             return None
         self._next_watch_id += 1
@@ -115,9 +115,9 @@ def is_cacheable(request: etcdserverpb.RangeRequest) -> bool:
 
 
 def watch_of(
-    request: etcdserverpb.RangeRequest, answer: etcdserverpb.RangeResponse, watch_id: int
+    request: etcdserverpb.RangeRequest, response: etcdserverpb.RangeResponse, watch_id: int
 ) -> etcdserverpb.WatchCreateRequest:
-    """Return the WatchCreateRequest for all changes to the range of `request` after the revision of `answer`."""
+    """Return the WatchCreateRequest for all changes to the range of `request` after the revision of `response`."""
     return etcdserverpb.WatchCreateRequest(
-        key=request.key, range_end=request.range_end, watch_id=watch_id, start_revision=answer.header.revision + 1
+        key=request.key, range_end=request.range_end, watch_id=watch_id, start_revision=response.header.revision + 1
     )

@@ -61,12 +61,12 @@ class CachedRangeRoute:
         if request is None:
             return pass_on(self._forward, link, stream_id, head, body)
         identity = identity_of(head)
-        answer = self.cache.get(identity, body, trio.current_time())
-        if answer is not None:
-            link.respond(stream_id, HEAD, answer, OK_TRAILERS)
+        framed = self.cache.get(identity, body, trio.current_time())
+        if framed is not None:
+            link.respond(stream_id, HEAD, framed, OK_TRAILERS)
             return None
         limit_bytes = self.cache.response_limit_bytes
-        capturing = ResponseCapturingLink(link, limit_bytes, lambda answer: self._keep(identity, request, body, answer))
+        capturing = ResponseCapturingLink(link, limit_bytes, lambda framed: self._keep(identity, request, body, framed))
         return pass_on(self._forward, capturing, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:

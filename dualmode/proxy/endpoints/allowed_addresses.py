@@ -120,9 +120,9 @@ class EndpointRule:
         return True
 
 
-def counts(asked: Sequence[str], advertised: Iterable[Sequence[str]]) -> bool:
+def counts(requested: Sequence[str], advertised: Iterable[Sequence[str]]) -> bool:
     """Return whether a member advertises the address at which it was reached, so that its member list may be followed.
 
-    `asked` and each item of `advertised` hold the resolved addresses of one URL (see `same_address.addresses_of`).
+    `requested` and each item of `advertised` hold the resolved addresses of one URL (see `same_address.addresses_of`).
     """
-    return any(not set(asked).isdisjoint(one) for one in advertised)
+    return any(not set(requested).isdisjoint(one) for one in advertised)

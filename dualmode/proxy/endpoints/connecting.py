@@ -51,16 +51,16 @@ class Stall:
 
     def __init__(self) -> None:
         self._since_seconds = 0.0
-        self._heard_at = self._waiting_bytes = 0.0
+        self._received_at = self._waiting_bytes = 0.0
 
-    def lasts_seconds(self, now: float, waiting_bytes: int, heard_at: float) -> float:
+    def lasts_seconds(self, now: float, waiting_bytes: int, received_at: float) -> float:
         """Record a sample and return the duration of the stall.
 
-        `heard_at` is when the member last sent anything, which includes HTTP/2 window updates.
+        `received_at` is when the member last sent anything, which includes HTTP/2 window updates.
         """
-        if not waiting_bytes or waiting_bytes < self._waiting_bytes or heard_at > self._heard_at:
+        if not waiting_bytes or waiting_bytes < self._waiting_bytes or received_at > self._received_at:
             self._since_seconds = now
-        self._waiting_bytes, self._heard_at = waiting_bytes, heard_at
+        self._waiting_bytes, self._received_at = waiting_bytes, received_at
         return now - self._since_seconds
 
 
@@ -70,9 +70,9 @@ async def end_stalls(connection: UpstreamConnection, timeout_seconds: float) -> 
     while not connection.ended.is_set():
         with trio.move_on_after(timeout_seconds / _CHECKS_PER_TIMEOUT):
             await connection.ended.wait()
-        lasts_seconds = stall.lasts_seconds(trio.current_time(), connection.waiting_bytes, connection.heard_at)
+        lasts_seconds = stall.lasts_seconds(trio.current_time(), connection.waiting_bytes, connection.received_at)
         if lasts_seconds >= timeout_seconds:
-            connection.cut(f"it has accepted no data for {timeout_seconds:g} s")
+            connection.abort(f"it has accepted no data for {timeout_seconds:g} s")
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,9 +115,9 @@ class EndpointConnector:
         connection = await connect(target, self.tls, self._make_http, self._flusher, start_task, timeout_seconds)
         connection.rounds = self.rounds
         try:
-            info = await self.ask(connection)
+            info = await self.probe_connection(connection)
         except BaseException:
-            connection.cut()
+            connection.abort()
             raise
         if not connection.is_open:
             raise PeerError(f"{target}: {connection.reason}")
@@ -126,7 +126,7 @@ class EndpointConnector:
             start_task(end_stalls, connection, self._write_timeout_seconds)
         return Opened(connection, info)
 
-    async def ask(self, connection: UpstreamConnection) -> EndpointInfo:
+    async def probe_connection(self, connection: UpstreamConnection) -> EndpointInfo:
         """Probe an open connection. Raises PeerError if the rule refuses the endpoint."""
         info = await probe_endpoint(connection, self.mark)
         target = connection.target

@@ -51,13 +51,13 @@ class ExtraConnections:
         #: The callbacks that wait for a connection being opened, by endpoint.
         self._waiting: dict[Url, list[Callable[[], None]]] = {}
 
-    def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
+    def with_capacity(self, full: UpstreamConnection) -> UpstreamConnection | None:
         """Return another connection to the endpoint of `full` that can open a stream now, if there is one."""
         return next(
             (connection for connection in self._connections.get(full.target, ()) if connection.can_open_stream), None
         )
 
-    def when_room(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
+    def when_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when a connection to the endpoint of `full` may have capacity. Opens one if allowed."""
         target = full.target
         waiting = self._waiting.get(target)
@@ -70,7 +70,7 @@ class ExtraConnections:
         if not full.is_open or len(kept) + 1 >= self._at_most:
             once = _Once(call)
             for candidate in (full, *kept):
-                candidate.when_room(once)
+                candidate.when_capacity(once)
             return
         self._waiting[target] = [call]
         self._connect_again(target, lambda connection: self._made(full, connection))
@@ -83,7 +83,7 @@ class ExtraConnections:
             connection.close()
         for call in waiting:
             if connection is None:
-                full.when_room(call)
+                full.when_capacity(call)
             else:
                 call()
 
@@ -91,7 +91,7 @@ class ExtraConnections:
         """Close the additional connections to `target`: immediately if it is unresponsive, otherwise gracefully."""
         for connection in self._connections.pop(target, ()):
             if is_silent:
-                connection.cut()
+                connection.abort()
             else:
                 connection.close()
 

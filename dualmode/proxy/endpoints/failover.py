@@ -182,13 +182,13 @@ class Upstreams:
         """Return the connection that the policy selects for a call to `path`, or None if there is none."""
         return self.ready if self.balancer is None else self.balancer.pick(path, self.ready)
 
-    def with_room(self, full: UpstreamConnection) -> UpstreamConnection | None:
-        """Return another connection to the endpoint of `full` that has capacity, or None (see `when_room`)."""
-        return self._more.with_room(full)
+    def with_capacity(self, full: UpstreamConnection) -> UpstreamConnection | None:
+        """Return another connection to the endpoint of `full` that has capacity, or None (see `when_capacity`)."""
+        return self._more.with_capacity(full)
 
-    def when_room(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
+    def when_capacity(self, full: UpstreamConnection, call: Callable[[], None]) -> None:
         """Call `call` once, when the endpoint of `full` may have capacity again or the connection has closed."""
-        self._more.when_room(full, call)
+        self._more.when_capacity(full, call)
 
     def when_ready(self, call: WhenReady) -> None:
         """Call `call` once at the end of the next round, with the connection or with None if the round failed."""
@@ -253,7 +253,7 @@ class Upstreams:
     def leave(self, connection: UpstreamConnection, *, is_silent: bool, reason: str = "") -> None:
         """Stop using `connection`. If it is unresponsive, abort its calls with `reason`; otherwise let them finish."""
         if is_silent:
-            connection.cut(reason)
+            connection.abort(reason)
         else:
             connection.close()
         self._more.leave(connection.target, is_silent=is_silent)

@@ -28,7 +28,7 @@ PROXY_HEALTH_SECONDS: Final = 2.0
 SILENCE_SECONDS: Final = 10.0
 
 #: Probes a connection. Raises PeerError if the endpoint must not be used.
-Ask = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
+Probe = Callable[[UpstreamConnection], Awaitable[EndpointInfo]]
 
 
 def health(upstreams: Upstreams) -> HttpResponse:
@@ -44,9 +44,9 @@ def health(upstreams: Upstreams) -> HttpResponse:
 class HealthChecker:
     """Probes the connected endpoints and triggers failover."""
 
-    def __init__(self, upstreams: Upstreams, ask: Ask) -> None:
+    def __init__(self, upstreams: Upstreams, probe_connection: Probe) -> None:
         self._upstreams = upstreams
-        self._ask = ask
+        self._probe_connection = probe_connection
 
     async def run(self) -> None:
         """Check all connections periodically until cancelled."""
@@ -59,9 +59,9 @@ class HealthChecker:
     async def _check(self, connection: UpstreamConnection) -> None:
         upstreams = self._upstreams
         # A connection without a free stream is probed through another connection to the same endpoint.
-        asked = connection if connection.can_open_stream else upstreams.with_room(connection)
+        probed = connection if connection.can_open_stream else upstreams.with_capacity(connection)
         try:
-            info = await (upstreams.probe(connection.target) if asked is None else self._ask(asked))
+            info = await (upstreams.probe(connection.target) if probed is None else self._probe_connection(probed))
         except PeerError:
             upstreams.leave(connection, is_silent=True)
             return
@@ -69,12 +69,12 @@ class HealthChecker:
         if upstreams.balancer is not None:
             upstreams.balancer.judge(connection, problem, info.is_leader)
             if info.is_silent and connection is not upstreams.ready:
-                connection.cut()
+                connection.abort()
         if connection is upstreams.ready:
             upstreams.degradation = problem
             if problem:
                 await upstreams.fail_over(connection, problem, is_silent=info.is_silent)
-        if info.is_silent and asked is not None and connection is upstreams.ready:
-            silence_seconds = trio.current_time() - asked.heard_at
+        if info.is_silent and probed is not None and connection is upstreams.ready:
+            silence_seconds = trio.current_time() - probed.received_at
             if silence_seconds >= SILENCE_SECONDS:
                 upstreams.leave(connection, is_silent=True, reason=f"it has not responded for {silence_seconds:.0f} s")

@@ -56,23 +56,23 @@ async def ready_connection(upstreams: Upstreams, path: bytes = b"") -> UpstreamC
             await _found(upstreams)
         elif connection.can_open_stream:
             return connection
-        elif (other := upstreams.with_room(connection)) is not None:
+        elif (other := upstreams.with_capacity(connection)) is not None:
             return other
         else:
-            room = trio.Event()
-            upstreams.when_room(connection, room.set)
-            await room.wait()
+            capacity = trio.Event()
+            upstreams.when_capacity(connection, capacity.set)
+            await capacity.wait()
 
 
 async def _found(upstreams: Upstreams) -> None:
     found = trio.Event()
     outcome: list[UpstreamConnection | None] = []
 
-    def tell(connection: UpstreamConnection | None) -> None:
+    def notify(connection: UpstreamConnection | None) -> None:
         outcome.append(connection)
         found.set()
 
-    upstreams.when_ready(tell)
+    upstreams.when_ready(notify)
     await found.wait()
     if outcome[0] is None:
         raise CallError(Code.UNAVAILABLE, f"no endpoint is available: {upstreams.problem}", may_have_left=False)

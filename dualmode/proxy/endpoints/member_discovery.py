@@ -18,7 +18,7 @@ from typing import Final
 
 import trio
 
-from dualmode.client.discovery_url import AskRegistry, registered_peers
+from dualmode.client.discovery_url import RegistryQuery, registered_peers
 from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError, StorageError
@@ -49,13 +49,13 @@ class PeerDiscovery:
         settings: ProxySettings,
         client: PeerClient,
         rule: EndpointRule,
-        ask_registry: AskRegistry = registered_peers,
+        query_registry: RegistryQuery = registered_peers,
     ) -> None:
         self._client = client
         self._rule = rule
-        self._ask_registry = ask_registry
+        self._query_registry = query_registry
         self._discovery_url = settings.discovery_url
-        self._asked_registry_at = -math.inf
+        self._registry_queried_at = -math.inf
         self._named = settings.member_peer_urls
         self.urls: tuple[Url, ...] = ()
         #: The last error of each peer that failed.
@@ -64,11 +64,11 @@ class PeerDiscovery:
     async def look_up(self) -> None:
         """Refresh the peer URLs from the discovery URL, if one is configured. Raises StartError."""
         now = trio.current_time()
-        if not self._discovery_url or now < self._asked_registry_at + PROXY_REGISTRY_PAUSE_SECONDS:
+        if not self._discovery_url or now < self._registry_queried_at + PROXY_REGISTRY_PAUSE_SECONDS:
             return
-        self._asked_registry_at = now
+        self._registry_queried_at = now
         try:
-            self._named = tuple(await self._ask_registry(self._discovery_url))
+            self._named = tuple(await self._query_registry(self._discovery_url))
         except PeerError as error:
             raise StartError(f"cannot query the discovery URL {self._discovery_url}: {error}") from None
 
@@ -104,13 +104,13 @@ class MemberDiscovery:
         lookup: RecordLookup = look_up_records,
         rule: EndpointRule | None = None,
         mark: bytes = b"",
-        ask_registry: AskRegistry = registered_peers,
+        query_registry: RegistryQuery = registered_peers,
     ) -> None:
         self._settings = settings
         self._file = file
         self._lookup = lookup
         self.rule = rule or EndpointRule()
-        self._peers = PeerDiscovery(settings, client, self.rule, ask_registry)
+        self._peers = PeerDiscovery(settings, client, self.rule, query_registry)
         self._list = MemberList(mark)
         self._source = _source(settings)
         self._wake = WakeUp()
@@ -125,7 +125,7 @@ class MemberDiscovery:
         settings, rule = self._settings, self.rule
         known = self._remembered()
         self._peers.urls = known.peer_urls
-        says_peers = bool(known.peer_urls or settings.member_peer_urls or settings.discovery_url)
+        has_peer_source = bool(known.peer_urls or settings.member_peer_urls or settings.discovery_url)
         if settings.srv_domain:
             try:
                 await self._look_up_srv()
@@ -133,14 +133,14 @@ class MemberDiscovery:
                 if not known.client_urls:
                     raise
                 _log.warning("the SRV lookup failed; using the endpoints in the cluster file", error=str(error))
-        elif settings.has_named_endpoints or not (known.client_urls or says_peers):
+        elif settings.has_named_endpoints or not (known.client_urls or has_peer_source):
             rule.name(_shuffled(parse_address(str(url)) for url in settings.endpoints))
         rule.cluster_id = known.cluster_id
         if not rule.named:
             rule.learn(_shuffled(known.client_urls))
             if known != KnownCluster():
                 _log.info("using the members listed in the cluster file", peer_urls=[*map(str, known.peer_urls)])
-            if not (rule.learned or says_peers):
+            if not (rule.learned or has_peer_source):
                 raise StartError("--endpoints must name at least one member")
             if known == KnownCluster():
                 await self._peers.look_up()
@@ -224,7 +224,7 @@ class MemberDiscovery:
     async def _query_endpoint(self, upstreams: Upstreams, itself: Asker) -> None:
         connection = upstreams.ready
         if connection is not None and connection.can_open_stream:
-            self._note(await self._list.ask(connection, itself))
+            self._note(await self._list.fetch(connection, itself))
 
     async def _query_peers(self) -> None:
         self._note(await self._peers.members())

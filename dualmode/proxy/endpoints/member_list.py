@@ -28,7 +28,7 @@ from dualmode.urls import Url, parse_url
 _log = log.get("proxy")
 _MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
 #: Errors that say nothing about the credentials.
-_NO_ANSWER: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.UNIMPLEMENTED)
+_NO_RESPONSE: Final = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CANCELLED, Code.INTERNAL, Code.UNIMPLEMENTED)
 
 
 class Asker(Protocol):
@@ -51,7 +51,7 @@ class MemberList:
         #: A client's token, to be used for one call.
         self.borrowed_token = ""
 
-    async def ask(self, connection: UpstreamConnection, itself: Asker) -> list[Member]:
+    async def fetch(self, connection: UpstreamConnection, itself: Asker) -> list[Member]:
         """Return the members, or an empty list if the call fails or the endpoint is not itself a listed member."""
         call = UnaryCall(connection)
         token, self.borrowed_token = self.borrowed_token, ""
@@ -60,9 +60,9 @@ class MemberList:
                 token = await itself.token() or token
                 shown = ((b"token", token.encode()),) if token else ()
                 call.start(request_head(connection.target, _MEMBER_LIST).plus((MARK, self._mark), *shown), b"")
-                answer = etcdserverpb.MemberListResponse.FromString(await call.result())
+                response = etcdserverpb.MemberListResponse.FromString(await call.result())
         except CallError as error:
-            if error.code not in _NO_ANSWER and not itself.is_stale(error):
+            if error.code not in _NO_RESPONSE and not itself.is_stale(error):
                 self._refused(connection.target, itself, error)
             return []
         except (trio.TooSlowError, ValueError) as error:
@@ -70,9 +70,9 @@ class MemberList:
             return []
         if itself.name or not token:
             self.is_refused = False
-        if marks(call.fields) or not await _advertises_target(connection.target, answer):
+        if marks(call.fields) or not await _advertises_target(connection.target, response):
             return []
-        return [Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs)) for one in answer.members]
+        return [Member(one.ID, tuple(one.peerURLs), one.name, tuple(one.clientURLs)) for one in response.members]
 
     def _refused(self, target: Url, itself: Asker, error: CallError) -> None:
         """Log an authentication failure once, since the call is repeated every few seconds."""
@@ -89,12 +89,12 @@ class MemberList:
         _log.warning(text, endpoint=str(target), error=error.message)
 
 
-async def _advertises_target(asked: Url, answer: etcdserverpb.MemberListResponse) -> bool:
-    """Return whether the responding member advertises the URL `asked`. If not, an intermediary is in between."""
-    members = {one.ID: one for one in answer.members if one.ID}
-    itself = members.get(answer.header.member_id)
+async def _advertises_target(requested: Url, response: etcdserverpb.MemberListResponse) -> bool:
+    """Return whether the responding member advertises the URL `requested`. If not, an intermediary is in between."""
+    members = {one.ID: one for one in response.members if one.ID}
+    itself = members.get(response.header.member_id)
     own = dialable(itself.clientURLs) if itself is not None else ()
-    return asked in own or counts(await addresses_of(asked), [await addresses_of(url) for url in own])
+    return requested in own or counts(await addresses_of(requested), [await addresses_of(url) for url in own])
 
 
 def dialable(texts: Sequence[str]) -> tuple[Url, ...]:

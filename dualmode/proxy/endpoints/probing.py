@@ -108,8 +108,8 @@ async def _cluster_id(connection: UpstreamConnection, head: Fields) -> int:
     with ClientStream(connection) as call:
         call.start(head)
         await call.send(_CREATE)
-        answer = await call.receive()
-    return int(etcdserverpb.WatchResponse.FromString(answer or b"").header.cluster_id)
+        response = await call.receive()
+    return int(etcdserverpb.WatchResponse.FromString(response or b"").header.cluster_id)
 
 
 def request_head(target: Url, path: bytes) -> Fields:

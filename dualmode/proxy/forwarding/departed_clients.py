@@ -45,7 +45,7 @@ class DepartedClients:
                 for scope, is_awaited in self._waiting.items():
                     if not is_awaited():
                         scope.cancel()
-                await trio.sleep(limits.USUAL_ANSWER_SECONDS)
+                await trio.sleep(limits.TYPICAL_RESPONSE_SECONDS)
 
     async def while_awaited(
         self, is_awaited: Callable[[], bool], function: Callable[..., Awaitable[None]], *args: Any

@@ -85,10 +85,10 @@ class BufferedCall:
             self._upstreams.when_ready(self._on_ready)
         elif chosen.can_open_stream:
             self._open(chosen)
-        elif (other := self._upstreams.with_room(chosen)) is not None:
+        elif (other := self._upstreams.with_capacity(chosen)) is not None:
             self._open(other)
         else:
-            self._upstreams.when_room(chosen, self._resume)
+            self._upstreams.when_capacity(chosen, self._resume)
 
     def _open(self, connection: UpstreamConnection) -> None:
         self.connection = connection

@@ -110,11 +110,11 @@ class StreamedCall:
         if chosen.can_open_stream:
             self._open(chosen)
         elif chosen.is_open:
-            other = self._upstreams.with_room(chosen)
+            other = self._upstreams.with_capacity(chosen)
             if other is not None:
                 self._open(other)
             else:
-                self._upstreams.when_room(chosen, self.begin)
+                self._upstreams.when_capacity(chosen, self.begin)
         else:
             self.begin()
 

@@ -50,7 +50,7 @@ class _ReadTimeoutRoute:
         if bool(body) if self.body_limit == WHOLE_OR_STREAMED else self.body_limit != STREAMED:
             call.start_timer()
         call.sink = self._route.serve(call, stream_id, head, body)
-        return None if call.sink is None and call.is_answered else call
+        return None if call.sink is None and call.has_response else call
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
         self._route.refuse_body(link, stream_id, head, start)
@@ -65,7 +65,7 @@ class ReadTimeoutCall(LinkAround):
         self._head = head
         self._timeouts = timeouts
         self.sink: Sink | None = None
-        self.is_answered = self._is_expired = False
+        self.has_response = self._is_expired = False
 
     @property
     def endpoint(self) -> object:
@@ -74,7 +74,7 @@ class ReadTimeoutCall(LinkAround):
 
     def start_timer(self) -> None:
         """Start the timeout, because the request is complete."""
-        if not self.is_answered:
+        if not self.has_response:
             self._timeouts.waiting[self] = trio.current_time() + self._timeouts.timeout_seconds
 
     def expire(self) -> None:
@@ -88,7 +88,7 @@ class ReadTimeoutCall(LinkAround):
         refuse(self._link, self._stream_id, self._head, RpcError(code, text))
 
     def _mark_responded(self) -> None:
-        self.is_answered = True
+        self.has_response = True
         self._timeouts.waiting.pop(self, None)
 
     # --- As the inner route's Link ----------------------------------------------------------------------------

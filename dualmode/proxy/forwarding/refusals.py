@@ -6,7 +6,7 @@ from dualmode.edge.mux import is_grpc
 from dualmode.errors import RpcError
 from dualmode.http.interface import RequestHead
 from dualmode.http.routing import Link
-from dualmode.rpc.gateway import responses as answers
+from dualmode.rpc.gateway import responses as gateway_responses
 from dualmode.rpc.grpc.status import error_only
 
 
@@ -15,4 +15,4 @@ def refuse(link: Link, stream_id: int, head: RequestHead, error: RpcError) -> No
     if is_grpc(head):
         link.respond(stream_id, error_only(error), b"")
     else:
-        answers.refuse(link, stream_id, error)
+        gateway_responses.refuse(link, stream_id, error)

@@ -148,7 +148,7 @@ class LoggedInCall(LinkAround):
         if wants_websocket(self._head):
             self._link.spawn(self._go_with_valid_token)  # a refusal would be hidden inside the tunnel
         else:
-            self._logins.ask(self._user, self._start_call)
+            self._logins.with_login(self._user, self._start_call)
 
     async def _go_with_valid_token(self) -> None:
         try:

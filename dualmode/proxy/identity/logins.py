@@ -92,7 +92,7 @@ class Logins:
         known = self._known.get(user)
         return known[0] if known is not None and trio.current_time() < known[1] else None
 
-    def ask(self, user: str, call: WhenLoggedIn) -> None:
+    def with_login(self, user: str, call: WhenLoggedIn) -> None:
         """Call `call` once with a login of `user`: immediately if one is cached, otherwise after logging in."""
         login = self.fresh(user)
         if login is not None:
@@ -125,7 +125,7 @@ class Logins:
             logins.append(login)
             done.set()
 
-        self.ask(user, finish)
+        self.with_login(user, finish)
         await done.wait()
         if logins[0].error is not None:
             raise logins[0].error.forget_raising()

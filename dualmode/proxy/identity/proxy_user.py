@@ -57,21 +57,21 @@ class ProxyUser:
         self._token = ""
         self._refusal: CallError | None = None
         #: When the cached token or refusal expires.
-        self._good_until = 0.0
+        self._valid_until = 0.0
 
     async def token(self) -> str:
         """Return the token, logging in if necessary; empty if there is no user. Raises CallError if the login fails."""
         now = trio.current_time()
-        if self.name and (now >= self._good_until or not (self._token or self._refusal)):
+        if self.name and (now >= self._valid_until or not (self._token or self._refusal)):
             self._token, self._refusal = "", None
             try:
                 self._token = await log_in(self._calls, self.name, self._password)
             except CallError as error:
                 if is_wrong_password(error):
                     self._refusal = error
-                    self._good_until = now + _REFUSED_SECONDS
+                    self._valid_until = now + _REFUSED_SECONDS
                 raise
-            self._good_until = now + PROXY_TOKEN_SECONDS
+            self._valid_until = now + PROXY_TOKEN_SECONDS
         if self._refusal is not None:
             raise self._refusal
         return self._token

@@ -67,15 +67,15 @@ class LargeResponse:
 
     def _measured(self, shape: Shape, at: int, end: int) -> Generator[None, None, int]:
         size_bytes, left_fields = 0, STEP_FIELDS
-        for tag, begin, start, behind in self._fields(at, end):
+        for tag, begin, start, after in self._fields(at, end):
             what = shape.get(tag)
             if what is _RECORD:
-                head, rest = self._record_head(tag, start, behind)
-                size_bytes += len(head) + behind - rest
+                head, rest = self._record_head(tag, start, after)
+                size_bytes += len(head) + after - rest
             elif what is _KEPT:
-                size_bytes += behind - begin
+                size_bytes += after - begin
             elif isinstance(what, Mapping):
-                inner_bytes = self._sizes[start] = yield from self._measured(what, start, behind)
+                inner_bytes = self._sizes[start] = yield from self._measured(what, start, after)
                 size_bytes += len(varint(tag)) + len(varint(inner_bytes)) + inner_bytes
             left_fields -= 1
             if not left_fields:
@@ -87,19 +87,19 @@ class LargeResponse:
         data = self._data
         parts: list[bytes | bytearray] = []
         left_bytes = STEP_BYTES
-        for tag, begin, start, behind in self._fields(at, end):
+        for tag, begin, start, after in self._fields(at, end):
             what = shape.get(tag)
             if what is _RECORD:
-                head, rest = self._record_head(tag, start, behind)
-                parts += (head, data[rest:behind])
+                head, rest = self._record_head(tag, start, after)
+                parts += (head, data[rest:after])
             elif what is _KEPT:
-                parts.append(data[begin:behind])
+                parts.append(data[begin:after])
             elif isinstance(what, Mapping):
                 parts.append(varint(tag) + varint(self._sizes[start]))
                 yield b"".join(parts)
                 parts = []
-                yield from self._chunks(what, start, behind)
-            left_bytes -= behind - begin
+                yield from self._chunks(what, start, after)
+            left_bytes -= after - begin
             if left_bytes <= 0 or len(parts) >= 2 * STEP_FIELDS:
                 yield b"".join(parts)
                 parts, left_bytes = [], STEP_BYTES
@@ -111,24 +111,24 @@ class LargeResponse:
             head = bytes(data[at : at + _HEAD_BYTES])
             tag, tag_end = read_varint(head, 0)
             number, number_end = read_varint(head, tag_end)
-            start, behind = at + tag_end, at + number_end
+            start, after = at + tag_end, at + number_end
             if tag & _WIRE_TYPE == _LENGTH_DELIMITED:
-                start, behind = behind, behind + number
+                start, after = after, after + number
             elif tag & _WIRE_TYPE != _VARINT:
                 raise StorageError(f"a field with tag {tag:#x}")
-            if behind > end:
+            if after > end:
                 raise StorageError(f"it ends inside a field with tag {tag:#x}")
-            yield tag, at, start, behind
-            at = behind
+            yield tag, at, start, after
+            at = after
 
-    def _record_head(self, tag: int, start: int, behind: int) -> tuple[bytes, int]:
+    def _record_head(self, tag: int, start: int, after: int) -> tuple[bytes, int]:
         """Return the rewritten start of a KeyValue, including its key, and the offset of its remaining fields."""
         data = self._data
-        if start == behind or data[start] != _KEY:
+        if start == after or data[start] != _KEY:
             raise OUTSIDE
         key_bytes, head_bytes = read_varint(bytes(data[start : start + _HEAD_BYTES]), 1)
         key_start = start + head_bytes
         rest = key_start + key_bytes
         key = self._space.key_for_client(bytes(data[key_start:rest]))
         key_field = b"\x0a%b%b" % (varint(len(key)), key) if key else b""
-        return b"%b%b%b" % (varint(tag), varint(len(key_field) + behind - rest), key_field), rest
+        return b"%b%b%b" % (varint(tag), varint(len(key_field) + after - rest), key_field), rest

@@ -49,10 +49,10 @@ class LeaseTimer:
         """Return whether the member has reported the lease as gone, or it must have expired by now."""
         return self._is_refused or now >= self._ends_at
 
-    def pause_seconds(self, was_answered: bool) -> float:
+    def pause_seconds(self, has_response: bool) -> float:
         """Return the delay until the next renewal: a third of the TTL, as in etcd, or less after a failure."""
         regular = self._ttl_seconds / 3
-        return regular if was_answered else min(regular, PROXY_REGISTER_PAUSE_SECONDS)
+        return regular if has_response else min(regular, PROXY_REGISTER_PAUSE_SECONDS)
 
 
 def retry_backoff(jitter: Callable[[], float]) -> Backoff:
@@ -125,15 +125,15 @@ class Announcer:
 
     async def _keep_alive(self, life: LeaseTimer) -> None:
         """Renew the lease until it is lost."""
-        was_answered = True
+        has_response = True
         while not life.is_lost(trio.current_time()):
-            await trio.sleep(life.pause_seconds(was_answered))
-            begun, was_answered = trio.current_time(), False
+            await trio.sleep(life.pause_seconds(has_response))
+            begun, has_response = trio.current_time(), False
             try:
                 with trio.move_on_after(CALL_TIMEOUT_SECONDS):
-                    answer = await self._client.keep_alive(self._lease_id)
-                    life.answered(answer.TTL, begun)
-                    was_answered = True
+                    response = await self._client.keep_alive(self._lease_id)
+                    life.answered(response.TTL, begun)
+                    has_response = True
             except CallError as error:
                 _log.debug("cannot renew the lease of this proxy's registration", error=str(error))
 

@@ -51,9 +51,9 @@ class AnnouncementWatcher:
 
     async def _read(self) -> int:
         """Load the registrations and return the revision of the read. Raises CallError."""
-        answer = await self._client.range(self._prefix, prefix_end(self._prefix), limit=REGISTRATIONS)
-        self.announcements.fill(answer.kvs)
-        return int(answer.header.revision)
+        response = await self._client.range(self._prefix, prefix_end(self._prefix), limit=REGISTRATIONS)
+        self.announcements.fill(response.kvs)
+        return int(response.header.revision)
 
     async def _watch(self, revision: int) -> None:
         """Apply events from `revision` on, until the watch ends. Raises CallError."""

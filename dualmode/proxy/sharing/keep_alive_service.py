@@ -40,11 +40,11 @@ class Client(Protocol):
 class _Renewal:
     """One keep-alive request of a client, and its response once that has arrived."""
 
-    __slots__ = ("answer", "client")
+    __slots__ = ("client", "response")
 
     def __init__(self, client: Client) -> None:
         self.client = client
-        self.answer: bytes | None = None
+        self.response: bytes | None = None
 
 
 class KeepAlives:
@@ -55,33 +55,33 @@ class KeepAlives:
         #: The requests that wait for the next response, by lease ID.
         self._waiting: dict[int, list[_Renewal]] = {}
         #: Each client's requests, oldest first. Responses are sent in this order, as a member sends them.
-        self._asked: dict[Client, deque[_Renewal]] = {}
+        self._renewals: dict[Client, deque[_Renewal]] = {}
         #: After a refusal: the leases that are renewed one at a time to find the refused one. The first is in flight.
         self._suspects: deque[int] = deque()
 
-    def ask(self, client: Client, lease_id: int) -> None:
+    def renew(self, client: Client, lease_id: int) -> None:
         """Renew a lease for `client`."""
-        asked = _Renewal(client)
-        self._asked.setdefault(client, deque()).append(asked)
+        renewal = _Renewal(client)
+        self._renewals.setdefault(client, deque()).append(renewal)
         waiting = self._waiting.get(lease_id)
         if waiting is None:
-            self._waiting[lease_id] = [asked]
+            self._waiting[lease_id] = [renewal]
             if not self._suspects:
                 self._send_for(lease_id)
         else:
-            waiting.append(asked)
+            waiting.append(renewal)
 
     def awaits(self, client: Client) -> bool:
         """Return whether `client` is still owed a response."""
-        return client in self._asked
+        return client in self._renewals
 
     def on_response(self, message: bytes) -> None:
         """Deliver a serialized LeaseKeepAliveResponse. Raises DecodeError if it is malformed."""
         lease_id = etcdserverpb.LeaseKeepAliveResponse.FromString(message).ID
         answered = self._waiting.pop(lease_id, [])
-        for asked in answered:
-            asked.answer = message
-        for client in dict.fromkeys(asked.client for asked in answered):
+        for renewal in answered:
+            renewal.response = message
+        for client in dict.fromkeys(renewal.client for renewal in answered):
             self._notify(client)
         if self._suspects and self._suspects[0] == lease_id:
             self._suspects.popleft()
@@ -102,7 +102,7 @@ class KeepAlives:
             self._suspects.extend(self._waiting)
             if len(self._suspects) > 1:
                 return []
-        refused = list(dict.fromkeys(asked.client for asked in self._waiting.pop(self._suspects.popleft())))
+        refused = list(dict.fromkeys(renewal.client for renewal in self._waiting.pop(self._suspects.popleft())))
         for client in refused:
             self.leave(client)
         # The other renewals can be sent together again; another refusal starts another search.
@@ -117,17 +117,17 @@ class KeepAlives:
 
     def leave(self, client: Client) -> None:
         """Remove the requests of `client`. Other clients that wait for the same leases still get their responses."""
-        self._asked.pop(client, None)
+        self._renewals.pop(client, None)
         for waiting in self._waiting.values():
-            waiting[:] = [asked for asked in waiting if asked.client is not client]
+            waiting[:] = [renewal for renewal in waiting if renewal.client is not client]
 
     def _notify(self, client: Client) -> None:
-        queue = self._asked[client]
-        while queue and (response := queue[0].answer) is not None:
+        queue = self._renewals[client]
+        while queue and (response := queue[0].response) is not None:
             queue.popleft()
             client.send_now(response)
         if not queue:
-            del self._asked[client]
+            del self._renewals[client]
 
     def _send_for(self, lease_id: int) -> None:
         self._send(etcdserverpb.LeaseKeepAliveRequest(ID=lease_id).SerializeToString())
@@ -161,10 +161,10 @@ class KeepAliveService:
         """
         shared = await self._for(identity_in(stream.metadata))
         shared.clients[stream] = None
-        stream.on_gone(shared.answered.set)
+        stream.on_disconnect(shared.answered.set)
         try:
             while (message := await stream.receive()) is not None:
-                shared.keep_alives.ask(stream, decode(etcdserverpb.LeaseKeepAliveRequest, message).ID)
+                shared.keep_alives.renew(stream, decode(etcdserverpb.LeaseKeepAliveRequest, message).ID)
                 await shared.call.wait_for_room()
                 if stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await stream.wait_for_room()

@@ -29,13 +29,13 @@ class Progress:
         #: The revision of the latest response. All events up to it have been received.
         self.revision = 0
 
-    def ask(self, stream: ClientStream) -> None:
+    def request(self, stream: ClientStream) -> None:
         """Forward a client's progress request, or defer it while the client has paused watches."""
         if stream.paused:
             stream.is_progress_deferred = True
             return
         stream.is_progress_deferred = False
-        self._ask()
+        self._send_request()
         stream.progress_requests.append(self._requests_sent)
 
     def repeat_requests(self, stream: ClientStream) -> None:
@@ -45,7 +45,7 @@ class Progress:
         """
         if stream.progress_requests or stream.is_progress_deferred:
             stream.progress_requests.clear()
-            self.ask(stream)
+            self.request(stream)
 
     def retry_progress(self, streams: Iterable[ClientStream]) -> list[ClientStream]:
         """Repeat a request that the member may have dropped. Call this every second.
@@ -56,21 +56,21 @@ class Progress:
         kept_waiting = [stream for stream in waiting if stream.progress_requests[0] <= self._previous_request]
         self._responses_received = max(self._responses_received, self._previous_request)
         if waiting:
-            self._ask()
+            self._send_request()
         self._previous_request = self._requests_sent
         return kept_waiting
 
     def request_internally(self) -> None:
         """Request progress for the proxy's own use, unless a request is already in flight."""
         if self._responses_received == self._requests_sent:
-            self._ask()
+            self._send_request()
 
-    def _ask(self) -> None:
+    def _send_request(self) -> None:
         self._requests_sent += 1
         request = etcdserverpb.WatchRequest(progress_request=etcdserverpb.WatchProgressRequest())
         self._send(request.SerializeToString())
 
-    def on_answer(self, response: Response, streams: Iterable[ClientStream]) -> None:
+    def on_progress_response(self, response: Response, streams: Iterable[ClientStream]) -> None:
         """Send a progress response to each client whose request it certainly answers."""
         self._responses_received = min(self._responses_received + 1, self._requests_sent)
         self.revision = response.revision

@@ -80,7 +80,7 @@ class ResumableCall:
         self._owner = owner
         self._unsent: list[bytes] = []
         self._wake = WakeUp()
-        self._room = Signal()
+        self._capacity = Signal()
         self._scope = trio.CancelScope()
         self.is_over = False
         #: When the current outage began; infinite once a member has sent a message.
@@ -101,13 +101,13 @@ class ResumableCall:
     async def wait_for_room(self) -> None:
         """Wait until the queue is below its limit or the call has ended."""
         while len(self._unsent) > QUEUED_REQUESTS and not self.is_over:
-            await self._room.wait()
+            await self._capacity.wait()
 
     def end(self, error: RpcError) -> None:
         """End the call permanently and notify the owner."""
         if not self.is_over:
             self.is_over = True
-            self._room.set()
+            self._capacity.set()
             self._scope.cancel()
             self._call.cancel()
             self._owner.on_end(error)
@@ -164,7 +164,7 @@ class ResumableCall:
                     messages, self._unsent = self._unsent, []
                     for message in messages:
                         await self._call.send(message)
-                    self._room.set()
+                    self._capacity.set()
                     if self._has_one_request:
                         await self._call.close_send()
         except CallError:
@@ -191,7 +191,7 @@ class ResumableCall:
                 if self._upstreams.cluster_generation != self._cluster_generation:
                     return False
                 self._unsent.clear()
-                self._room.set()
+                self._capacity.set()
                 self.connection = connection
                 self._call = self._begin(connection)
                 self._owner.on_reconnect()

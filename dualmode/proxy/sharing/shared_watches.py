@@ -90,7 +90,7 @@ class SharedWatches:
     def take_over(self, other: SharedWatches, stream: ClientStream) -> None:
         """Move a client from `other` to this stream, with its watches and pending responses."""
         other._subscriptions.release(stream)
-        self._subscriptions.take_over_answers(other._subscriptions, stream)
+        self._subscriptions.take_over_responses(other._subscriptions, stream)
         self._subscriptions.adopt(stream)
 
     def create(self, stream: ClientStream, request: etcdserverpb.WatchCreateRequest) -> None:
@@ -134,7 +134,7 @@ class SharedWatches:
     def request_progress(self, stream: ClientStream) -> None:
         """Handle a WatchProgressRequest. A stream without watches gets no response."""
         if stream.watches and len(stream.progress_requests) < QUEUED_REQUESTS:
-            self._subscriptions.progress.ask(stream)
+            self._subscriptions.progress.request(stream)
 
     def retry_progress(self) -> list[ClientStream]:
         """Repeat dropped progress requests, and return the clients waiting since the last call.

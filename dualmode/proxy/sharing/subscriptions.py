@@ -167,7 +167,7 @@ class Subscriptions:
         for stream in self.streams:
             self.progress.repeat_requests(stream)
 
-    def take_over_answers(self, other: Subscriptions, stream: ClientStream) -> None:
+    def take_over_responses(self, other: Subscriptions, stream: ClientStream) -> None:
         """Take over the responses that `other` still owes a client, so that they precede later responses."""
         for upstream in other.upstream.by_id.values():
             if upstream.head_for is stream and upstream.on_head is not None:

@@ -40,12 +40,12 @@ class Delivery:
         size_bytes = (len(shared.head) + _ID_FIELD_BYTES + len(shared.tail)) * len(watches)
         if stream.outgoing or any(watch.floor >= oldest or watch.sent_events for watch in watches):
             return False
-        stream.room = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
-        if size_bytes > stream.room:
+        stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
+        if size_bytes > stream.capacity:
             return False
         stream.outgoing.append(shared.frames_for(batch.ids))
         stream.outgoing_count = len(watches)
-        stream.room -= size_bytes
+        stream.capacity -= size_bytes
         self._addressed.append(stream)
         for watch in watches:
             watch.floor = newest
@@ -58,10 +58,10 @@ class Delivery:
         start, and the watch's `known_events` are skipped.
         """
         stream = watch.stream
-        if not stream.outgoing or stream.room < 0:
+        if not stream.outgoing or stream.capacity < 0:
             stream.send_outgoing()  # queued output counts as unsent only once it is written
-            stream.room = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
-        if stream.room < 0 and not watch.sent_events:
+            stream.capacity = limits.WATCH_STREAM_UNSENT_BYTES - stream.client.unsent_bytes
+        if stream.capacity < 0 and not watch.sent_events:
             self._pause(watch)
             return
         message = response.addressed_above(watch.watch_id, watch.floor, watch.known_events)
@@ -70,7 +70,7 @@ class Delivery:
                 self._addressed.append(stream)
             stream.outgoing.append(frame(message))
             stream.outgoing_count += 1
-            stream.room -= len(message)
+            stream.capacity -= len(message)
         if watch.sent_events or not is_whole:
             watch.note_part(response.events_above(watch.floor), is_whole=is_whole)
         if is_whole and response.newest > watch.floor:
@@ -105,7 +105,7 @@ class UpstreamResponses:
         if message.created:
             self._on_created(message, response)
         elif message.watch_id == NO_WATCH and not message.canceled:
-            self._subscriptions.progress.on_answer(response, list(self._subscriptions.streams))
+            self._subscriptions.progress.on_progress_response(response, list(self._subscriptions.streams))
         elif (
             message.canceled
             and (upstream := self._subscriptions.upstream.ending.pop(message.watch_id, None)) is not None

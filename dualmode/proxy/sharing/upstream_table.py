@@ -38,7 +38,7 @@ class UpstreamTable:
         self.by_id: dict[int, UpstreamWatch] = {}
         self.groups: dict[Kind, UpstreamWatch] = {}
         #: The watches outside their kind's group, which may still merge with it or with each other.
-        self.alone: dict[Kind, dict[UpstreamWatch, None]] = {}
+        self.ungrouped: dict[Kind, dict[UpstreamWatch, None]] = {}
         #: The unanswered creations, oldest first, which is the order in which the member answers.
         self.creating: dict[UpstreamWatch, None] = {}
         #: The cancellations in flight that a client waits for, by upstream watch ID.
@@ -95,24 +95,24 @@ class UpstreamTable:
         self.by_id.pop(upstream.id, None)
         if self.groups.get(upstream.kind) is upstream:
             del self.groups[upstream.kind]
-        alone = self.alone.get(upstream.kind)
-        if alone is not None:
-            alone.pop(upstream, None)
-            if not alone:
-                del self.alone[upstream.kind]
+        ungrouped = self.ungrouped.get(upstream.kind)
+        if ungrouped is not None:
+            ungrouped.pop(upstream, None)
+            if not ungrouped:
+                del self.ungrouped[upstream.kind]
 
     def mark_ungrouped(self, upstream: UpstreamWatch) -> None:
         """Record that a watch is at a different revision than its kind's group."""
-        self.alone.setdefault(upstream.kind, {})[upstream] = None
+        self.ungrouped.setdefault(upstream.kind, {})[upstream] = None
 
     def meet(self, arrived: UpstreamWatch) -> None:
         """Merge the separate watches that are at the same revision as `arrived`, into the group if it is there too."""
-        alone = self.alone.get(arrived.kind)
-        if not alone or arrived.id not in self.by_id:  # it has no subscribers left
+        ungrouped = self.ungrouped.get(arrived.kind)
+        if not ungrouped or arrived.id not in self.by_id:  # it has no subscribers left
             return
         group = self.groups.get(arrived.kind)
         host = group if group is not None and group.position == arrived.position else arrived
-        for upstream in [other for other in alone if other is not host and other.position == host.position]:
+        for upstream in [other for other in ungrouped if other is not host and other.position == host.position]:
             for watch in list(upstream.members):
                 upstream.drop(watch)
                 host.take(watch)

@@ -101,7 +101,7 @@ class SharedWatchService:
             attachment.shared.watches.drained(client)
 
         stream.on_drained(on_drained)
-        stream.on_gone(changed.set)
+        stream.on_disconnect(changed.set)
         try:
             while (message := await stream.receive()) is not None:
                 await self._handle(attachment, client, message)

@@ -80,6 +80,7 @@ class ClientStream:
     """One client's stream and its watches."""
 
     __slots__ = (
+        "capacity",
         "client",
         "ends_with_member",
         "is_gone",
@@ -89,7 +90,6 @@ class ClientStream:
         "outgoing_count",
         "paused",
         "progress_requests",
-        "room",
         "watches",
     )
 
@@ -101,7 +101,7 @@ class ClientStream:
         #: The framed messages queued for one write, their number, and how many more bytes may be queued.
         self.outgoing: list[bytes] = []
         self.outgoing_count = 0
-        self.room = 0
+        self.capacity = 0
         self.watches: dict[int, ClientWatch] = {}
         self.paused: dict[ClientWatch, None] = {}
         self.next_id = 0

@@ -50,7 +50,7 @@ class JsonChunks:
         data, position = self._unread + chunk, 0
         while self._open:
             message = self._open[-1]
-            end = self._end_of_whole(message, data, position)
+            end = self._end_of_complete_fields(message, data, position)
             if end == position:
                 end = self._enter(message, data, position)
                 if end == position:
@@ -64,31 +64,31 @@ class JsonChunks:
         text, self._text = "".join(self._text), []
         return text
 
-    def _end_of_whole(self, message: _Open, data: bytes, position: int) -> int:
+    def _end_of_complete_fields(self, message: _Open, data: bytes, position: int) -> int:
         """Return the offset of the first field that is incomplete, must be opened, or is outside `message`."""
         end = min(len(data), position + message.left_bytes)
         while position < end:
             try:
-                number, start, behind = _field_at(data, position)
+                number, start, after = _field_at(data, position)
             except IndexError:
                 break
-            if behind > end or (behind - start > self._opened_bytes and self._is_opened(message, number)):
+            if after > end or (after - start > self._opened_bytes and self._is_opened(message, number)):
                 break
-            position = behind
+            position = after
         return position
 
     def _enter(self, message: _Open, data: bytes, position: int) -> int:
         """Open a large nested message and return the offset of its first field. Otherwise return `position`."""
         try:
-            number, start, behind = _field_at(data, position)
+            number, start, after = _field_at(data, position)
         except IndexError:
             return position
-        if behind - start <= self._opened_bytes or not self._is_opened(message, number):
+        if after - start <= self._opened_bytes or not self._is_opened(message, number):
             return position
         field = by_number(message.descriptor)[number]
         self._write_field(message, field.prefix, field.is_repeated, "{")
-        message.left_bytes -= behind - position
-        self._open.append(_Open(field.message, behind - start))
+        message.left_bytes -= after - position
+        self._open.append(_Open(field.message, after - start))
         return start
 
     def _is_opened(self, message: _Open, number: int) -> bool:

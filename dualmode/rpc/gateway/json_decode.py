@@ -58,8 +58,8 @@ class _Decimal:
         A number that exceeds 64 bits may be returned as a different number that also exceeds them.
         """
         mantissa, _, exponent = self._text.lower().partition("e")
-        before, _, behind = mantissa.partition(".")
-        digits, zeros = int(before + behind), int(exponent or "0") - len(behind)
+        before, _, after = mantissa.partition(".")
+        digits, zeros = int(before + after), int(exponent or "0") - len(after)
         if zeros >= 0:
             power: int = 10 ** min(zeros, _BEYOND_DIGITS)
             return digits * power

@@ -34,8 +34,8 @@ BAD_HANDSHAKE: Final = (
 
 def wants_websocket(head: RequestHead) -> bool:
     """Return whether a request asks for a WebSocket upgrade, which is possible only in HTTP/1.1."""
-    asked = head.get(_UPGRADE)
-    return asked is not None and head.version == b"1.1" and _WEBSOCKET in _words(asked.lower())
+    requested = head.get(_UPGRADE)
+    return requested is not None and head.version == b"1.1" and _WEBSOCKET in _words(requested.lower())
 
 
 def is_whole(head: RequestHead) -> bool:

@@ -86,11 +86,11 @@ def by_length(fields: Iterable[bytes]) -> list[list[bytes]]:
     for field in fields:
         found.setdefault(len(field), []).append(field)
     alike = list(found.values())
-    return _alone(alike[0][0]) if len(alike) == 1 and len(alike[0]) == 1 else alike
+    return _single_field(alike[0][0]) if len(alike) == 1 and len(alike[0]) == 1 else alike
 
 
 @lru_cache(maxsize=1024)
-def _alone(field: bytes) -> list[list[bytes]]:
+def _single_field(field: bytes) -> list[list[bytes]]:
     """Return a shared list for a single field, so that `SharedMessage` can compare it by identity."""
     return [[field]]
 

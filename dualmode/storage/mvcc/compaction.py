@@ -235,15 +235,15 @@ class Compaction:
         return size_bytes
 
     def _remove(self, batch: Batch, walked: _Walked) -> None:
-        gone: set[bytes] = set()
+        removed: set[bytes] = set()
         for key, versions in walked.removed.items():
-            gone.update(versions)
+            removed.update(versions)
             # These are all of the key's versions up to the newest of them, so their history rows are adjacent.
             history = [rows.history_row(key, *rows.revision_of(row)[:2]) for row in self._versions_to_delete(versions)]
             self._delete_run(batch, history, len(versions))
-        for run in _runs(walked.rows, gone):
+        for run in _runs(walked.rows, removed):
             self._delete_run(batch, run, len(run))
-        for row in gone.difference(walked.rows):
+        for row in removed.difference(walked.rows):
             batch.delete(row)
 
     def _delete_run(self, batch: Batch, run: list[bytes], count: int) -> None:
@@ -268,8 +268,8 @@ def _creates(record: bytes) -> bool:
     return keyvalue.number_of(record, keyvalue.VERSION_TAG) == 1
 
 
-def _runs(walked: list[bytes], gone: set[bytes]) -> Iterator[list[bytes]]:
-    """Yield the runs of consecutive `walked` rows that are in `gone`."""
-    for is_gone, run in groupby(walked, gone.__contains__):
+def _runs(walked: list[bytes], removed: set[bytes]) -> Iterator[list[bytes]]:
+    """Yield the runs of consecutive `walked` rows that are in `removed`."""
+    for is_gone, run in groupby(walked, removed.__contains__):
         if is_gone:
             yield list(run)

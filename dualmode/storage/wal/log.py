@@ -44,7 +44,7 @@ from dualmode.storage.wal.records import (
     encode_snapshot,
     segment_name,
 )
-from dualmode.storage.wal.recovery import check_synced_end, cut_torn_tail, replay_segments
+from dualmode.storage.wal.recovery import check_synced_end, replay_segments, truncate_torn_tail
 from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.segment_end import SegmentEnd
 from dualmode.storage.wal.sync_mark import SyncMark
@@ -159,7 +159,7 @@ class WriteAheadLog:
             if check is not None:
                 check(recovered)
             if torn is not None:
-                recovered.repaired = cut_torn_tail(segments[-1], torn)
+                recovered.repaired = truncate_torn_tail(segments[-1], torn)
             log = cls(path, metadata, segments, Encoder(replay.crc or 0), segment_bytes, disk)
             log._released = [
                 segment_path for _, _, segment_path in list_segments(path) if segment_path.name < segments[0].path.name
@@ -246,10 +246,10 @@ class WriteAheadLog:
 
     @property
     def is_full(self) -> bool:
-        """Whether `cut_if_full` would start a new segment."""
+        """Whether `rotate_if_full` would start a new segment."""
         return self._end.offset >= self._segment_bytes
 
-    def cut_if_full(self) -> bool:
+    def rotate_if_full(self) -> bool:
         """Start a new segment if the current one is full, syncing both, and return whether it did.
 
         After a `NoSpaceError` the current segment stays in use and the call can be repeated.
@@ -259,10 +259,10 @@ class WriteAheadLog:
                 return False
             if self._failure:
                 raise StorageError(self._failure)
-            self._cut()
+            self._rotate()
             return True
 
-    def _cut(self) -> None:
+    def _rotate(self) -> None:
         last = self._segments[-1]
         crc_before = self._encoder.crc
         staging = self.directory / "0.tmp"

@@ -84,7 +84,7 @@ def read_snapshots(directory: str | os.PathLike[str]) -> list[tuple[int, int]]:
     return [snapshot for snapshot in replay.snapshots if snapshot[0] <= committed]
 
 
-def cut_torn_tail(segment: Segment, damage: Damage) -> str:
+def truncate_torn_tail(segment: Segment, damage: Damage) -> str:
     """Truncate `segment` at `damage`, keeping a copy of the original, and return a description for the log."""
     broken = segment.path.with_name(segment.path.name + ".broken")
     try:

@@ -93,11 +93,11 @@ class Replay:
                 return record.crc
         if self._misplaced is None:
             return None
-        before, behind = self._misplaced
+        before, after = self._misplaced
         if record.type == CRC:
             return before if record.crc == before else None
         self._misplaced = None
-        return record.crc if data is not None and extend_crc(behind, data) == record.crc else None
+        return record.crc if data is not None and extend_crc(after, data) == record.crc else None
 
     def _take(self, record: Record) -> None:
         if record.type == CRC:

@@ -12,7 +12,7 @@ from dualmode.errors import RpcError
 from dualmode.http.routing import PeerIdentity
 from dualmode.member.auth.call_access import Access
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.kv.transaction import parse_transaction
 from dualmode.rpc.local_calls import LocalCall
 from dualmode.rpc.metadata import CallMetadata
@@ -70,12 +70,12 @@ def test_a_wrong_token_is_not_made_good_by_a_certificate(town: Town, text: str) 
 
 def test_a_certificate_says_who_where_clients_need_one(town: Town) -> None:
     assert access(town).caller_of(call("alice")) == town.as_user("alice")
-    assert access(town, trusts_certificates=False).caller_of(call("alice")) is NOBODY
-    assert access(town).caller_of(call(None)) is NOBODY
+    assert access(town, trusts_certificates=False).caller_of(call("alice")) is ANONYMOUS
+    assert access(town).caller_of(call(None)) is ANONYMOUS
 
 
 def test_the_certificate_of_a_gateway_is_not_the_callers(town: Town) -> None:
-    assert access(town).caller_of(call("root", grpcgateway_accept="*/*")) is NOBODY
+    assert access(town).caller_of(call("root", grpcgateway_accept="*/*")) is ANONYMOUS
 
 
 def test_over_json_the_certificate_is_the_callers_own(town: Town) -> None:
@@ -90,9 +90,9 @@ def test_nobody_is_asked_while_it_is_off(town: Town) -> None:
     off = access(town)
     stranger = call("eve", token="x")
     assert not off.is_on
-    assert off.caller_of(stranger) is NOBODY
-    assert off.named_caller_of(stranger) is NOBODY
-    assert off.root() is NOBODY
+    assert off.caller_of(stranger) is ANONYMOUS
+    assert off.named_caller_of(stranger) is ANONYMOUS
+    assert off.root() is ANONYMOUS
     assert off.sees_every_lease(stranger)
     for check, *arguments in (
         (off.check_user,),

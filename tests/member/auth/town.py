@@ -11,7 +11,7 @@ from dualmode.api import authpb
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from tests.member.state.conftest import Bench
 
 READ, WRITE, READWRITE = 0, 1, 2
@@ -77,7 +77,7 @@ class Town:
         self.done(requests.AUTH_USER_GRANT_ROLE, user="root", role="root")
         self.done(requests.AUTH_ENABLE)
 
-    def apply(self, kind: int, request: Any, user: str | Caller = NOBODY) -> Any:
+    def apply(self, kind: int, request: Any, user: str | Caller = ANONYMOUS) -> Any:
         """Apply an entry that is not about users or roles."""
         caller = self.as_user(user) if isinstance(user, str) else user
         name = {requests.PUT: "Put", requests.DELETE_RANGE: "DeleteRange", requests.TXN: "Txn"}.get(kind)

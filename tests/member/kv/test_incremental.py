@@ -57,7 +57,7 @@ def read_whole(answer: IncrementalRange) -> bytes:
     """And it is as long as was said before, in pieces that are short."""
     while not answer.measure():
         pass
-    pieces = list(answer.pieces())
+    pieces = list(answer.chunks())
     answer.close()
     message = b"".join(pieces)
     assert len(message) == answer.size_bytes
@@ -118,7 +118,7 @@ def test_an_old_revision_with_few_keys_is_left_in_steps(store: Store) -> None:
     while not answer.measure():
         steps += 1
     assert steps > 300 // SMALL.keys
-    assert pb.RangeResponse.FromString(b"".join(answer.pieces())).count == 1
+    assert pb.RangeResponse.FromString(b"".join(answer.chunks())).count == 1
 
 
 @pytest.mark.parametrize(("limit", "fields"), [((50, 0), {}), ((0, 2000), {}), ((50, 0), {"sort_target": "MOD"})])

@@ -23,7 +23,7 @@ from dualmode.rpc.grpc.routes import grpc_routes
 from dualmode.rpc.method_table import MethodTable
 from tests.member.conftest import StartMember, ask
 from tests.rpc.fake_link import FakeLink, grpc_head
-from tests.rpc.test_long_work import Turns
+from tests.rpc.test_step_scheduler import Turns
 
 KEYS = 60
 VALUE_BYTES = 100_000

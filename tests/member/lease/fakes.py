@@ -16,7 +16,7 @@ from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.lease.service import LeaseService
 from dualmode.member.replica.leader_streams import LeaderStreams
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.leases import apply_checkpoint, apply_grant, apply_revoke
 from dualmode.rpc.calls import Reply
@@ -35,7 +35,7 @@ class FakeCall:
         self.error: RpcError | None = None
         self.spawned: list[tuple[Any, ...]] = []
 
-    def on_gone(self, callback: Any) -> None: ...
+    def on_disconnect(self, callback: Any) -> None: ...
 
     def spawn(self, function: Any, *arguments: Any) -> None:
         self.spawned.append((function, *arguments))
@@ -103,7 +103,7 @@ class FakeStream:
 
     def on_drained(self, callback: Any) -> None: ...
 
-    def on_gone(self, callback: Any) -> None: ...
+    def on_disconnect(self, callback: Any) -> None: ...
 
     def end(self, error: RpcError | None = None) -> None:
         self.ended_with = error
@@ -213,7 +213,7 @@ class Scene:
     def header_field(self) -> bytes:
         return HEADERS.field(self.revision)
 
-    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = NOBODY) -> None:
+    def propose(self, kind: int, message: bytes, request: Any, reply: Reply, caller: Caller = ANONYMOUS) -> None:
         if self.refusal is not None:
             raise self.refusal
         assert type(request).FromString(message) == request

@@ -112,7 +112,9 @@ async def test_a_log_without_its_end_is_told_of_and_a_member_alone_goes_on_with_
     kept.rename(wal)
     with pytest.raises(StartError, match="--force-new-cluster to continue with the data in the store"):
         open_member(tmp_path / "member", wal, BOOTSTRAP)
-    async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS, alone_at=("http://127.0.0.1:2380",)) as member:
+    async with running_member(
+        tmp_path, segment_bytes=SMALL_SEGMENTS, forced_peer_urls=("http://127.0.0.1:2380",)
+    ) as member:
         assert member.store.get(b"19") is not None
         await ask(member, requests.PUT, put(b"after"))
     async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS) as member:
@@ -201,12 +203,12 @@ async def test_a_follower_stopped_on_a_full_disk_does_not_speak_of_entries_it_do
 
 async def test_while_the_log_syncs_nothing_else_is_done_to_it(tmp_path: Path) -> None:
     """Two syncs of one file at a time share one error: who does not get it takes its entries for durable."""
-    under_way = most = 0
+    in_flight = most = 0
 
     def enter() -> None:
-        nonlocal under_way, most
-        under_way += 1
-        most = max(most, under_way)
+        nonlocal in_flight, most
+        in_flight += 1
+        most = max(most, in_flight)
 
     class Slow:
         """A disk whose syncs take their time, in a thread."""
@@ -219,8 +221,8 @@ async def test_while_the_log_syncs_nothing_else_is_done_to_it(tmp_path: Path) ->
             enter()
             await trio.sleep(0.002)
             function()  # type: ignore[operator]
-            nonlocal under_way
-            under_way -= 1
+            nonlocal in_flight
+            in_flight -= 1
 
         sync = run
 

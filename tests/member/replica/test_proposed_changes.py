@@ -53,7 +53,7 @@ def test_one_that_nobody_waits_for_does_not_enter() -> None:
     changes.add(change(1), reply, 9.0)
     changes.enter(proposed.append, 0.0)
     reply.is_awaited = False
-    assert changes.ask_again(1.0)
+    assert changes.retry(1.0)
     changes.enter(proposed.append, 1.0)
     assert proposed == [change(1)]
     assert not changes.are_waiting_to_enter
@@ -64,13 +64,13 @@ def test_one_whose_entry_does_not_come_is_proposed_again() -> None:
     for number, reply in enumerate(replies, 1):
         changes.add(change(number), reply, 9.0)
         changes.enter(proposed.append, 0.0)
-    assert not changes.ask_again(0.9)
+    assert not changes.retry(0.9)
     assert changes.take(1) is replies[0]
-    assert changes.ask_again(1.0)
+    assert changes.retry(1.0)
     assert changes.take(2) is replies[1], "its entry has come after all"
     changes.enter(proposed.append, 1.0)
     assert proposed[3:] == [change(3)]
-    assert not changes.ask_again(1.5)
+    assert not changes.retry(1.5)
     assert changes.take(3) is replies[2]
 
 
@@ -79,7 +79,7 @@ def test_other_urls_are_asked_for_once() -> None:
     changes = ProposedChanges(retry_seconds=1)
     changes.add(ConfChange(ConfChangeType.UPDATE_NODE, 1, id=1), Nobody(), 9.0)
     changes.enter(lambda one: None, 0.0)
-    assert not changes.ask_again(5.0)
+    assert not changes.retry(5.0)
 
 
 def test_those_out_of_time_are_taken_out_wherever_they_are() -> None:

@@ -64,7 +64,7 @@ def test_a_round_without_an_answer_is_asked_again_under_a_context_of_its_own() -
     assert rounds.begin(READ_INDEX_RETRY_SECONDS - 0.01) is None
     assert rounds.begin(READ_INDEX_RETRY_SECONDS) == context(2)
     assert rounds.slow_rounds == 1
-    rounds.ask_again()
+    rounds.retry()
     assert rounds.begin(READ_INDEX_RETRY_SECONDS) == context(3)
     assert rounds.slow_rounds == 1
     rounds.on_index(context(2), 5)  # late, and as good as the others

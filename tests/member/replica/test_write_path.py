@@ -14,7 +14,7 @@ from dualmode.errors import RpcError, StorageError
 from dualmode.member.replica.disk_sync import DiskSync
 from dualmode.member.replica.environment import Environment
 from dualmode.member.replica.peers import NoPeers
-from dualmode.member.replica.replica import WRITES_UNTIL_ALONE
+from dualmode.member.replica.replica import WRITES_UNTIL_SINGLE_CLIENT
 from dualmode.member.server import MemberServer
 from dualmode.member.state import requests
 from dualmode.member.state.cluster.conf_changes import add_change
@@ -146,13 +146,13 @@ async def test_a_slow_disk_is_waited_for_in_place_while_nobody_else_is_there(
             await self.disk.sync(sync)
 
     async with start_member(tmp_path, environment=Environment(make_disk_sync=Slow)) as member:
-        for _ in range(WRITES_UNTIL_ALONE + 2):
+        for _ in range(WRITES_UNTIL_SINGLE_CLIENT + 2):
             member.flusher.client_switches += 2 if is_watched or not member.flusher.client_switches else 0
             reply = AwaitableReply()
             put_from_read(member, reply)
             await reply.result()
     assert ways[-1] == way
-    assert ways[-3 - WRITES_UNTIL_ALONE // 2] == "thread"  # The client does not count as alone at first.
+    assert ways[-3 - WRITES_UNTIL_SINGLE_CLIENT // 2] == "thread"  # The client does not count as alone at first.
 
 
 def test_a_disk_is_slow_for_one_client_later_than_for_many() -> None:

@@ -13,7 +13,7 @@ from dualmode.member.lease.lessor import AppliedLeases, Lessor
 from dualmode.member.state import requests
 from dualmode.member.state.alarms import Alarms
 from dualmode.member.state.applier import Applier
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.headers import ResponseHeaders
 from dualmode.member.state.kv.transaction import parse_transaction
@@ -38,7 +38,7 @@ class Bench:
             management=make_management(store, AuthSettings(), lambda: 0.0),
         )
 
-    def apply(self, kind: int, request: Any, response: Any, caller: Caller = NOBODY) -> Any:
+    def apply(self, kind: int, request: Any, response: Any, caller: Caller = ANONYMOUS) -> Any:
         """Apply a request in its own batch and return the decoded response or the `RpcError`."""
         self.index += 1
         self.store.begin_pass()

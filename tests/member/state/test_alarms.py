@@ -135,7 +135,7 @@ def test_alarms_survive_a_restart(bench: Bench) -> None:
 def test_what_passes_the_quota_is_applied_and_answered_with_no_space(bench: Bench) -> None:
     told = []
     bench.applier.quota = Quota(600)
-    bench.applier.on_no_room = lambda: told.append(bench.store.revision)
+    bench.applier.on_quota_exceeded = lambda: told.append(bench.store.revision)
     put = pb.PutRequest(key=b"a", value=b"v" * 200)
     assert not isinstance(bench.apply(requests.PUT, put, pb.PutResponse), RpcError)
     assert told == []
@@ -148,6 +148,6 @@ def test_what_passes_the_quota_is_applied_and_answered_with_no_space(bench: Benc
 
 def test_what_fails_is_not_said_to_have_had_no_room(bench: Bench) -> None:
     bench.applier.quota = Quota(1)
-    bench.applier.on_no_room = lambda: pytest.fail("nothing was written")
+    bench.applier.on_quota_exceeded = lambda: pytest.fail("nothing was written")
     put = pb.PutRequest(key=b"a", lease=9)
     assert bench.apply(requests.PUT, put, pb.PutResponse) == errors.LEASE_NOT_FOUND

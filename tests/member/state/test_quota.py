@@ -42,18 +42,18 @@ def test_costs(kind: int, request_: Any, cost: int) -> None:
 
 
 @pytest.mark.parametrize(
-    ("size_bytes", "has_room"), [(0, True), (1000 - PUT_COST - 1, True), (1000 - PUT_COST, False), (5000, False)]
+    ("size_bytes", "has_capacity"), [(0, True), (1000 - PUT_COST - 1, True), (1000 - PUT_COST, False), (5000, False)]
 )
-def test_a_request_fits_when_the_limit_is_not_reached(size_bytes: int, has_room: bool) -> None:
-    assert Quota(1000).has_room(size_bytes, requests.PUT, PUT) is has_room
+def test_a_request_fits_when_the_limit_is_not_reached(size_bytes: int, has_capacity: bool) -> None:
+    assert Quota(1000).has_capacity(size_bytes, requests.PUT, PUT) is has_capacity
 
 
 def test_what_costs_nothing_always_fits() -> None:
-    assert Quota(1000).has_room(5000, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
+    assert Quota(1000).has_capacity(5000, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
 
 
 def test_without_a_quota_everything_fits() -> None:
-    assert UNLIMITED.has_room(1 << 60, requests.PUT, PUT)
+    assert UNLIMITED.has_capacity(1 << 60, requests.PUT, PUT)
     assert not UNLIMITED.is_to_warn(1 << 60)
 
 

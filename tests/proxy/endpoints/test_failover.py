@@ -29,7 +29,7 @@ class Connection:
 
     def __init__(self, target: Url) -> None:
         self.target = target
-        self.heard_at = trio.current_time()
+        self.received_at = trio.current_time()
         self.leaving = trio.Event()
         self.is_cut = False
         self.can_open_stream = True
@@ -42,12 +42,12 @@ class Connection:
     def close(self) -> None:
         self.leaving.set()
 
-    def cut(self, reason: str = "") -> None:
+    def abort(self, reason: str = "") -> None:
         self.reason = reason
         self.is_cut = True
         self.leaving.set()
 
-    def when_room(self, call: Callable[[], None]) -> None:
+    def when_capacity(self, call: Callable[[], None]) -> None:
         self.waiting.append(call)
 
 
@@ -118,7 +118,7 @@ async def test_one_that_has_failed_of_late_is_tried_after_all_others(
         assert world.used.target == A
         world.problems = {}
         await trio.sleep(passed_seconds)
-        world.used.cut()
+        world.used.abort()
         await wait_all_tasks_blocked()
         assert world.used.target == used
 
@@ -167,13 +167,13 @@ async def test_a_member_that_takes_no_more_streams_gets_another_connection() -> 
     async with running() as world:
         full, told = world.used, list[str]()
         full.can_open_stream = False
-        assert world.upstreams.with_room(full) is None
+        assert world.upstreams.with_capacity(full) is None
         for number in range(3):
-            world.upstreams.when_room(full, lambda number=number: told.append(f"{number}"))
+            world.upstreams.when_capacity(full, lambda number=number: told.append(f"{number}"))
         await wait_all_tasks_blocked()
         assert told == ["0", "1", "2"]
         assert [one.target for one in world.made] == [A, A]
-        assert world.upstreams.with_room(full) is world.made[1]
+        assert world.upstreams.with_capacity(full) is world.made[1]
         world.upstreams.leave(full, is_silent=True)
         assert world.made[1].is_cut
 
@@ -200,7 +200,7 @@ async def test_where_no_other_connection_can_be_had_calls_wait_for_room() -> Non
         full, told = world.used, list[str]()
         full.can_open_stream = False
         world.problems["a"] = REFUSED
-        world.upstreams.when_room(full, lambda: told.append("room"))
+        world.upstreams.when_capacity(full, lambda: told.append("room"))
         await wait_all_tasks_blocked()
         assert (told, len(full.waiting)) == ([], 1)
         full.waiting[0]()

@@ -21,7 +21,7 @@ class FakeConnection:
         self.can_open_stream = False
         self._waiting: list[Callable[[], None]] = []
 
-    def when_room(self, call: Callable[[], None]) -> None:
+    def when_capacity(self, call: Callable[[], None]) -> None:
         self._waiting.append(call)
 
     def make_room(self) -> None:
@@ -42,11 +42,11 @@ class FakeUpstreams:
     def when_ready(self, call: Any) -> None:
         self._waiting.append(call)
 
-    def with_room(self, full: Any) -> None:
+    def with_capacity(self, full: Any) -> None:
         """No other connection."""
 
-    def when_room(self, full: Any, call: Callable[[], None]) -> None:
-        full.when_room(call)
+    def when_capacity(self, full: Any, call: Callable[[], None]) -> None:
+        full.when_capacity(call)
 
     def find(self, told: Any, ready: Any) -> None:
         """`told` was found by the round; `ready` is what there is by the time somebody looks."""

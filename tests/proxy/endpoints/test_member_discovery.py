@@ -58,7 +58,7 @@ async def no_registry(url: str) -> list[Url]:
     raise PeerError("nobody is there")
 
 
-NOBODY: Any = None  #: who the proxy is to members, where none can be asked
+NO_IDENTITY: Any = None  # no member is reachable, so the identity is never used
 ONE = Member(1, ("http://a:2380",), "one", ("http://a:2379", "nonsense", "http://a:2379"))
 TWO = Member(2, ("http://b:2380",), "two", ("https://b:2379",))
 LISTED = [parse_url("http://a:2379"), parse_url("https://b:2379")]
@@ -73,7 +73,7 @@ async def find(
         return records[name]
 
     discovery = MemberDiscovery(
-        settings_of(*flags), ClusterFile(directory), peers or Peers({}), lookup, ask_registry=no_registry
+        settings_of(*flags), ClusterFile(directory), peers or Peers({}), lookup, query_registry=no_registry
     )
     return sorted(await discovery.start())
 
@@ -163,7 +163,7 @@ async def test_records_are_asked_again_when_none_of_those_they_named_can_be_reac
     records[:] = [SrvRecord("new", 1, 0, 0)]
     upstreams: Any = Targets()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(discovery.run, upstreams, NOBODY)
+        nursery.start_soon(discovery.run, upstreams, NO_IDENTITY)
         discovery.refresh_now()  # a round has failed
         await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
@@ -183,13 +183,13 @@ async def test_a_discovery_url_is_asked_at_the_start_and_when_all_it_named_have_
         return [parse_url(one) for one in registered]
 
     peers = Peers({"http://a:2380": [ONE]})
-    discovery = MemberDiscovery(settings_of(f"--discovery={URL}"), ClusterFile(tmp_path), peers, ask_registry=ask)
+    discovery = MemberDiscovery(settings_of(f"--discovery={URL}"), ClusterFile(tmp_path), peers, query_registry=ask)
     assert (await discovery.start(), asked) == (LISTED[:1], [URL])
     registered[:] = ["http://b:2380"]  # the cluster has moved
     peers.answers = {"http://b:2380": [TWO]}
     upstreams: Any = Targets()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(discovery.run, upstreams, NOBODY)
+        nursery.start_soon(discovery.run, upstreams, NO_IDENTITY)
         for _ in range(60):
             discovery.refresh_now()  # a round has failed
             await trio.sleep(0.1)

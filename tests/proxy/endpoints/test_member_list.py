@@ -35,7 +35,7 @@ class AskedMember:
         found: list[Member] = []
 
         async def ask() -> None:
-            found.extend(await self.list.ask(self.upstreams, self.itself))
+            found.extend(await self.list.fetch(self.upstreams, self.itself))
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(ask)

@@ -117,7 +117,7 @@ async def test_a_list_of_members_counts_from_a_member_at_its_own_address(
     listed: list[Member] = []
 
     async def ask() -> None:
-        listed.extend(await MemberList(b"me").ask(upstreams, ProxyUser(EndpointCalls(upstreams))))
+        listed.extend(await MemberList(b"me").fetch(upstreams, ProxyUser(EndpointCalls(upstreams))))
 
     members = [pb.Member(ID=1, clientURLs=advertised), pb.Member(ID=2, clientURLs=["http://new:2379"])]
     async with trio.open_nursery() as nursery:

@@ -68,7 +68,7 @@ class Member:
 
     def die(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         for connection in list(self.server.connections):
-            connection.cut()
+            connection.abort()
 
     def stream(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
         class GrpcEcho(Echo):
@@ -282,7 +282,7 @@ async def test_a_stream_whose_member_is_lost_ends_with_a_status() -> None:
             await stream.send(b"a")
             assert await stream.receive() == b"a"
             for connection in list(members[0].server.connections):
-                connection.cut()
+                connection.abort()
             with pytest.raises(CallError, match="the endpoint was lost") as raised:
                 await stream.receive()
             assert raised.value.code is Code.UNAVAILABLE

@@ -27,7 +27,7 @@ class FakeMember:
 
     def __init__(self) -> None:
         self.ready: FakeMember | None = self
-        self.has_room = True
+        self.has_capacity = True
         self.sink: Any = None
         #: (body, end) of each stream that was opened, then what followed.
         self.opened: list[tuple[bytes, bool]] = []
@@ -43,7 +43,7 @@ class FakeMember:
 
     @property
     def can_open_stream(self) -> bool:
-        return self.is_open and self.has_room
+        return self.is_open and self.has_capacity
 
     def for_call(self, path: bytes) -> FakeMember | None:
         return self.ready
@@ -56,10 +56,10 @@ class FakeMember:
 
     after_read = at_flush
 
-    def with_room(self, full: FakeMember) -> None:
+    def with_capacity(self, full: FakeMember) -> None:
         """No other connection."""
 
-    def when_room(self, full: FakeMember, call: Callable[[], None]) -> None:
+    def when_capacity(self, full: FakeMember, call: Callable[[], None]) -> None:
         self._calls.append(call)
 
     def when_ready(self, call: Callable[[Any], None]) -> None:
@@ -136,11 +136,11 @@ def test_a_call_that_is_given_up_before_it_leaves_never_does() -> None:
 
 def test_a_call_waits_for_room_and_for_a_member() -> None:
     case = Case()
-    case.member.has_room = False
+    case.member.has_capacity = False
     case.ask()
     case.member.ready = None
     case.member.turn()  # there is room, it seems; but when the call wants to leave nobody is there
-    case.member.ready, case.member.has_room = case.member, True
+    case.member.ready, case.member.has_capacity = case.member, True
     for _ in range(2):
         case.member.turn()
     assert case.member.opened == [(b"question", True)]

@@ -64,7 +64,7 @@ class Member:
     def die(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         self.asked.append(head)
         for connection in list(self.server.connections):
-            connection.cut()
+            connection.abort()
 
     def cut_short(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.start_response(stream_id, OK)
@@ -287,7 +287,7 @@ async def test_a_request_ends_with_the_endpoint_that_it_is_at() -> None:
         await stream.send_all(b"POST /park HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
         await until(lambda: bool(member.sinks))
         assert upstreams.ready is not None
-        upstreams.ready.cut()  # as the health watch does with one that is silent
+        upstreams.ready.abort()  # as the health watch does with one that is silent
         status, _, body = parts(await read_all(stream))
         assert status == 502
         assert "the endpoint was lost" in json.loads(body)["message"]

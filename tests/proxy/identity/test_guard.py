@@ -38,7 +38,7 @@ class FakeLogins:
     def knows(self, user: str) -> bool:
         return user in self.known
 
-    def ask(self, user: str, call: Callable[[Login], None]) -> None:
+    def with_login(self, user: str, call: Callable[[Login], None]) -> None:
         assert user in self.known
         if self.token:
             call(Login(self.token))

@@ -23,7 +23,7 @@ def test_answers_come_in_the_order_of_the_requests() -> None:
     sent: list[bytes] = []
     keep_alives, client = KeepAlives(sent.append), Client()
     for lease in (5, 6, 5):
-        keep_alives.ask(client, lease)
+        keep_alives.renew(client, lease)
     assert [pb.LeaseKeepAliveRequest.FromString(it).ID for it in sent] == [5, 6]
     keep_alives.on_response(answer(5))
     assert client.heard == [5]
@@ -36,8 +36,8 @@ def test_answers_come_in_the_order_of_the_requests() -> None:
 def test_who_goes_takes_nobodys_answer_away() -> None:
     sent: list[bytes] = []
     keep_alives, gone, stays = KeepAlives(sent.append), Client(), Client()
-    keep_alives.ask(gone, 5)
-    keep_alives.ask(stays, 5)
+    keep_alives.renew(gone, 5)
+    keep_alives.renew(stays, 5)
     keep_alives.leave(gone)
     keep_alives.resend()
     assert len(sent) == 2

@@ -213,7 +213,7 @@ async def test_the_handler_ends_with_its_client(nursery: trio.Nursery) -> None:
     told: list[Any] = []
 
     async def handler(stream: ServerStream) -> None:
-        stream.on_gone(lambda: told.append("gone"))
+        stream.on_disconnect(lambda: told.append("gone"))
         try:
             await stream.receive()
         finally:
@@ -246,7 +246,7 @@ async def test_whoever_asks_late_hears_at_once_that_the_client_has_gone(nursery:
     sink = present(route_of(handler).serve(FakeLink(nursery), 1, grpc_head(PATH), b""))
     await settle()
     sink.on_reset(8)
-    streams[0].on_gone(lambda: told.append("gone"))
+    streams[0].on_disconnect(lambda: told.append("gone"))
     assert told == ["gone"]
 
 

@@ -211,7 +211,7 @@ def test_an_answered_call_needs_no_deadline() -> None:
 def test_a_handler_may_hear_that_its_client_has_gone() -> None:
     heard: list[str] = []
     link = FakeLink()
-    route = route_of(Parking(lambda call: call.on_gone(lambda: heard.append("gone"))))
+    route = route_of(Parking(lambda call: call.on_disconnect(lambda: heard.append("gone"))))
     sink = present(route.serve(link, 1, grpc_head(PATH), frame(b"")))
     sink.on_drained()
     sink.on_reset(8)

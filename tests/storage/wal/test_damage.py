@@ -166,7 +166,7 @@ def test_damage_before_the_last_segment_is_never_repaired(tmp_path: Path) -> Non
     log = WriteAheadLog.create(directory, METADATA, 512)
     for index in range(1, 9):
         log.append([LogEntry(0, 1, index, bytes(200))], (1, VOTE, index))
-        log.cut_if_full()
+        log.rotate_if_full()
     log.close()
     first, second, *_ = sorted(directory.glob("*.wal"))
     content = first.read_bytes()
@@ -220,7 +220,7 @@ def write_synced(directory: Path, count: int, segment_bytes: int = 1 << 16) -> N
     for index in range(1, count + 1):
         log.append([LogEntry(0, 2, index, b"value %03d" % index * 20)], (2, VOTE, index - 1))
         log.sync()
-        log.cut_if_full()
+        log.rotate_if_full()
     log.close()
 
 

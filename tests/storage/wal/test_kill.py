@@ -41,7 +41,7 @@ while True:
     log.sync()
     print(entries[-1].index, flush=True)
     apply(entries)
-    log.cut_if_full()
+    log.rotate_if_full()
     if random.random() < 0.05:
         store.backend.flush()
 """

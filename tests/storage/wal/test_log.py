@@ -119,7 +119,7 @@ def test_segments_are_cut_and_read_from_a_snapshot_on(tmp_path: Path) -> None:
     snapshots = [(0, 0)]
     for index in range(1, 301):
         log.append(entries(index, index), (1, 9, index))
-        assert log.is_full == log.cut_if_full()
+        assert log.is_full == log.rotate_if_full()
         if index % 100 == 0:
             log.save_snapshot(index, 1, b"conf")
             snapshots.append((index, 1))
@@ -167,7 +167,7 @@ def test_a_record_of_a_snapshot_from_before_its_segment_is_no_gap(tmp_path: Path
     while not log.is_full:
         index += 1
         log.append(entries(index, index), (1, 9, index))
-    assert log.cut_if_full()
+    assert log.rotate_if_full()
     log.save_snapshot(index - 1, 1)
     log.append(entries(index + 1, index + 3), (1, 9, index + 3))
     log.save_snapshot(index + 2, 1)
@@ -224,7 +224,7 @@ def test_released_segments_are_deleted_but_for_the_newest(tmp_path: Path) -> Non
     log = create(directory)
     for index in range(1, 401):
         log.append(entries(index, index), (1, 9, index))
-        log.cut_if_full()
+        log.rotate_if_full()
     log.save_snapshot(350, 1)
     before = sorted(path.name for path in directory.iterdir())
     assert log.release(0, keep=1) == []
@@ -247,7 +247,7 @@ def filled(directory: Path, last: int) -> None:
     log = create(directory)
     for index in range(1, last + 1):
         log.append(entries(index, index), (1, 9, index))
-        log.cut_if_full()
+        log.rotate_if_full()
         if index % 100 == 0:
             log.save_snapshot(index, 1)
     log.close()
@@ -291,7 +291,7 @@ def test_an_empty_last_segment_is_begun_again(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     log = create(directory)
     log.append(entries(1, 100), (1, 9, 50))
-    while not log.cut_if_full():
+    while not log.rotate_if_full():
         log.append(entries(log.last_index + 1, log.last_index + 1))
     last = log.last_index
     log.close()
@@ -361,10 +361,10 @@ def test_a_full_disk_at_a_cut_leaves_the_old_segment_in_use(tmp_path: Path) -> N
         log.append(entries(log.last_index + 1, log.last_index + 1))
     disk.faults["new_segment"] = no_room
     with pytest.raises(NoSpaceError, match=r"cannot cut .* no space left"):
-        log.cut_if_full()
+        log.rotate_if_full()
     disk.faults.clear()
     log.append(entries(log.last_index + 1, log.last_index + 1))
-    assert log.cut_if_full() is True
+    assert log.rotate_if_full() is True
     last = log.last_index
     log.close()
     assert reopen(directory)[0] == entries(1, last)
@@ -426,7 +426,7 @@ def test_only_one_thing_is_done_to_the_log_at_a_time(tmp_path: Path, monkeypatch
         fsync(descriptor)
 
     monkeypatch.setattr(os, "fsync", slow)
-    cut = threading.Thread(target=log.cut_if_full)
+    cut = threading.Thread(target=log.rotate_if_full)
     cut.start()
     assert is_syncing.wait(10)
     note = threading.Thread(target=log.save_snapshot, args=(5, 1))
@@ -483,9 +483,9 @@ def test_a_snapshot_that_was_noted_while_the_log_was_cut_is_read(
     monkeypatch.setattr(os, "fsync", note_meanwhile)
     if crashes:
         with pytest.raises(StorageError):
-            log.cut_if_full()
+            log.rotate_if_full()
     else:
-        assert log.cut_if_full()
+        assert log.rotate_if_full()
         log.append(entries(last + 1, last + 3), (1, 9, last))
         last += 3
     log.close()
@@ -495,5 +495,5 @@ def test_a_snapshot_that_was_noted_while_the_log_was_cut_is_read(
         assert recovered.entries == entries(1, last)
         last += 1
         log.append(entries(last, last), (1, 9, last - 1))
-        log.cut_if_full()
+        log.rotate_if_full()
         log.close()

@@ -116,7 +116,7 @@ def test_all_files_of_a_log_that_was_copied_are_synced_by_a_start(tmp_path: Path
     log, _ = WriteAheadLog.open(directory, segment_bytes=1 << 16)
     for index in range(1, 120):
         log.append(entries(index, index), (1, 1, index - 1))
-        log.cut_if_full()
+        log.rotate_if_full()
     log.close()
     copy = tmp_path / "copy"
     copy.mkdir()

@@ -36,7 +36,7 @@ class Accounts:
         self._rows = rows
         self.is_enabled = False
         self.revision = _FIRST_REVISION
-        self._rights: dict[str, UserPermissions] = {}
+        self._permissions: dict[str, UserPermissions] = {}
         self.load()
 
     def load(self) -> None:
@@ -44,7 +44,7 @@ class Accounts:
         self.is_enabled = self._rows.bucket_get(_AUTH, _ENABLED_ROW) == b"\x01"
         stored = self._rows.bucket_get(_AUTH, _REVISION_ROW)
         self.revision = int.from_bytes(stored, "big") if stored else _FIRST_REVISION
-        self._rights = {}
+        self._permissions = {}
 
     # --- Reading ---------------------------------------------------------------------------------------------
 
@@ -66,18 +66,18 @@ class Accounts:
         """Return all roles in order of name."""
         return [_read(authpb.Role, value) for _, value in self._rows.bucket_rows(_ROLES)]
 
-    def rights(self, name: str) -> UserPermissions | None:
+    def user_permissions(self, name: str) -> UserPermissions | None:
         """Return a user's effective permissions, or None for an unknown user.
 
         Unknown names are not cached, because clients could fill the cache with them.
         """
-        permissions = self._rights.get(name)
+        permissions = self._permissions.get(name)
         if permissions is None:
             user = self.user(name)
             if user is None:
                 return None
             found = [role for role in map(self.role, user.roles) if role is not None]
-            permissions = self._rights[name] = permissions_of(user, found)
+            permissions = self._permissions[name] = permissions_of(user, found)
         return permissions
 
     # --- Changes, during an apply batch --------------------------------------------------------------------------
@@ -106,7 +106,7 @@ class Accounts:
     def advance(self) -> None:
         """Increment the auth revision and clear the cached permissions, after a change to a user or role."""
         self.revision += 1
-        self._rights = {}
+        self._permissions = {}
         self._rows.bucket_put(_AUTH, _REVISION_ROW, self.revision.to_bytes(8, "big"))
 
 

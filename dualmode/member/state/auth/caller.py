@@ -21,4 +21,4 @@ class Caller:
 
 
 #: An anonymous caller. While authentication is disabled, every caller is anonymous.
-NOBODY: Final = Caller("", 0)
+ANONYMOUS: Final = Caller("", 0)

@@ -30,11 +30,11 @@ class _Node:
         assert self.parent is not None
         return _LEFT if self.parent.children[_LEFT] is self else _RIGHT
 
-    def reaches_behind(self, key: bytes) -> bool:
+    def ends_after(self, key: bytes) -> bool:
         """Return whether any interval in this subtree ends after `key`."""
         if self.high is None or self.high > key:
             return True
-        return any(child is not None and child.reaches_behind(key) for child in self.children)
+        return any(child is not None and child.ends_after(key) for child in self.children)
 
 
 class PermissionTree:
@@ -57,7 +57,7 @@ class PermissionTree:
             return self._finds(left, low, high)
         if node.high is None or low < node.high:
             return True
-        if node.low >= high or not node.reaches_behind(low):
+        if node.low >= high or not node.ends_after(low):
             return False
         return self._finds(left, low, high) or self._finds(right, low, high)
 

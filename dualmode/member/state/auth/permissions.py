@@ -18,26 +18,26 @@ class Permissions:
     def __init__(self, accounts: Accounts) -> None:
         self._accounts = accounts
 
-    def _rights(self, caller: Caller) -> UserPermissions:
+    def _permissions_of(self, caller: Caller) -> UserPermissions:
         """Return the caller's permissions. Raises if the caller is anonymous, outdated or no longer exists."""
         if caller.auth_revision == 0:
             raise errors.USER_EMPTY
         if caller.auth_revision < self._accounts.revision:
             raise errors.AUTH_OLD_REVISION
-        permissions = self._accounts.rights(caller.username)
+        permissions = self._accounts.user_permissions(caller.username)
         if permissions is None:
             raise errors.PERMISSION_DENIED
         return permissions
 
     def check_read(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require read permission for the whole interval."""
-        permissions = self._rights(caller)
+        permissions = self._permissions_of(caller)
         if not permissions.is_root and not permissions.readable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
     def check_write(self, caller: Caller, key: bytes, range_end: bytes) -> None:
         """Require write permission for the whole interval."""
-        permissions = self._rights(caller)
+        permissions = self._permissions_of(caller)
         if not permissions.is_root and not permissions.writable.covers(*interval(key, range_end)):
             raise errors.PERMISSION_DENIED
 
@@ -50,14 +50,14 @@ class Permissions:
         """Require the caller to be an existing user."""
         if not caller.username:
             raise errors.USER_EMPTY
-        if self._accounts.rights(caller.username) is None:
+        if self._accounts.user_permissions(caller.username) is None:
             raise errors.PERMISSION_DENIED
 
     def check_root(self, caller: Caller) -> None:
         """Require the caller to have the root role now, regardless of the caller's auth revision."""
         if not caller.username:
             raise errors.USER_EMPTY
-        permissions = self._accounts.rights(caller.username)
+        permissions = self._accounts.user_permissions(caller.username)
         if permissions is None:
             raise errors.USER_NOT_FOUND
         if not permissions.is_root:
@@ -65,7 +65,7 @@ class Permissions:
 
     def is_root(self, caller: Caller) -> bool:
         """Return whether the caller has the root role."""
-        permissions = self._accounts.rights(caller.username)
+        permissions = self._accounts.user_permissions(caller.username)
         return permissions is not None and permissions.is_root
 
     def has_role(self, caller: Caller, role: str) -> bool:

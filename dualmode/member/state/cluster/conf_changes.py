@@ -62,7 +62,7 @@ class AppliedChange:
 
     change_id: int
     conf_state: ConfState  # the configuration after this entry
-    fault: RpcError | None  # why the change was rejected, if it was
+    error: RpcError | None  # why the change was rejected, if it was
 
 
 def apply_conf_change(node: RawNode, membership: Membership, entry: Entry) -> AppliedChange:

@@ -31,9 +31,9 @@ def nested(request: etcdserverpb.TxnRequest) -> etcdserverpb.TxnRequest:
     return made
 
 
-def unnested(answer: bytes, request: etcdserverpb.TxnRequest) -> bytes:
+def unnested(serialized: bytes, request: etcdserverpb.TxnRequest) -> bytes:
     """Convert the serialized response to `nested(request)` into the response to `request`."""
-    made = etcdserverpb.TxnResponse.FromString(answer)
+    made = etcdserverpb.TxnResponse.FromString(serialized)
     branch = request.success if made.succeeded else request.failure
     for operation, response in zip(branch, made.responses, strict=True):
         if operation.HasField("request_range"):

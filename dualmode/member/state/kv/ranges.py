@@ -90,13 +90,13 @@ def execute(
     header_field: bytes,
     counting: Counting = _COUNT_EACH_TIME,
     cache: CachedRanges | None = None,
-    piece_keys: int = KEYS_ONLY_CHUNK,
+    chunk_keys: int = KEYS_ONLY_CHUNK,
 ) -> bytes:
     """Return the serialized RangeResponse. Raises COMPACTED or FUTURE_REVISION.
 
     With a `cache`, intervals are read only from it, and a request that it cannot serve in one event-loop iteration
     raises `ReadTooLargeError`. The cache must have values exactly if the request wants them. Transactions pass no
-    cache. A keys-only range reads `piece_keys` records at a time.
+    cache. A keys-only range reads `chunk_keys` records at a time.
     """
     key, range_end, revision = request.key, request.range_end, request.revision
     if request.count_only:
@@ -111,8 +111,8 @@ def execute(
             raise ReadTooLargeError
         return header_field + _page(cache, view, request, counting)
     if request.keys_only and request.limit <= 0 and not is_filtered(request) and not _is_sorted(request):
-        return header_field + _all_keys(view, request, piece_keys)
-    kvs, count = _fetch(view, request, counting, piece_keys)
+        return header_field + _all_keys(view, request, chunk_keys)
+    kvs, count = _fetch(view, request, counting, chunk_keys)
     if is_filtered(request):
         kvs = filtered(kvs, request)
     kvs = _sort(kvs, request)
@@ -178,16 +178,16 @@ def _is_sorted(request: etcdserverpb.RangeRequest) -> bool:
     return True
 
 
-def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: int) -> bytes:
+def _all_keys(view: ReadView, request: etcdserverpb.RangeRequest, chunk_keys: int) -> bytes:
     """Return the `kvs` and `count` fields for all keys of an interval, holding few values in memory at a time."""
     key, range_end, revision = request.key, request.range_end, request.revision
     parts: list[bytes] = []
     count = 0
     while True:
-        chunk = view.select(key, range_end, revision, piece_keys)
+        chunk = view.select(key, range_end, revision, chunk_keys)
         parts.append(without_values(elements(chunk)))
         count += len(chunk)
-        if len(chunk) < piece_keys or not range_end:
+        if len(chunk) < chunk_keys or not range_end:
             parts.append(count_field(count))
             return b"".join(parts)
         key = keyvalue.key_of(chunk[-1]) + b"\0"
@@ -220,7 +220,7 @@ def is_filtered(request: etcdserverpb.RangeRequest) -> bool:
 
 
 def _fetch(
-    view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, piece_keys: int
+    view: ReadView, request: etcdserverpb.RangeRequest, counting: Counting, chunk_keys: int
 ) -> tuple[list[bytes], int]:
     """Return the interval's records and its total count, reading at most limit + 1 records if the order allows.
 
@@ -229,7 +229,7 @@ def _fetch(
     """
     key, range_end, revision, limit = request.key, request.range_end, request.revision, request.limit
     if limit <= 0 or request.sort_order != _NONE or is_filtered(request):
-        kvs = _select_all(view, request, piece_keys)
+        kvs = _select_all(view, request, chunk_keys)
         return kvs, len(kvs)
     kvs = view.select(key, range_end, revision, limit + 1)
     if len(kvs) <= limit:
@@ -239,16 +239,16 @@ def _fetch(
     return kvs, total
 
 
-def _select_all(view: ReadView, request: etcdserverpb.RangeRequest, piece_keys: int) -> list[bytes]:
+def _select_all(view: ReadView, request: etcdserverpb.RangeRequest, chunk_keys: int) -> list[bytes]:
     """Return all records of the interval. A keys-only request that does not sort by value gets them without values."""
     key, range_end, revision = request.key, request.range_end, request.revision
     if not request.keys_only or request.sort_target == _BY_VALUE:
         return view.select(key, range_end, revision, 0)
     found: list[bytes] = []
     while True:
-        chunk = view.select(key, range_end, revision, piece_keys)
+        chunk = view.select(key, range_end, revision, chunk_keys)
         found += [keyvalue.without_value(kv) for kv in chunk]
-        if len(chunk) < piece_keys or not range_end:
+        if len(chunk) < chunk_keys or not range_end:
             return found
         key = keyvalue.key_of(chunk[-1]) + b"\0"
 

@@ -15,7 +15,7 @@ from dualmode.api import etcdserverpb as pb
 from dualmode.errors import RpcError
 from dualmode.member.state import requests
 from dualmode.member.state.auth.authorization import ROOT_KINDS
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 from tests.member.auth.town import CHANGES, READ, READWRITE, WRITE, Town, permission
 from tests.member.state.conftest import Bench
 
@@ -147,7 +147,7 @@ def test_ending_a_lease_deletes_its_keys(leased: Town) -> None:
         return leased.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), user)
 
     assert revoke(7, "alice") == DENIED
-    assert revoke(7, NOBODY) == errors.USER_EMPTY
+    assert revoke(7, ANONYMOUS) == errors.USER_EMPTY
     assert leased.bench.store.get(b"s1") is not None
     assert not isinstance(revoke(8, "alice"), RpcError)
     assert not isinstance(revoke(9, "alice"), RpcError)
@@ -193,7 +193,7 @@ def test_management_is_for_root(town: Town, kind: int) -> None:
     before = (town.accounts.revision, town.accounts.is_enabled)
     assert town.change(kind, town.as_user("alice")) == DENIED
     assert town.change(kind, town.as_user("eve")) == errors.USER_NOT_FOUND
-    assert town.change(kind, NOBODY) == errors.USER_EMPTY
+    assert town.change(kind, ANONYMOUS) == errors.USER_EMPTY
     assert (town.accounts.revision, town.accounts.is_enabled) == before
 
 

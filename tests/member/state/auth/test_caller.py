@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from dualmode.api import etcdserverpb as pb
 from dualmode.member.state import requests
-from dualmode.member.state.auth.caller import NOBODY, Caller
+from dualmode.member.state.auth.caller import ANONYMOUS, Caller
 
 names = st.text(st.characters(exclude_categories=["Cs"]), max_size=300)
 
@@ -31,4 +31,4 @@ def test_written_as_protobuf_writes_it_and_read_back(name: str, revision: int, r
 def test_nobody_is_not_written(kind: int) -> None:
     data = requests.encode(kind, b"", 1 << 20)
     assert pb.InternalRaftRequest.FromString(data).header == pb.RequestHeader(ID=1 << 20)
-    assert requests.decode(data).caller is NOBODY
+    assert requests.decode(data).caller is ANONYMOUS

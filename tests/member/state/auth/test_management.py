@@ -186,7 +186,7 @@ def test_all_of_it_is_there_after_a_restart(town: Town) -> None:
     assert again.is_enabled
     assert again.revision == town.accounts.revision
     assert again.users() == town.accounts.users()
-    rights = again.rights("alice")
+    rights = again.user_permissions("alice")
     assert rights is not None
     assert rights.readable.intervals == [(b"a", b"c")]
 

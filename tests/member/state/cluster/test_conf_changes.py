@@ -74,7 +74,7 @@ class Group:
         assert applied.change_id == change.id  # type: ignore[attr-defined]
         state = applied.conf_state  # type: ignore[attr-defined]
         assert state == self.membership.conf_state(), "Raft and the store know the same members"
-        return applied.fault, (state.voters, state.learners)  # type: ignore[attr-defined]
+        return applied.error, (state.voters, state.learners)  # type: ignore[attr-defined]
 
 
 @pytest.fixture

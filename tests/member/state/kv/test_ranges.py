@@ -27,9 +27,9 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def answer(store: Store, counts: Counts, piece_keys: int = KEYS_ONLY_CHUNK, **fields: Any) -> Any:
+def answer(store: Store, counts: Counts, chunk_keys: int = KEYS_ONLY_CHUNK, **fields: Any) -> Any:
     request = pb.RangeRequest(**fields)
-    return pb.RangeResponse.FromString(ranges.execute(store, request, b"", counts, piece_keys=piece_keys))
+    return pb.RangeResponse.FromString(ranges.execute(store, request, b"", counts, chunk_keys=chunk_keys))
 
 
 @pytest.mark.parametrize("limit", [1, 3, 19, 20, 21])

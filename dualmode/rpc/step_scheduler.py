@@ -19,19 +19,19 @@ MAX_CONCURRENT_LARGE_RESPONSES: Final = 16
 
 
 async def _no_wait() -> None:
-    """Return immediately. This is the default `give_way`, for when no thread needs the GIL."""
+    """Return immediately. This is the default `before_step`, for when no thread needs the GIL."""
 
 
-class LongWork:
+class StepScheduler:
     """The scheduler of one event loop.
 
-    At most `places` jobs are in progress, and further ones wait in `place`. `give_way` is awaited before each step.
+    At most `places` jobs are in progress, and further ones wait in `place`. `before_step` is awaited before each step.
     """
 
     def __init__(
-        self, places: int = MAX_CONCURRENT_LARGE_RESPONSES, give_way: Callable[[], Awaitable[None]] = _no_wait
+        self, places: int = MAX_CONCURRENT_LARGE_RESPONSES, before_step: Callable[[], Awaitable[None]] = _no_wait
     ) -> None:
-        self._give_way = give_way
+        self._before_step = before_step
         self._waiting: FairQueue[trio.lowlevel.Task] = FairQueue()
         #: Whether a step is scheduled for this iteration or the next.
         self._is_taken = False
@@ -50,7 +50,7 @@ class LongWork:
                 self._pass_on()
                 raise
         try:
-            await self._give_way()
+            await self._before_step()
         finally:
             self._pass_on()
 

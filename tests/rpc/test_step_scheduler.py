@@ -9,7 +9,7 @@ import trio.lowlevel
 import trio.testing
 
 from dualmode.rpc.fair_queue import Party
-from dualmode.rpc.long_work import LongWork
+from dualmode.rpc.step_scheduler import StepScheduler
 
 
 class Turns(trio.abc.Instrument):
@@ -23,7 +23,7 @@ class Turns(trio.abc.Instrument):
 
 
 async def test_there_is_one_step_in_a_turn_and_nobody_starves() -> None:
-    work, turns, steps, done = LongWork(), Turns(), Counter[int](), list[str]()
+    work, turns, steps, done = StepScheduler(), Turns(), Counter[int](), list[str]()
     trio.lowlevel.add_instrument(turns)
 
     async def do(party: Party, count: int) -> None:
@@ -42,7 +42,7 @@ async def test_there_is_one_step_in_a_turn_and_nobody_starves() -> None:
 
 
 async def test_who_gives_up_leaves_the_turn_to_others() -> None:
-    work, party = LongWork(places=1), Party("", "")
+    work, party = StepScheduler(places=1), Party("", "")
     with trio.fail_after(20):
         for _ in range(3):
             async with trio.open_nursery() as nursery:
@@ -55,12 +55,12 @@ async def test_who_gives_up_leaves_the_turn_to_others() -> None:
 async def test_it_gives_way_before_each_step_and_nobody_else_has_the_turn_meanwhile() -> None:
     events: list[str] = []
 
-    async def give_way() -> None:
+    async def before_step() -> None:
         events.append("waits")
         await trio.lowlevel.checkpoint()
         events.append("goes on")
 
-    work = LongWork(give_way=give_way)
+    work = StepScheduler(before_step=before_step)
 
     async def do(party: Party) -> None:
         for _ in range(3):
@@ -79,7 +79,7 @@ async def test_it_gives_way_before_each_step_and_nobody_else_has_the_turn_meanwh
 
 
 async def test_more_than_there_is_room_for_wait_for_a_place() -> None:
-    work, inside, most = LongWork(places=2), 0, 0
+    work, inside, most = StepScheduler(places=2), 0, 0
 
     async def do(number: int) -> None:
         nonlocal inside, most
