@@ -50,6 +50,7 @@ def test_a_request_brings_its_headers() -> None:
     assert sent.endswith(b"\r\nauthorization: abc\r\nContent-Length: 2\r\n\r\n{}")
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_everything_can_be_measured_without_h2load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("benchmarks.h2load.PROGRAM", None)

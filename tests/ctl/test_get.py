@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def test_requests(fields: dict[str, bytes | int]) -> None:
     assert get.encode_request(fields) == pb.RangeRequest(**fields).SerializeToString()
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.binary(), st.binary(max_size=300), st.integers(0, 2**62))), st.booleans())
 def test_responses(pairs: list[tuple[bytes, bytes, int]], value_only: bool) -> None:
     response = pb.RangeResponse(

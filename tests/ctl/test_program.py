@@ -74,6 +74,7 @@ def test_every_command_says_what_it_does():
     assert [command.name for command in (*each(CTL), *each(UTL)) if not command.help] == []
 
 
+@pytest.mark.slow
 def test_a_link_named_etcdctl(tmp_path):
     link = tmp_path / "etcdctl"
     link.write_text(f"#!{sys.executable}\nfrom dualmode.main import console\nconsole()\n")

@@ -171,6 +171,7 @@ def test_status_of_what_is_no_database(
     assert complaint in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_server_that_is_not_there(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert Asked().run("save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1") == 5, "as with etcdctl"
     assert "Error: cannot take a snapshot from http://127.0.0.1:1: " in capsys.readouterr().err

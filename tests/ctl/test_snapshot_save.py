@@ -115,6 +115,7 @@ def test_what_does_not_arrive_whole_is_no_snapshot(
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_an_error_of_the_server_is_told(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
     server.answers, server.error = answers(*BLOBS)[:2], "went away"
     with pytest.raises(StorageError, match=r"cannot take a snapshot from http://127\.0\.0\.1:\d+: .*went away"):

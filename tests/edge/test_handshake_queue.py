@@ -7,6 +7,7 @@ import socket
 import ssl
 from functools import partial
 
+import pytest
 import trio
 import trio.testing
 
@@ -55,6 +56,7 @@ async def test_started_handshakes_go_first(nursery: trio.Nursery) -> None:
     assert queue.has_time
 
 
+@pytest.mark.slow
 async def test_other_tasks_run_during_a_storm(certs: Certificates, nursery: trio.Nursery) -> None:
     tls = CountingTls(TlsOptions(certs.cert, certs.key), print)
     async with serving(MuxBuilder().build(), "https://127.0.0.1:0", options=ServerOptions(tls=tls)) as (

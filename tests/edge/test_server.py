@@ -291,6 +291,7 @@ async def test_a_parked_call_is_answered_from_anywhere() -> None:
             assert await peer.answer(3) == (200, b"later")
 
 
+@pytest.mark.slow
 async def test_a_fault_in_a_route_kills_that_stream_only() -> None:
     def crash(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         raise ZeroDivisionError
@@ -320,6 +321,7 @@ async def test_a_fault_in_a_route_kills_that_stream_only() -> None:
         assert await peer.request(b"/reply") == (200, b"/reply||")
 
 
+@pytest.mark.slow
 async def test_faults_away_from_a_read_do_not_end_the_server_either() -> None:
     class Crashing(Notes):
         def on_drained(self) -> None:

@@ -53,6 +53,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "site"
 
 
+@pytest.mark.slow
 def test_the_client_alone(installed: Path) -> None:
     with dualmode.Member() as member:
         program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{USES}"

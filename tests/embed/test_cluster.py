@@ -10,6 +10,8 @@ import trustme
 
 import dualmode
 
+pytestmark = pytest.mark.slow
+
 
 def turn_users_on(cluster: dualmode.Cluster, **options: str) -> None:
     with cluster.client(**options) as etcd:

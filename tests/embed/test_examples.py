@@ -12,6 +12,8 @@ import pytest
 
 from tests.embed.examples import ROOT, RUNNER, write_examples
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:

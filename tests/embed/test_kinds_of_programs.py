@@ -13,6 +13,8 @@ import pytest
 
 from tests.embed.programs import ROOT, run_program
 
+pytestmark = pytest.mark.slow
+
 #: Puts and gets, and says so.
 USES = """
 import dualmode

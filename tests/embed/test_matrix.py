@@ -14,6 +14,7 @@ from tests.interop.python_clients import CannotInstallError
 PAGE = Path(__file__).parents[2] / "docs" / "python.md"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.is_quick], ids=lambda kind: kind.name)
 def test_a_kind_of_program(kind: Kind, tmp_path: Path) -> None:
     try:

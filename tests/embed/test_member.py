@@ -162,6 +162,7 @@ def test_a_port_belongs_to_one_member() -> None:
             assert stranger.count("") == 0
 
 
+@pytest.mark.slow
 def test_an_interrupted_start_is_no_answer_to_the_next() -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt

@@ -73,6 +73,7 @@ def free_port() -> int:
         return int(bound.getsockname()[1])
 
 
+@pytest.mark.slow
 def test_a_service_on_fastapi_uvicorn_and_uvloop(python: str) -> None:
     port = free_port()
     command = [
@@ -100,6 +101,7 @@ def test_a_service_on_fastapi_uvicorn_and_uvloop(python: str) -> None:
         wait_until(lambda: json.loads(ask(f"{url}/flags")[1]) == expected, 30, "it has heard of the change")
 
 
+@pytest.mark.slow
 def test_a_project_on_flask_and_gunicorn(python: str) -> None:
     port = free_port()
     command = [
@@ -122,6 +124,7 @@ def test_a_project_on_flask_and_gunicorn(python: str) -> None:
         assert len(json.loads(ask(f"{url}/home/workers")[1])) >= 3
 
 
+@pytest.mark.slow
 def test_a_suite_with_xdist_and_tests_on_a_loop(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
@@ -129,6 +132,7 @@ def test_a_suite_with_xdist_and_tests_on_a_loop(python: str, tmp_path: Path) -> 
     assert "5 passed" in done.stdout, done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_mypy_has_nothing_against_them(python: str, tmp_path: Path) -> None:
     """Nor against the examples of the manual."""
     files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))

@@ -15,6 +15,7 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
     return make_certificates(tmp_path_factory.mktemp("certificates"))
 
 
+@pytest.mark.slow
 def test_a_member_with_files_for_tls_lets_nobody_in_without_a_certificate(certificates: Certificates) -> None:
     files = {"cert_file": certificates.server_certificate, "key_file": certificates.server_key}
     with dualmode.Member(**files, trusted_ca_file=certificates.authority, client_cert_auth=True) as member:
@@ -31,6 +32,7 @@ def test_a_member_with_files_for_tls_lets_nobody_in_without_a_certificate(certif
             assert etcd.count("") == 1
 
 
+@pytest.mark.slow
 def test_a_cluster_that_signs_its_own_certificates() -> None:
     cluster = dualmode.Cluster(2, auto_tls=True, peer_auto_tls=True)
     with pytest.raises(RuntimeError, match="start the cluster first"):

@@ -91,6 +91,7 @@ def leads_alone(name: str, work: Path) -> bool:
         return "became leader" in process.log_path.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ALONE)
 def test_a_member_alone_has_everything(name: str, tmp_path: Path) -> None:
     expected = recorded(name)
@@ -105,6 +106,7 @@ def test_a_member_alone_has_everything(name: str, tmp_path: Path) -> None:
                 asker.ask("KV", "Range", key=b"leased/0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["format1/of-three", "format2/of-three", "format3/of-three"])
 def test_one_of_three_members_has_everything(name: str, tmp_path: Path) -> None:
     expected = recorded(name)
@@ -145,11 +147,13 @@ def all_rows(directory: Path) -> list[tuple[bytes, bytes]]:
 # --- Damaged by the release that wrote them ---------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_log_snapshot_without_a_record_in_the_log_does_not_keep_a_member_from_starting(tmp_path: Path) -> None:
     expected = recorded("format1/damaged-no-record")
     with opened("format1/damaged-no-record", tmp_path) as asker:
         assert as_recorded(all_facts(asker, past(expected))) == expected
 
 
+@pytest.mark.slow
 def test_a_member_whose_log_snapshot_has_forgotten_the_others_does_not_lead_alone(tmp_path: Path) -> None:
     assert not leads_alone("format1/damaged-no-members", tmp_path)

@@ -93,6 +93,7 @@ MANGLED = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(st.lists(MANGLED, max_size=12), st.booleans(), st.sampled_from([2, STREAMED]), st.booleans())
 def test_garbage_at_a_server(pieces: list[bytes], joined: bool, body_limit: int, answers: bool) -> None:
@@ -114,6 +115,7 @@ def test_garbage_at_a_server(pieces: list[bytes], joined: bool, body_limit: int,
     assert server._gathered_bytes == 0 or server._is_ended
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.lists(MANGLED, max_size=12), st.booleans())
 def test_garbage_at_a_client(pieces: list[bytes], joined: bool) -> None:
@@ -141,6 +143,7 @@ def test_garbage_from_the_first_byte(engine: str, raw: bytes) -> None:
     assert server.is_finished
 
 
+@pytest.mark.slow
 @settings(max_examples=150)
 @given(st.lists(MANGLED, max_size=8))
 def test_garbage_at_the_h2_engine(pieces: list[bytes]) -> None:

@@ -82,6 +82,7 @@ def size_updates_at_the_start(block: bytes) -> int:
     return updates
 
 
+@pytest.mark.slow
 @example(blocks=[b"\x20\x3f\x00\x20"])
 @settings(max_examples=300)
 @given(st.lists(st.lists(PIECES, max_size=6).map(b"".join), max_size=5))

@@ -12,12 +12,14 @@ from tests.sim.trace import Violation
 pytestmark = pytest.mark.interop
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
 def test_clients_of_failing_members_are_told_what_happened(members: int, tmp_path: Path) -> None:
     figures = run(tmp_path, Plan(seconds=8.0, members=members))
     assert figures["calls done"]
 
 
+@pytest.mark.slow
 @pytest.mark.plain
 @pytest.mark.parametrize(
     ("fault", "accidents", "found"),

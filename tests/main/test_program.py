@@ -146,6 +146,7 @@ def test_the_program_is_installed() -> None:
     assert os.access(Path(sys.executable).with_name("dualmode"), os.X_OK)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["member", "proxy"])
 def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
     with socket.socket() as taken:
@@ -159,6 +160,7 @@ def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 def test_a_member_whose_own_url_is_written_in_two_ways_does_not_start(tmp_path: Path) -> None:
     """The others would call where nobody is."""
     anywhere = ("--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0")

@@ -30,6 +30,7 @@ async def put_many(member: object, first: int, last: int) -> None:
         await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * 100))
 
 
+@pytest.mark.slow
 async def test_a_copy_is_a_cluster_of_its_own_and_has_everything(tmp_path: Path) -> None:
     """Of a member that was killed, had others beside it, and reads its log from a log snapshot on."""
     running, killed, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"

@@ -137,6 +137,7 @@ async def test_periodic_auto_compaction(tmp_path: Path, clock: trio.testing.Mock
         assert (found[0], found[-1]) == (False, True)
 
 
+@pytest.mark.slow
 async def test_compaction_batch_limit_and_sleep_interval(tmp_path: Path, clock: trio.testing.MockClock) -> None:
     url = free_url()
 

@@ -50,6 +50,7 @@ def a_leaders_appends(draw: st.DrawFn) -> list[Message]:
     return found
 
 
+@pytest.mark.slow
 @given(a_leaders_appends(), st.lists(st.integers(1, 40), min_size=1, max_size=20))
 def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[int]) -> None:
     encoder, decoder = AppendEncoder(), AppendDecoder(ME, PEER)
@@ -144,6 +145,7 @@ def test_a_capture_in_every_cut() -> None:
         )
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from([0, 1, 200, 0x3FFE, 0x4000, 0x7FFE, 0x1F_FFFE, 2**40]),
     st.sampled_from([1, 127, 128, 2**35]),

@@ -29,6 +29,7 @@ def test_zeros_are_written_as_etcd_writes_them() -> None:
     assert encode_entry(Entry()) == bytes.fromhex("080010001800")
 
 
+@pytest.mark.slow
 @given(strategies.messages())
 def test_what_is_written_is_read_back(message: Message) -> None:
     assert decode_message(encode_message(message)) == message
@@ -50,6 +51,7 @@ def test_protobuf_reads_the_same(message: Message) -> None:
     ]
 
 
+@pytest.mark.slow
 @given(strategies.messages())
 def test_what_protobuf_writes_is_read(message: Message) -> None:
     """Later releases of etcd leave zeros out."""
@@ -57,6 +59,7 @@ def test_what_protobuf_writes_is_read(message: Message) -> None:
     assert decode_message(again) == message
 
 
+@pytest.mark.slow
 @given(strategies.entries)
 def test_entries(entry: Entry) -> None:
     assert decode_entry(encode_entry(entry)) == entry
@@ -68,6 +71,7 @@ def test_configurations(state: ConfState) -> None:
     assert conf_state_of(raftpb.ConfState.FromString(encode_conf_state(state))) == state
 
 
+@pytest.mark.slow
 @given(strategies.snapshots)
 def test_snapshots(snapshot: Snapshot) -> None:
     read = raftpb.Snapshot.FromString(encode_snapshot(snapshot))

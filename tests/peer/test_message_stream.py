@@ -30,6 +30,7 @@ def test_a_capture_in_every_cut() -> None:
 spoken = strategies.messages().filter(lambda message: message.type is not MessageType.SNAPSHOT)
 
 
+@pytest.mark.slow
 @given(st.lists(spoken, max_size=5), st.lists(st.integers(1, 30), min_size=1, max_size=20))
 def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[int]) -> None:
     encoder, decoder = MessageEncoder(), MessageDecoder()

@@ -64,6 +64,7 @@ async def test_a_message_to_somebody_else_is_dropped(end: End) -> None:
 LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=Snapshot()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "content", "fields", "status", "text"),
     [
@@ -234,6 +235,7 @@ async def test_the_pages_that_everybody_may_see(end: End) -> None:
     assert (await call(end, "GET", "/downgrade/enabled")).text == "true"
 
 
+@pytest.mark.slow
 async def test_promoting(end: End) -> None:
     answer = await call(end, "POST", "/members/promote/7")
     assert answer.json() == [{"id": 7, "peerURLs": ["http://b:1"]}]
@@ -287,6 +289,7 @@ async def test_leases_that_are_refused(end: End, path: str) -> None:
         assert (answer.status_code, answer.text) == (status, text)
 
 
+@pytest.mark.slow
 async def test_hashes(end: End) -> None:
     answer = await call(end, "GET", "/members/hashkv", json.dumps({"revision": 4}))
     assert answer.json() == {

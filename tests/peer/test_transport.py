@@ -195,6 +195,7 @@ async def test_posts_on_their_way_are_bounded(tmp_path: Path) -> None:
         assert len(a.heard.unreachable) == 5
 
 
+@pytest.mark.slow
 async def test_posts_take_few_connections(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
@@ -434,6 +435,7 @@ async def test_a_snapshot_that_is_cut_leaves_nothing_behind(tmp_path: Path) -> N
         await until(lambda: b.heard.received)
 
 
+@pytest.mark.slow
 async def test_a_snapshot_to_somebody_who_dies_meanwhile(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         async with speaking(B, tmp_path) as b:

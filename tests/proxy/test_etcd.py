@@ -75,6 +75,7 @@ def any_proxy(request: pytest.FixtureRequest) -> Server:
     return server
 
 
+@pytest.mark.slow
 def test_keys_transactions_and_status(any_proxy: Server) -> None:
     assert ctl(any_proxy, "put", "a", "1") == "OK\n"
     assert ctl(any_proxy, "put", "b", stdin="x" * 1_000_000) == "OK\n"
@@ -115,6 +116,7 @@ def test_a_snapshot_streams_through(any_proxy: Server, tmp_path: Path) -> None:
     assert target.stat().st_size > 10_000
 
 
+@pytest.mark.slow
 def test_a_name_that_members_certificates_must_have(
     tls_etcd: Server, certificates: Certificates, tmp_path: Path
 ) -> None:
@@ -144,6 +146,7 @@ def call(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
         return error.code, error.headers, json.loads(error.read())
 
 
+@pytest.mark.slow
 def test_json_over_tls_leaves_grpc_alone(tls_etcd: Server, tls_proxy: Server) -> None:
     """Both share certificates, but what they offer by ALPN differs."""
     assert tls_proxy.tls is not None
@@ -181,6 +184,7 @@ def test_a_json_watch_streams(proxy: Server) -> None:
             assert json.loads(response.readline())["result"]["events"][0]["kv"]["value"] == encoded
 
 
+@pytest.mark.slow
 def test_fail_over_and_nobody_left(cluster: list[Server], tmp_path: Path) -> None:
     with start_proxy(tmp_path, ",".join(server.url for server in cluster)) as proxy:
         ctl(proxy, "put", "a", "0")

@@ -9,6 +9,7 @@ from tests.interop.clusters.cluster import eventually
 from tests.interop.servers import Server, start_proxy
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_health_and_metrics_of_a_proxy(tmp_path: Path, etcd: Server) -> None:
     with start_proxy(tmp_path, etcd.url) as proxy:

@@ -24,6 +24,7 @@ _KINDS: dict[str, dict[str, object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", _KINDS)
 @pytest.mark.parametrize("seed", range(12))
 def test_nothing_committed_is_lost(kind: str, seed: int) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -38,6 +39,7 @@ def test_majority_committed(voters: set[int], acknowledged: dict[int, int]) -> N
     assert majority_committed(voters, acknowledged) == _naive_committed(voters, acknowledged)
 
 
+@pytest.mark.slow
 @given(_VOTERS, _VOTERS, _INDEXES)
 def test_joint_committed(incoming: set[int], outgoing: set[int], acknowledged: dict[int, int]) -> None:
     result = joint_committed(incoming, outgoing, acknowledged)

@@ -26,6 +26,7 @@ from tests.sim.world import World
 pytestmark = pytest.mark.plain
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
 def test_a_seed_is_clean(seed: int) -> None:
     outcome = run_seed(seed)
@@ -35,6 +36,7 @@ def test_a_seed_is_clean(seed: int) -> None:
 _DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int(sys.argv[1])).digest)"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 8])
 def test_a_seed_is_the_same_run_in_every_process(seed: int) -> None:
     here = run_seed(seed).digest
@@ -52,6 +54,7 @@ def steady(seed: int, accident: str) -> Plan:
     return stormy(seed, accidents={accident: 1}, seconds=5.0, pre_vote=True, election_ticks=10, **network)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
     terms: set[int] = set()
@@ -185,6 +188,7 @@ def proposals_are_sent_twice(life: Life) -> None:
 QUIET: dict[str, Any] = {"accidents": {"slow disk": 1}, "delay_seconds": 0.002}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("prepare", "fault", "changes"),
     [
@@ -222,6 +226,7 @@ def stores_do_not_wait_for_the_log(life: Life) -> None:
     wal.sync = lambda: None
 
 
+@pytest.mark.slow
 def test_a_store_ahead_of_its_log_is_found() -> None:
     plan = stormy(0, members=1, writers=1, slow_syncs=0.0, accidents={"crash at work": 1})
     outcome = run_plan(plan)
@@ -232,11 +237,13 @@ def test_a_store_ahead_of_its_log_is_found() -> None:
     pytest.fail("eight runs have not shown it")
 
 
+@pytest.mark.slow
 def test_what_is_not_broken_is_clean() -> None:
     outcome = run_plan(stormy(0))
     assert outcome.fault is None, told(outcome)
 
 
+@pytest.mark.slow
 def test_a_start_that_relies_on_what_no_sync_has_written_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = stormy(0, members=1, writers=3, accidents={"failed sync": 1})
     outcome = run_plan(plan)
@@ -254,6 +261,7 @@ def what_was_dropped_counts_as_written(end: SegmentEnd) -> None:
     end._disk.sync(end.descriptor)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "spoilt", "first_seed"),
     [

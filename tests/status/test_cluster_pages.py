@@ -18,6 +18,8 @@ from dualmode.peer.member_state import MemberState
 from tests.interop.clusters.cluster import Cluster, eventually
 from tests.interop.servers import start_dualmode
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_row_says_what_is_known_of_a_member() -> None:
     """Of those of etcd, which tell nothing, the leader knows how far their log is."""

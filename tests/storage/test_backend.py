@@ -322,5 +322,6 @@ def test_a_new_store_is_still_there_after_a_power_cut(tmp_path: Path, monkeypatc
     assert tmp_path.stat().st_ino in synced, "its name"
 
 
+@pytest.mark.slow
 def test_after_a_full_disk_it_goes_on_by_itself_on_a_small_one_too(tmp_path: Path) -> None:
     run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path)

@@ -43,6 +43,7 @@ def check(store: Store) -> None:
         assert rows.revision_of(records[-1][0])[0] == state.revision
 
 
+@pytest.mark.slow
 def test_whenever_it_is_killed_both_are_of_one_moment(tmp_path: Path) -> None:
     dice = Random(1)
     revision = 0
@@ -89,6 +90,7 @@ def test_whatever_flushes_one_flushes_both(tmp_path: Path) -> None:
     backend.close()
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=60)
 @given(st.dictionaries(KEYS, st.binary(max_size=2)), KEYS, KEYS, st.integers(0, 5), KEYS, KEYS)
 def test_they_are_written_as_one_and_scanned_separately(

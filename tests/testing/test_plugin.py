@@ -162,6 +162,7 @@ def test_it(etcd):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "count"), [(USES, 3), (USES_LOOPS, 4), (USES_MORE, 6), (USES_UP, 5), (USES_SPACE, 6), (USES_NOTHING, 1)]
 )
@@ -170,6 +171,7 @@ def test_a_project(text: str, count: int, tmp_path: Path) -> None:
     assert f"{count} passed" in said, said
 
 
+@pytest.mark.slow
 def test_an_etcd_that_runs_already(tmp_path: Path) -> None:
     with dualmode.Member() as member, member.client() as etcd:
         said = _run(USES, tmp_path, "--etcd-endpoints", member.url)

@@ -38,6 +38,7 @@ def address_of(listener: socket.socket) -> str:
     return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
+@pytest.mark.slow
 @everywhere
 @pytest.mark.parametrize("kind", ["get", "put", "snapshot", "watch", "lock"])
 def test_a_frozen_first_endpoint_is_skipped(
@@ -90,6 +91,7 @@ def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
     assert asyncio.run(cluster.call_raw("/write", b"")) == b"done"
 
 
+@pytest.mark.slow
 def test_streams_that_read_once_go_on_elsewhere_and_with_a_new_token(etcd: Server, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         nobody = address_of(listener)
@@ -116,6 +118,7 @@ def test_streams_that_read_once_go_on_elsewhere_and_with_a_new_token(etcd: Serve
                 member.start()
 
 
+@pytest.mark.slow
 def test_calls_wait_for_one_connection_together(
     tls_etcd: Server, certificates: Certificates, silent: socket.socket
 ) -> None:

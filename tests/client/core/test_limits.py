@@ -18,6 +18,7 @@ def member() -> Iterator[dualmode.Member]:
         yield member
 
 
+@pytest.mark.slow
 def test_a_client_waits_for_its_share(member: dualmode.Member) -> None:
     with member.client() as etcd:
         began = time.monotonic()

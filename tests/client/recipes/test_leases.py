@@ -13,6 +13,7 @@ from tests.client.programs import Open, everywhere, until
 from tests.interop.servers import Server
 
 
+@pytest.mark.slow
 @everywhere
 def test_loss_is_reported_with_and_without_keep_alive(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:

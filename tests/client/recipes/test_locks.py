@@ -169,6 +169,7 @@ def waiting_for(lock: dualmode.Lock) -> tuple[threading.Thread, list[object]]:
     return thread, told
 
 
+@pytest.mark.slow
 def test_a_waiter_survives_a_restart_and_a_compaction(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as holder, member.client() as other:
         with holder.lock("compacted"):
@@ -183,6 +184,7 @@ def test_a_waiter_survives_a_restart_and_a_compaction(tmp_path: Path) -> None:
         assert told == [True]
 
 
+@pytest.mark.slow
 def test_a_waiter_stops_when_its_lease_is_revoked(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client, client.lock("displaced"):
         lock = client.lock("displaced", ttl=2)

@@ -63,6 +63,7 @@ class Interrupting:
         return self
 
 
+@pytest.mark.slow
 def test_what_a_signal_handler_raises_takes_no_leader_with_it(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         for number in range(1, 100):

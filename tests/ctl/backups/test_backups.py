@@ -285,6 +285,7 @@ def test_a_monitor_hears_that_an_encrypted_one_was_cut_off(member, tmp_path, cap
         assert "the newest backup is damaged" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_nothing_decrypted_or_half_made_is_left_by_who_is_told_to_end(member, tmp_path, number):
     """A monitor's timeout ends `check` so, an operator's closed terminal `restore`."""

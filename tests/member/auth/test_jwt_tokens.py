@@ -109,6 +109,7 @@ def hand_made(header: dict[str, Any], claims: dict[str, Any], signature: bytes =
 GOOD = {"username": "alice", "revision": 7, "exp": 4_000_000_000}
 
 
+@pytest.mark.slow
 def test_claims(files: Path) -> None:
     """The two etcd asks for have to be there and of their types; others are not looked at."""
     ours = tokens(options(files, "RS256"))
@@ -139,6 +140,7 @@ def test_claims(files: Path) -> None:
         assert ours.caller_of(encoded(files, left), 7) is None
 
 
+@pytest.mark.slow
 def test_what_is_not_believed(files: Path) -> None:
     ours = tokens(options(files, "RS256"))
     good = encoded(files, GOOD)

@@ -538,6 +538,7 @@ async def test_leases_show_only_what_may_be_read(root: Client) -> None:
     assert await alice.error("Lease.LeaseRevoke", ID=9) is None
 
 
+@pytest.mark.slow
 async def test_an_expired_lease_is_revoked_while_authentication_is_on(root: Client) -> None:
     """The member's own proposal is root's, also when users changed since the lease was granted."""
     await root("Lease.LeaseGrant", ID=7, TTL=2)

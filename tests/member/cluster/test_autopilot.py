@@ -44,6 +44,7 @@ def test_a_learner_that_is_not_ready_waits(kinds: str, dead: set[int], lagging: 
     assert run(Autopilot(RULES), kinds, dead, [0.0, 50.0], lagging) == [None, None]
 
 
+@pytest.mark.slow
 @given(
     st.text("VLn", min_size=1, max_size=7),
     st.lists(st.tuples(st.sets(st.integers(2, 7)), st.sets(st.integers(2, 7))), min_size=1, max_size=6),
@@ -102,6 +103,7 @@ def test_nothing_is_done_unless_it_is_wanted() -> None:
     assert run(Autopilot(AutopilotSettings()), "VVVVL", {4}, [0.0, 1e9]) == [None, None]
 
 
+@pytest.mark.slow
 @given(st.integers(1, 7), st.sets(st.integers(1, 7)))
 def test_who_is_left_after_a_removal_stands_the_loss_of_one(count: int, dead: set[int]) -> None:
     dead = {one for one in dead if 1 < one <= count}

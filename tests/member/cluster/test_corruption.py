@@ -108,6 +108,7 @@ def other_hash(found: KvHash) -> KvHash:
     return replace(found, hash=found.hash ^ 1)
 
 
+@pytest.mark.slow
 async def test_equal_members_pass_also_with_a_kept_compaction_hash(cluster: Cluster) -> None:
     for member in (cluster.leader, cluster.follower):
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
@@ -186,6 +187,7 @@ async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypat
     assert delays == [3600, 60, 120, 3600]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_etcd", [False, True])
 async def test_a_different_auth_revision_is_found(cluster: Cluster, is_etcd: bool) -> None:
     follower, leader = cluster.follower, cluster.leader

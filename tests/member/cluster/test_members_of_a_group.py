@@ -54,6 +54,7 @@ def hearing(member: MemberServer, others: str | None) -> Announcer:
     return Announcer(member.replica, member.request_ids.next, lambda member_id: others if next(asked) >= 2 else None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", [None, "3.0.0"])
 @pytest.mark.parametrize(("others", "is_old"), [("3.4.23", True), ("3.5.1", False), ("3.7.0", False)])
 async def test_members_of_a_new_cluster_are_heard_before_they_are_spoken_to(
@@ -71,6 +72,7 @@ async def test_members_of_a_new_cluster_are_heard_before_they_are_spoken_to(
         assert (b"/attributes" in written) is is_old
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("cluster_version", "others", "expected"),
     [
@@ -109,6 +111,7 @@ async def test_who_has_joined_hears_the_log_before_it_speaks(tmp_path: Path) -> 
         assert b"/attributes" in written
 
 
+@pytest.mark.slow
 async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tmp_path: Path) -> None:
     """Who joins gets a snapshot, and nothing of before."""
     async with running(tmp_path) as group:
@@ -135,6 +138,7 @@ async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tm
         assert group.snapshots_sent == 1
 
 
+@pytest.mark.slow
 async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_from(tmp_path: Path) -> None:
     """A member of etcd ends itself when it reads of a version above its own, though that is over."""
     async with running(tmp_path) as group:
@@ -174,6 +178,7 @@ async def test_a_name_of_every_kind_arrives(tmp_path: Path) -> None:
 # --- Leases at the leader -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_leader_is_confirmed_by_a_majority_and_not_for_ever(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
@@ -194,6 +199,7 @@ async def test_a_leader_is_confirmed_by_a_majority_and_not_for_ever(tmp_path: Pa
 # --- Going on alone -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 async def test_a_member_whose_majority_is_lost_goes_on_alone(tmp_path: Path) -> None:
     async with running(tmp_path, snapshot_count=10) as group:
         for number in range(25):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import pytest
 import trio
 
 from dualmode.errors import PeerError
@@ -37,6 +38,7 @@ async def decided(leader: MemberServer, highest: str, *others: str | None) -> st
     return leader.membership.cluster_version
 
 
+@pytest.mark.slow
 async def test_up_with_all_and_down_with_an_operator(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()

@@ -22,6 +22,8 @@ from dualmode.raft import ConfChange, ConfChangeType, Message, MessageType
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.cluster.group import Group, ask, outcome, running, until
 
+pytestmark = pytest.mark.slow
+
 
 def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
     return pb.PutRequest(key=key, value=value)

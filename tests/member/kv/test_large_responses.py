@@ -25,6 +25,8 @@ from tests.member.conftest import StartMember, ask
 from tests.rpc.fake_link import FakeLink, grpc_head
 from tests.rpc.test_step_scheduler import Turns
 
+pytestmark = pytest.mark.slow
+
 KEYS = 60
 VALUE_BYTES = 100_000
 #: A step, and the record that has made it full.

@@ -269,6 +269,7 @@ READS = st.tuples(KEYS, st.none() | KEYS, st.sampled_from([0, 0, 1, 2, 5, 6, 7])
 WRITES = st.lists(st.tuples(KEYS, st.none() | VALUES), min_size=1, max_size=6, unique_by=lambda change: change[0])
 
 
+@pytest.mark.slow
 @given(st.lists(READS | WRITES, max_size=60), st.booleans(), st.sampled_from([1500, 4000, LARGE]), st.integers(1, 9))
 def test_any_reads_and_writes(steps: list[Any], keys_only: bool, budget_bytes: int, length: int) -> None:
     """With segments so short that a few keys make many."""
@@ -325,6 +326,7 @@ def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> 
     store.compaction_step(10)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(REQUESTS, st.none() | PASSES), max_size=30))
 def test_answers_are_those_of_the_store(steps: list[Any]) -> None:

@@ -81,6 +81,7 @@ REQUESTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", REQUESTS)
 async def test_chunks_are_the_answer_of_range(member: MemberServer, fields: dict[str, Any]) -> None:
     request = pb.RangeRequest(**({"key": b"001", "range_end": b"\0"} | fields))
@@ -95,6 +96,7 @@ async def test_chunks_are_the_answer_of_range(member: MemberServer, fields: dict
     assert max(len(chunk.SerializeToString()) for chunk in chunks) < 60_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"limit": 200}, {"keys_only": True}])
 async def test_keys_count_and_header_are_of_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
     """Who has listed watches from the revision behind the one in the header: every change must be in one of them."""
@@ -110,6 +112,7 @@ async def test_keys_count_and_header_are_of_one_revision(member: MemberServer, f
     assert (expected.count, expected.header.revision) == (KEYS, KEYS + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.plain
 async def test_a_count_and_its_header_are_of_one_revision(
     member: MemberServer, monkeypatch: pytest.MonkeyPatch

@@ -54,6 +54,7 @@ def random_txn(dice: Random, revision: int, value_bytes: int, depth: int = 0) ->
     return request
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("value_bytes", [20, 60_000], ids=["mostly inline", "mostly deferred"])
 async def test_ranges_see_exactly_the_writes_before_them(
     tmp_path: Path, start_member: StartMember, reference: Bench, value_bytes: int

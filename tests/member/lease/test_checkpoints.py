@@ -27,6 +27,7 @@ def remaining_seconds(member: MemberServer) -> int:
 HASTY = {"lease_checkpoint_interval_seconds": 1.1, "lease_expiry_interval_seconds": 0.05}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [False, True])
 async def test_checkpoints(tmp_path: Path, is_kept: bool) -> None:
     options = {**HASTY, "lease_checkpoint": True, "lease_checkpoint_persist": is_kept}

@@ -114,6 +114,7 @@ async def test_without_a_quota_nothing_is_refused(tmp_path: Path) -> None:
         assert (await call(member, "Status")).dbSizeQuota == -1
 
 
+@pytest.mark.slow
 async def test_hash_kv_in_steps_is_the_hash_at_once(member: MemberServer) -> None:
     for number in range(300):
         await call(member, "Put", key=b"%d" % (number % 7), value=b"v" * number)

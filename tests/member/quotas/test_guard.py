@@ -169,6 +169,7 @@ async def test_writes_that_are_under_way_count(tmp_path: Path, start_member: Sta
         assert known(member)[0] == (6, 18)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_usage_is_exact_after_whatever_happens(tmp_path: Path, start_member: StartMember, seed: int) -> None:
     """Puts, deletions, transactions, leases, compactions, restarts."""

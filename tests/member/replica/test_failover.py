@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 import trio
 import trio.testing
 
@@ -49,6 +50,7 @@ async def test_a_lost_write_fails_and_a_read_succeeds_once_there_is_a_new_leader
         assert pb.PutResponse.FromString(await ask(follower, requests.PUT, PUT)).header.revision == 3
 
 
+@pytest.mark.slow
 async def test_a_write_that_was_forwarded_during_a_transfer_succeeds(tmp_path: Path) -> None:
     async with running(tmp_path, election_seconds=2.0) as group:
         leader, follower = await group.leader(), await group.follower()

@@ -121,6 +121,7 @@ async def test_a_restart_in_the_middle(tmp_path: Path, start_member: StartMember
         assert count(member) == 1
 
 
+@pytest.mark.slow
 async def test_all_members_come_to_the_same_and_watchers_hear_of_all_of_it(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
@@ -144,6 +145,7 @@ async def test_all_members_come_to_the_same_and_watchers_hear_of_all_of_it(tmp_p
         assert leader.replica.node.term == term
 
 
+@pytest.mark.slow
 async def test_a_snapshot_from_the_leader_ends_what_a_follower_prepares(tmp_path: Path) -> None:
     """It has the deletion already; the log goes on behind it."""
     async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:

@@ -232,6 +232,7 @@ async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written
         assert member.store.revision == 5
 
 
+@pytest.mark.slow
 def test_a_disk_that_refuses_files_though_it_has_room_ends_no_member(tmp_path: Path) -> None:
     run_with_own_mounts("tests.member.replica.on_a_disk_without_inodes", tmp_path)
 

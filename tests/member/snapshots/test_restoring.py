@@ -147,6 +147,7 @@ def test_damage_leaves_nothing_behind(snapshot: Path, tmp_path: Path, had_data_d
     assert not had_data_dir or list((tmp_path / "new").iterdir()) == []
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_of_a_saved_file_is_found(snapshot: Path, tmp_path: Path) -> None:
     data = snapshot.read_bytes()
     for place in range(0, len(data), 11):

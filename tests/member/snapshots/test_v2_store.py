@@ -45,6 +45,7 @@ members = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(
     st.lists(members, max_size=4, unique_by=lambda one: one.id),
     st.lists(st.integers(1, 2**64 - 1), max_size=4, unique=True),
@@ -68,6 +69,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=40) | json_values.map(lambda value: json.dumps(value).encode()))
 def test_rubbish_is_refused(data: bytes) -> None:
     with pytest.raises(StorageError, match="v2 store"):

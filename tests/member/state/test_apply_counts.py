@@ -12,6 +12,8 @@ from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import Client
 from tests.interop.servers import DUALMODE, Server, start_etcd, start_member
 
+pytestmark = pytest.mark.slow
+
 PUT = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"1"))
 GET = pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))
 DELETE = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"b"))

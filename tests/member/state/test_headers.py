@@ -10,6 +10,7 @@ from dualmode.member.state.headers import ResponseHeaders
 ids = st.integers(1, 2**64 - 1)
 
 
+@pytest.mark.slow
 @given(ids, ids, st.integers(0, 2**63 - 1), st.integers(0, 2**64 - 1))
 def test_header_bytes_are_protobufs(cluster: int, member: int, revision: int, term: int) -> None:
     headers = ResponseHeaders(cluster, member)

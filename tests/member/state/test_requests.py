@@ -36,6 +36,7 @@ def test_a_put_comes_back_as_it_went(key: bytes, value: int, request_id: int) ->
     assert requests.decode(requests.encode(requests.PUT, request.SerializeToString(), 77)).request == request
 
 
+@pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([1, 2**63, 2**64 - 1]))
 def test_a_txn_comes_back_as_it_went(request_: Any, request_id: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, request_.SerializeToString(), request_id))
@@ -79,6 +80,7 @@ def test_a_put_for_somebody_keeps_its_caller() -> None:
     assert (decoded.request_id, decoded.caller) == (300, Caller("root", 5))
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(

@@ -80,6 +80,7 @@ def test_a_watcher_near_the_head_does_not_wait_for_one_far_behind() -> None:
     assert scene.hub.slow_watchers == 0
 
 
+@pytest.mark.slow
 def test_one_far_behind_does_not_wait_for_those_near_the_head() -> None:
     scene = written(5_000)
     far, far_stream = scene.open()
@@ -94,6 +95,7 @@ def test_one_far_behind_does_not_wait_for_those_near_the_head() -> None:
     assert revisions_of(scene, far) == list(range(2, 5_002))
 
 
+@pytest.mark.slow
 def test_all_of_history_is_read_at_most_twice_however_many_places_there_are() -> None:
     scene = written(10_000)
     fakes = []
@@ -132,6 +134,7 @@ def test_a_slice_reads_no_more_bytes_than_it_may() -> None:
     assert scene.history.reads == 2
 
 
+@pytest.mark.slow
 def test_a_stream_that_fills_again_while_its_watchers_come_back_does_not_spin() -> None:
     scene = Scene()
     fake, stream = scene.open()

@@ -54,6 +54,7 @@ def test_watchers_of_one_interval_share_a_group() -> None:
     assert index.size == 3
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(INTERVALS, st.booleans()), max_size=40),
     st.lists(KEYS, min_size=1, max_size=20),

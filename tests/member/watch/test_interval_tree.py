@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -28,6 +29,7 @@ def check_tree(node: Node | None) -> list[Node]:
     return [*left, node, *right]
 
 
+@pytest.mark.slow
 @given(st.lists(INTERVALS, max_size=40, unique=True), KEYS, st.randoms(use_true_random=False))
 def test_it_finds_what_a_list_finds(intervals: list[tuple[bytes, bytes | None]], key: bytes, random: Any) -> None:
     tree: IntervalTree[Node] = IntervalTree()

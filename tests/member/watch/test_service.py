@@ -194,6 +194,7 @@ async def test_the_method_table(autojump_clock: Any) -> None:
         assert [method.path for method in one.service.methods()] == [b"/etcdserverpb.Watch/Watch"]
 
 
+@pytest.mark.slow
 async def test_ten_thousand_watches_on_one_stream(autojump_clock: Any) -> None:
     async with stage() as one:
         for number in range(10_000):

@@ -78,6 +78,7 @@ def test_one_who_is_not_heard_of_any_more_loses_all() -> None:
     assert (sorted(dropped), len(cache)) == ([1, 3], 1)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from("pgx"), st.integers(0, 3), st.sampled_from("ab"), st.integers(1, 12)), max_size=40

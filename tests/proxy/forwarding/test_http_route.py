@@ -177,6 +177,7 @@ async def test_bodies_stream_both_ways() -> None:
         assert await peer.answer(stream_id) == (200, b"z" * 1_600_000)
 
 
+@pytest.mark.slow
 async def test_a_slow_client_holds_the_member_back() -> None:
     async with proxied() as (address, (member,), _):
         peer = H2Peer(await dial(address), auto_credit=False)
@@ -211,6 +212,7 @@ async def test_a_slow_member_holds_the_client_back() -> None:
         assert sum(member.sinks[0].heard) < 2_000_000
 
 
+@pytest.mark.slow
 async def test_when_the_client_goes_the_request_goes() -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
@@ -293,6 +295,7 @@ async def test_a_request_ends_with_the_endpoint_that_it_is_at() -> None:
         assert "the endpoint was lost" in json.loads(body)["message"]
 
 
+@pytest.mark.slow
 async def test_a_request_ends_with_its_deadline() -> None:
     async with proxied() as (address, (member,), _):
         answer = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")

@@ -215,6 +215,7 @@ def test_a_path_is_printable_and_short(lines: list[Any]) -> None:
     assert len(path) < 300
 
 
+@pytest.mark.slow
 @pytest.mark.interop
 def test_the_log_of_a_proxy(tmp_path: Path, etcd: Server) -> None:
     log = tmp_path / "log"

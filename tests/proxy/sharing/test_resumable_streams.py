@@ -311,6 +311,7 @@ async def test_who_is_kept_waiting_for_progress_gets_a_stream_of_its_own(
         assert [(one.watch_id, one.canceled) for one in told[2:]] == [(2, True), (-1, False)]
 
 
+@pytest.mark.slow
 async def test_a_client_whose_stream_ends_while_it_gets_another_one_ends_nobody_else(autojump_clock: MockClock) -> None:
     """The member's word on its token comes some turns of the loop behind the end of its watches."""
     for turns in 4 * (0, 1, 2, 3, 4, 5):

@@ -711,6 +711,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(STEPS)
 # A watch in the past is made at the revision its group comes to next, and has brought nothing yet.

@@ -22,6 +22,7 @@ def drain(splitter: JsonSplitter) -> list[bytes]:
     return list(iter(splitter.take, None))
 
 
+@pytest.mark.slow
 @given(st.lists(st.dictionaries(st.text(max_size=3), VALUES, max_size=3), max_size=4), st.data())
 def test_objects_come_out_whatever_the_cuts(objects: list[object], data: st.DataObject) -> None:
     space = data.draw(st.sampled_from(["", "\n", " \r\n\t "]))

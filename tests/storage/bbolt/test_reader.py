@@ -30,6 +30,7 @@ def outcome(data: bytes) -> Tree | str:
         return str(error)
 
 
+@pytest.mark.slow
 def test_every_flipped_byte_is_refused_or_harmless() -> None:
     """Harmless: a key or a value reads differently, the last items of one page are missing (bbolt has no checksum over
     either: that is what the hash of a snapshot is for), or the other meta page serves."""
@@ -52,6 +53,7 @@ def count(tree: Tree) -> int:
     return sum(count(value) + 1 if isinstance(value, dict) else 1 for value in tree.values())
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=200, deadline=None)
 def test_any_bytes_in_place_of_some_end_in_a_tree_or_a_storage_error(data: st.DataObject) -> None:

@@ -24,12 +24,14 @@ BUCKETS = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(KEYS, BUCKETS, max_size=8), st.sampled_from(pages.PAGE_SIZES[:5]), st.booleans())
 @settings(max_examples=60, deadline=None)
 def test_what_is_written_is_read(tree: Tree, page_size: int, with_freelist: bool) -> None:
     assert checked(written(tree, page_size, with_freelist)) == tree
 
 
+@pytest.mark.slow
 @given(st.dictionaries(KEYS, BUCKETS, max_size=8), st.integers(20, 50))
 @settings(max_examples=60, deadline=None)
 def test_a_file_of_a_given_size_has_its_meta_pages_first(tree: Tree, spare_pages: int) -> None:
@@ -42,6 +44,7 @@ def test_a_file_of_a_given_size_has_its_meta_pages_first(tree: Tree, spare_pages
 SIZES = st.integers(0, 200) | st.integers(900, 1200) | st.integers(0, 20_000) | st.sampled_from([4047, 4048, 1 << 20])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(SIZES, st.integers(1, 400)), max_size=6))
 @settings(max_examples=100, deadline=None)
 def test_no_bucket_takes_more_pages_than_is_said_beforehand(sizes: list[tuple[int, int]]) -> None:

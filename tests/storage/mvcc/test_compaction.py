@@ -52,6 +52,7 @@ def check(store: Store, model: Model) -> None:
     assert store.hash_by_revision().hash == model.hash(model.revision)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("range_rows", [2, 4, 1000])
 @pytest.mark.parametrize("memory_bytes", [0, 2_000, 1_000_000])
 def test_what_is_left_is_what_it_should_be(tmp_path: Path, range_rows: int, memory_bytes: int) -> None:

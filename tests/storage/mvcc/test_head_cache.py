@@ -1,5 +1,6 @@
 """The cache of newest versions stays within its budget and never returns a stale value."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ ROWS = st.sampled_from([b"a", b"b", b"c", b"d"])
 STEPS = st.lists(st.tuples(st.sampled_from(["remember", "forget", "get"]), ROWS, st.integers(0, 900)), max_size=60)
 
 
+@pytest.mark.slow
 @given(STEPS)
 def test_it_gives_the_last_thing_remembered_or_nothing(steps: list[tuple[str, bytes, int]]) -> None:
     cache = HeadCache(2 * (ENTRY_OVERHEAD_BYTES + 400))

@@ -39,6 +39,7 @@ def all_or_fault(record: bytes) -> object:
     return found.key, varint(found.mod_revision), found.lease
 
 
+@pytest.mark.slow
 @given(st.one_of(st.just(b""), KEYS), REVISIONS, REVISIONS, VALUES, INT64, st.integers(0, 400), st.binary(max_size=2))
 def test_what_a_restore_asks_for_is_what_all_fields_say(
     key: bytes, create: int, mod: int, value: bytes, lease: int, cut: int, tail: bytes

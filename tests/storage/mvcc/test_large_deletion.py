@@ -40,6 +40,7 @@ def everything(store: Store) -> tuple[object, ...]:
     return history, changes, numbers, [store.leases.keys_of(7)], store.count(b"\x00", b"\x00")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.parametrize(
     ("key", "range_end"), [(b"k", b"l"), (b"\x00", b"\x00"), (b"k\x00", b"k\x00\xff"), (b"x", b"y"), (b"k01", b"\x00")]

@@ -1,5 +1,6 @@
 """A pass sees the backend with its own writes on top."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -8,6 +9,7 @@ from dualmode.storage.mvcc.pending_writes import merge
 KEYS = st.binary(max_size=2)
 
 
+@pytest.mark.slow
 @given(st.dictionaries(KEYS, st.binary(max_size=1)), st.dictionaries(KEYS, st.one_of(st.none(), st.binary(max_size=1))))
 def test_merge_is_the_dictionary_update(stored: dict[bytes, bytes], written: dict[bytes, bytes | None]) -> None:
     merged = list(merge(iter(sorted(stored.items())), sorted(written), written))

@@ -13,6 +13,7 @@ NUMBERS = st.one_of(st.integers(0, 3), st.integers(0, (1 << 63) - 1))
 VERSIONS = st.tuples(KEYS, NUMBERS, NUMBERS)
 
 
+@pytest.mark.slow
 @given(VERSIONS, VERSIONS)
 @example((b"a", 5, 0), (b"a\x00", 5, 0))
 def test_history_rows_sort_by_key_then_newest_first(one: tuple[bytes, int, int], other: tuple[bytes, int, int]) -> None:

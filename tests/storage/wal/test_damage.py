@@ -128,6 +128,7 @@ def has_no_zero_sector(content: bytes, cut: int) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_every_flipped_bit_is_noticed(tmp_path: Path) -> None:
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()

@@ -40,6 +40,7 @@ def encode_again(segment: bytes) -> bytes:
     return b"".join(pieces)
 
 
+@pytest.mark.slow
 def test_a_log_of_etcd(tmp_path: Path) -> None:
     with start_etcd(tmp_path, flags=("--snapshot-count=10",)) as server:
         for number in range(WRITES):

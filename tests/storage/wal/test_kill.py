@@ -8,6 +8,8 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
+
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.keyvalue import fields
@@ -47,6 +49,7 @@ while True:
 """
 
 
+@pytest.mark.slow
 def test_what_was_synced_survives_a_kill(tmp_path: Path) -> None:
     WriteAheadLog.create(tmp_path / "wal", b"m", SEGMENT_BYTES).close()
     acknowledged = 0

@@ -101,6 +101,7 @@ def test_a_member_is_added_promoted_updated_removed(group: Group) -> None:
     assert (again.members(), again.removed) == ([ONE, TWO], [3])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "fault"),
     [

@@ -61,6 +61,7 @@ def facts(transaction: Transaction) -> Any:
     return compares, transaction.is_too_long, put_together(transaction)
 
 
+@pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([2, 3, 128, UNLIMITED]))
 def test_it_is_what_protobuf_says(request_: Any, most: int) -> None:
     usual = fast_path.parse_txn(request_.SerializeToString(), most)
@@ -68,6 +69,7 @@ def test_it_is_what_protobuf_says(request_: Any, most: int) -> None:
         assert facts(usual) == facts(parse_transaction(request_, most))
 
 
+@pytest.mark.slow
 @given(TRANSACTIONS, st.data())
 def test_whatever_the_bytes_are(request_: Any, data: st.DataObject) -> None:
     """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
@@ -115,6 +117,7 @@ def outcome(transaction: Transaction) -> RpcError | None:
     return None
 
 
+@pytest.mark.slow
 @given(TRANSACTIONS)
 @example(pb.TxnRequest(success=[put(b"a"), put(b"a")], failure=[put(b"")]))
 def test_both_are_refused_alike(request_: Any) -> None:
