@@ -59,7 +59,7 @@ class LogWriter:
         self._is_behind = False
         #: Whether the last write failed for lack of disk space.
         self._is_disk_full = False
-        #: Whether `write_now` has appended a Ready and found no disk space to sync it.
+        #: Whether `write_now` has appended a Ready and left the rest to `write`.
         self._owes_sync = False
         #: The indexes of the membership changes in the log that no written commit index covers.
         self._changes = _uncommitted_changes(storage)
@@ -83,11 +83,14 @@ class LogWriter:
             self._take_state(ready)
             return True
         disk = self._disk_sync
-        if self._lock.locked() or self._wal.is_full or not (disk.is_quick or (has_single_client and disk.is_bearable)):
+        if self._lock.locked() or not (disk.is_quick or (has_single_client and disk.is_bearable)):
             return False
         self._take_state(ready)
         must_sync = self._append(ready.entries)
         if must_sync is None:
+            return False
+        if self._wal.is_full:  # Starting the next segment is slow, so `write` does it.
+            self._owes_sync = True
             return False
         if (must_sync or settles_change) and self._fsync:
             try:
