@@ -36,5 +36,5 @@ def test_answers_are_counted_however_they_come() -> None:
 
 @pytest.mark.parametrize("wrong", [answer(1, ttl=0), answer(4)])
 def test_a_lease_that_is_gone_or_another_ends_the_run(wrong: bytes) -> None:
-    with pytest.raises(LoadFailedError, match="was answered with"):
+    with pytest.raises(LoadFailedError, match="unexpected keep-alive response"):
         streams().answers(0, wrong)

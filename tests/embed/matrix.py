@@ -1,6 +1,6 @@
 """`python -m tests.embed.matrix`: run each kind of program on each installed Python, and print a table.
 
-Each cell is a process that starts a member and uses puts, gets, watches and locks. `docs/python.md` shows the table.
+Each cell is a process that starts a member and uses puts, gets, watches and locks.
 The test suite runs only the quick kinds, on its own Python.
 """
 

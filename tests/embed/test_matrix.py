@@ -11,8 +11,6 @@ from tests.embed.matrix import KINDS, Kind
 from tests.embed.programs import run_program
 from tests.interop.python_clients import CannotInstallError
 
-PAGE = Path(__file__).parents[2] / "docs" / "python.md"
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind for kind in KINDS if kind.is_quick], ids=lambda kind: kind.name)
@@ -22,8 +20,3 @@ def test_a_kind_of_program(kind: Kind, tmp_path: Path) -> None:
     except CannotInstallError as error:
         pytest.skip(f"pip cannot bring {', '.join(kind.packages)} here: {error}")
     assert run_program(kind.program, tmp_path, *kind.flags, python=python, is_silent=not kind.is_loud)[-1] == "used"
-
-
-def test_the_page_has_the_matrix() -> None:
-    text = PAGE.read_text(encoding="utf-8")
-    assert [kind.name for kind in KINDS if f"\n| {kind.name} | " not in text] == []

@@ -26,7 +26,7 @@ assert {library!r} in sys.modules
 SCRAPE = """
 from dualmode.status.metrics import process_page
 async def use():
-    assert b"process_cpu_seconds_total" in (await process_page().awaited_answer({})).body
+    assert b"process_cpu_seconds_total" in (await process_page().scrape({})).body
 """
 CALL_TO_A_PEER = """
 from dualmode.errors import PeerError

@@ -37,7 +37,7 @@ async def test_who_lets_it_finish_waits_until_it_has() -> None:
 
 async def test_a_slow_disk_is_not_waited_for(autojump_clock: trio.testing.MockClock) -> None:
     sync = DiskSync(lambda _: None)
-    sync._is_at_work = True
+    sync._is_busy = True
     began = trio.current_time()
     await sync.let_finish()
     assert trio.current_time() - began == disk_sync.LET_FINISH_SECONDS

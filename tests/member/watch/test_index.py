@@ -16,7 +16,7 @@ from tests.member.watch.test_interval_tree import INTERVALS, KEYS, check_tree
 
 def watcher(low: bytes, high: bytes | None) -> Watcher:
     stream: Any = FakeStream()
-    return Watcher(WatchStream(stream), 0, low, high, 0, 1)
+    return Watcher(WatchStream(stream, stream), 0, low, high, 0, 1)
 
 
 def found(index: WatchIndex, key: bytes) -> set[Watcher]:
