@@ -87,7 +87,7 @@ def measure(
     repetitions: int,
     seconds: float,
 ) -> None:
-    """Rounds alternate between the two sides, and who begins alternates too: the machine's moods hit both."""
+    """Measure the cases in one topology, alternating the servers and their order so that noise affects both equally."""
     with contextlib.ExitStack() as stack:
         benches: dict[str, Bench] = {}
         of_many: dict[tuple[str, str], int] = {}
@@ -111,7 +111,7 @@ def measure(
 
 
 def possible(cases: list[Case]) -> list[Case]:
-    """Those for which a process may open enough files here."""
+    """Return the cases that fit within the open file limit, and report the others as skipped."""
     files = open_files()
     for case in cases:
         if not case.fits(files):
@@ -124,7 +124,7 @@ def in_turn(number: int) -> tuple[str, str]:
 
 
 def say(text: str) -> None:
-    """One line that is written over."""
+    """Overwrite the progress line, if standard error is a terminal."""
     if sys.stderr.isatty():
         print(f"\r\033[K{text}", end="", file=sys.stderr, flush=True)
 

@@ -10,17 +10,17 @@ from tests.interop.servers import Server
 
 USER: Final = "bench"
 PASSWORD: Final = "on loopback only"
-#: Everything from the empty key on: permissions are looked up all the same.
+#: A permission for all keys. The server still looks it up for every request.
 ALL_KEYS: Final = authpb.Permission(permType=authpb.Permission.READWRITE, key=b"\0", range_end=b"\0")
 
 
 class AuthorisedClient(Client):
-    """Brings a token in every call; `token` is b"" until `log_in`."""
+    """A client that sends a token with every call. `token` is empty until `log_in`."""
 
     token: str = ""
 
     def log_in(self, name: str, password: str) -> str:
-        """The token that the following calls bring."""
+        """Authenticate, and return the token that later calls will send."""
         self.token = ask(self, "Authenticate", name=name, password=password).token
         return self.token
 
@@ -29,7 +29,7 @@ class AuthorisedClient(Client):
 
 
 def ask(client: Client, method: str, **fields: Any) -> Any:
-    """A call of the Auth service."""
+    """Call a method of the Auth service and return its response."""
     name = method if method in ("AuthEnable", "Authenticate") else f"Auth{method}"
     call = client.channel.unary_unary(
         f"/etcdserverpb.Auth/{method}",
@@ -40,7 +40,7 @@ def ask(client: Client, method: str, **fields: Any) -> Any:
 
 
 def turn_on(server: Server) -> AuthorisedClient:
-    """A member with auth on, as its ordinary user."""
+    """Enable authentication, and return a client that is logged in as an ordinary user."""
     client = AuthorisedClient(server.target, server.tls)
     for name in ("root", USER):
         ask(client, "UserAdd", name=name, password=PASSWORD)

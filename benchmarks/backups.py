@@ -39,13 +39,13 @@ from tests.interop.servers import ETCD
 
 QUIET_SECONDS: Final = 10.0
 PUTS_OF_A_REVISION: Final = 100
-#: etcd reads all keys at its start.
+#: The start-up timeout. It is long because etcd reads all keys when it starts.
 START_SECONDS: Final = 600.0
 OURS: Final = (sys.executable, "-m", "dualmode")
 
 
 def run(command: Sequence[str | Path]) -> str:
-    """Time and most memory of one command. Raises when it fails."""
+    """Run a command, and describe its duration, CPU time and peak memory. Raises ClickException if it fails."""
     began = time.monotonic()
     process = subprocess.Popen(list(map(str, command)), stdout=subprocess.DEVNULL)
     _, status, usage = os.wait4(process.pid, 0)
@@ -57,7 +57,7 @@ def run(command: Sequence[str | Path]) -> str:
 
 
 def make_snapshot(path: Path, keys: int, value_bytes: int) -> None:
-    """As `snapshot save` leaves it, with its hash at the end. Values do not compress."""
+    """Write a snapshot with incompressible values and a trailing hash, as `snapshot save` does."""
     noise = hashlib.shake_128(b"backups").digest(2 * value_bytes)
     state = State(revision=1 + keys // PUTS_OF_A_REVISION, applied_index=1, applied_term=1)
 
@@ -84,14 +84,14 @@ def make_snapshot(path: Path, keys: int, value_bytes: int) -> None:
 
 
 def restoring(program: str, snapshot: Path, data_dir: Path) -> list[str | Path]:
-    """What an operator types."""
+    """Return the command that restores `snapshot` into `data_dir`."""
     if program in ("dualmode", "compiled"):
         return [*OURS, "snapshot", "restore", snapshot, "--data-dir", data_dir]
     return [tools(program) / "etcdutl", "snapshot", "restore", snapshot, "--data-dir", data_dir]
 
 
 def backing_up(program: str, endpoint: str, folder: Path) -> dict[str, list[str | Path]]:
-    """Ours verifies what it takes; etcd's `snapshot status` is its way to do that."""
+    """Return the commands that take and verify a backup, by label. dualmode does both in one command."""
     if program in ("dualmode", "compiled"):
         return {"back up and verify": [*OURS, "backup", "take", folder / "backups", "--endpoints", endpoint]}
     file = folder / "etcd.db"
@@ -100,12 +100,12 @@ def backing_up(program: str, endpoint: str, folder: Path) -> dict[str, list[str 
 
 
 def tools(program: str) -> Path:
-    """The folder of etcd's commands."""
+    """Return the directory that holds etcdctl and etcdutl."""
     return Path(program).parent if "/" in program else ETCD.parent
 
 
 def measure(program: str, snapshot: Path, folder: Path) -> dict[str, str]:
-    """From the snapshot to a verified backup; a line for each figure, and all of them."""
+    """Restore, start and back up one program. Print each figure and return them all."""
     figures = {}
 
     def say(what: str, value: str) -> None:

@@ -24,13 +24,13 @@ from benchmarks.workloads import (
 )
 
 KEEP_ALIVE_BAR: Final = 2.0
-#: Files beside its sockets that a process of either side has open, at most; a TLS connection is one, too.
+#: An upper bound on the files that a server or load generator has open, apart from its connections.
 OTHER_FILES: Final = 256
 
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One row of the table to be. `take(bench, seconds)` measures one side once."""
+    """One row of the table. `take(bench, seconds)` measures one server once, and `bar` is the target ratio."""
 
     topology: Topology
     workload: str
@@ -39,7 +39,7 @@ class Case:
     take: Callable[[Bench, float], Sample]
     connections: int
     judges_p99: bool = False
-    #: One of the first rows: other keys each time, while others write.
+    #: Whether the case is one of the `real_use` workloads, which have random keys and concurrent writes.
     is_real_use: bool = False
 
     @property
@@ -47,7 +47,7 @@ class Case:
         return ", ".join(filter(None, (self.workload, self.topology.name)))
 
     def fits(self, files: int) -> bool:
-        """Whether a process that may open so many files can do it."""
+        """Return whether the case can run with an open file limit of `files`."""
         return self.connections + OTHER_FILES <= files
 
 
@@ -61,7 +61,7 @@ def _repeated(workload: Workload, topology: Topology, shape: Shape, bar: float |
 
 
 def _real_use() -> list[Case]:
-    """Their bars hold for one program as for a hundred."""
+    """Return the `real_use` cases. Their targets apply to every shape."""
     return [
         Case(
             *(ONE, load.name, str(shape), load.bar),
@@ -121,7 +121,7 @@ def _elsewhere() -> list[Case]:
 
 
 def plan(only: str, shape_name: str) -> list[Case]:
-    """Every case whose name contains `only`, in the order of the table."""
+    """Return the cases whose name contains `only` and whose shape matches, in table order."""
     cases = _real_use()
     cases += [
         _repeated(workload, ONE, shape, workload.bar_at(shape)) for workload in WORKLOADS for shape in workload.shapes

@@ -20,7 +20,7 @@ import click
 from benchmarks.results import Results, Row
 
 FOLDER: Final = Path("bench-results") / "charts"
-#: The axis is logarithmic: twice as much is as far to the right as half is to the left.
+#: The limits of the axis. It is logarithmic, so ratios of 2 and 0.5 are equally far from 1.
 SMALLEST: Final = 0.25
 LARGEST: Final = 16.0
 _ROW: Final = 22
@@ -33,7 +33,7 @@ _MET, _MISSED, _PLAIN, _INK, _GRID = "#2e7d4f", "#c0392b", "#5b7fa6", "#24292f",
 
 @dataclass(frozen=True, slots=True)
 class Measured:
-    """One line of a chart: how many times etcd's, and how many times it should be."""
+    """One row of a chart: the measured ratio to etcd and the target ratio."""
 
     label: str
     ratio: float
@@ -41,13 +41,13 @@ class Measured:
 
 
 def x_of(ratio: float) -> float:
-    """Where a ratio lies; what is beyond the axis lies at its end."""
+    """Return the x coordinate of a ratio, clamped to the axis."""
     inside = min(max(ratio, SMALLEST), LARGEST)
     return _LABEL + _WIDTH * math.log(inside / SMALLEST) / math.log(LARGEST / SMALLEST)
 
 
 def chart(title: str, lines: Iterable[Measured]) -> str:
-    """Bars from 1 to the right (more than etcd) or to the left (less); a stroke marks the bar that is to be reached."""
+    """Return an SVG chart with one bar per row, drawn from 1 to the ratio, and a tick at each target."""
     lines = list(lines)
     height = _TOP + _ROW * len(lines) + 16
     width = _LABEL + _WIDTH + _RIGHT
@@ -88,7 +88,7 @@ def _line(line: Measured, top: int) -> list[str]:
 
 
 def charts(results: Results) -> dict[str, str]:
-    """File name and text of each: one for every shape of load, one for watches, two for latencies."""
+    """Return the SVG text by file name: one chart per shape, one for watches and two for latency."""
     rows = [row for row in results.rows if all(row.samples.values())]
     watches = [row for row in rows if row.workload.startswith("Watch")]
     loads = [row for row in rows if row not in watches]
@@ -113,7 +113,7 @@ def _sooner(row: Row, share: str) -> float:
 
 
 def draw(results: Results, folder: Path = FOLDER) -> list[str]:
-    """Writes them; the names of the files."""
+    """Write the charts and return their file names."""
     folder.mkdir(parents=True, exist_ok=True)
     made = charts(results)
     for name, text in made.items():

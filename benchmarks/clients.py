@@ -22,12 +22,12 @@ from tests.interop.servers import start_etcd
 _SCRIPT: Final = Path(__file__).parent / "client_scripts" / "measure.py"
 _OTHERS: Final = (*CLIENTS, PythonClient("etcd3gw", ("etcd3gw==2.8.0",)))
 _TIMEOUT_SECONDS: Final = 120
-#: etcd sends a thousand old revisions in one message, and clients take four megabytes.
+#: etcd sends 1,000 historical revisions in one message, which must stay below the clients' limit of 4 MiB.
 _PUTS_OF_A_REVISION: Final = 20
 
 
 def interpreters(directory: Path) -> dict[str, str]:
-    """Client -> the Python that has it."""
+    """Return the Python interpreter for each client, creating missing environments."""
     found = {"ours": sys.executable, "ours_asyncio": sys.executable}
     for client in _OTHERS:
         home = directory / client.name
@@ -37,7 +37,7 @@ def interpreters(directory: Path) -> dict[str, str]:
 
 
 def measure(pythons: dict[str, str], server: str, address: str) -> None:
-    """Prints a row for each client."""
+    """Measure each client against one server and print a row for it."""
     host, _, port = address.rpartition(":")
     with dualmode.Client(address) as etcd:
         etcd.put("bench/start", "")

@@ -32,15 +32,15 @@ from tests.interop.servers import DUALMODE, Certificates, start_proxy
 
 WORKLOADS: Final = ("Put", "Range", "Range of 1,000")
 SHAPES: Final = ("10x10", "1000x1")
-#: What serves, and how many proxies are in front of it.
+#: The number of proxies in front of the member, by label.
 WAYS: Final = {"a member": 0, "one proxy": 1, "two proxies": 2}
-#: Each server that a load is given for gets its part.
+#: A topology that spreads the load over all servers of the target.
 TO_ALL: Final = Topology("", is_spread=True)
 
 
 @dataclass
 class Fronted(Target):
-    """Proxies, and the member behind them that is paid for, too."""
+    """A target of proxies, whose CPU time includes that of the member behind them."""
 
     member: ServerProcess | None = None
 
@@ -50,7 +50,7 @@ class Fronted(Target):
 
 @contextmanager
 def fronted(ours: str, proxies: int, directory: Path, tls: Certificates | None) -> Iterator[Target]:
-    """A member that is spoken to without TLS, and so many proxies."""
+    """Run a member without TLS, and `proxies` proxies in front of it."""
     program = COMPILED_DUALMODE if ours == "compiled" else DUALMODE
     with started(ours, "behind", ONE, directory) as behind, ExitStack() as stack:
         member = behind.servers[0]
@@ -64,7 +64,7 @@ def fronted(ours: str, proxies: int, directory: Path, tls: Certificates | None) 
 
 
 def cases(only: str, shape: str) -> list[Case]:
-    """The rows of `make bench-workloads` that are measured here, plain and over TLS."""
+    """Return the rows of `make bench-workloads` to measure, with and without TLS."""
     return [
         case
         for case in plan(only, shape)
@@ -75,7 +75,7 @@ def cases(only: str, shape: str) -> list[Case]:
 def measure(
     chosen: list[Case], topology: Topology, ours: str, etcd: str | None, rounds: int, seconds: float
 ) -> list[Row]:
-    """All ways in turns, each with a member of its own."""
+    """Measure the configurations in turn, each with its own member."""
     rows = []
     with tempfile.TemporaryDirectory(prefix="cores-") as folder, ExitStack() as stack:
         tls = open_certificates(Path(folder) / "tls") if topology.has_tls else None
@@ -101,7 +101,11 @@ def measure(
 
 
 def table(rows: list[Row]) -> list[str]:
-    """Markdown: medians. Where the CPU seconds of both come near the run's times the cores, the machine was full."""
+    """Return a Markdown table of medians.
+
+    The machine was saturated if the server's and the load generator's CPU time together approach the duration times the
+    number of cores.
+    """
     columns = ("load", "shape", "served by", "per second", "server CPU us", "run s", "server CPU s", "loader CPU s")
     lines = ["| " + " | ".join(columns) + " |", "| --- | --- | --- |" + " ---: |" * 5]
     for row in rows:

@@ -17,7 +17,7 @@ def cpu_seconds(pid: int) -> float:
 
 
 def loader_cpu_seconds() -> float:
-    """Of this process and of its children that have ended: the load comes from here or from h2load."""
+    """Return the CPU time of this process and its finished children, which include h2load."""
     return sum(os.times()[:4])
 
 
@@ -33,7 +33,7 @@ def _status_mib(pid: int, name: str) -> float:
 
 
 def forget_peak(pid: int) -> None:
-    """From here on `peak_mib` is the most that was resident since now."""
+    """Reset the peak resident memory that `peak_mib` reports."""
     Path(f"/proc/{pid}/clear_refs").write_text("5")
 
 

@@ -34,7 +34,7 @@ from benchmarks.workloads import THREE
 from dualmode.api import etcdserverpb as pb
 from tests.interop.grpc_client import Client, open_channel
 
-#: etcd's own: what a member does must not make its heartbeats late. An election takes ten times as long.
+#: etcd's default, so that late heartbeats show as they would in production. The election timeout is 10 times as long.
 HEARTBEAT_MS: Final = 100
 PER_SECOND: Final = 200
 VALUE: Final = b"v" * 256
@@ -47,7 +47,7 @@ CHANGES_OF_A_TXN: Final = 125
 TIMEOUT_SECONDS: Final = 300.0
 HEAVY_FIRST, HEAVY_END = b"heavy/", b"heavy0"
 
-#: What one program did in one phase.
+#: The measurements of one program in one phase.
 Phase = dict[str, Any]
 
 
@@ -56,7 +56,7 @@ def light_key(number: int) -> bytes:
 
 
 def put_all(address: str, puts: Iterator[list[Any]]) -> None:
-    """Transactions of these puts, eight at a time."""
+    """Run each list of puts as a transaction, 8 at a time."""
 
     def put(some: list[Any]) -> None:
         client.call("Txn", pb.TxnRequest(success=[pb.RequestOp(request_put=one) for one in some]), TIMEOUT_SECONDS)
@@ -66,7 +66,7 @@ def put_all(address: str, puts: Iterator[list[Any]]) -> None:
 
 
 def megabytes(total_mb: int) -> Iterator[list[Any]]:
-    """Keys with values that do not compress, together so long."""
+    """Yield lists of puts whose incompressible values total `total_mb` megabytes."""
     dice, left, number = Random(1), total_mb * 1_000_000, 0
     noise = dice.randbytes(1_000_000)
     while left > 0:
@@ -80,12 +80,12 @@ def megabytes(total_mb: int) -> Iterator[list[Any]]:
 
 
 def changes() -> Iterator[list[Any]]:
-    """Each transaction writes the keys of all watches."""
+    """Yield lists of puts, each of which changes a key of every watch."""
     for _ in range(0, CHANGES, CHANGES_OF_A_TXN):
         yield [pb.PutRequest(key=b"w%03d/%d" % (it % WATCHES, it), value=b"v" * 32) for it in range(CHANGES_OF_A_TXN)]
 
 
-# --- What is heavy: each does it once and returns the bytes that came ---------------------------------------------
+# --- Heavy requests. Each function runs once and returns the number of bytes received. ---
 
 
 def list_all(address: str) -> int:
@@ -137,7 +137,7 @@ HEAVY: Final[dict[str, Callable[[str], int]]] = {
 
 
 def again_and_again(name: str, address: str, has_begun: Any, is_over: Any, results: Any) -> None:
-    """In a process of its own, until it is over: tells how often, and how many bytes came."""
+    """Repeat a heavy request until `is_over` is set, then put the repetitions and bytes received into `results`."""
     times, size = 0, 0
     has_begun.set()
     while not is_over.is_set():
@@ -148,7 +148,7 @@ def again_and_again(name: str, address: str, has_begun: Any, is_over: Any, resul
 
 @contextmanager
 def heavily_used(name: str, address: str) -> Iterator[Callable[[], tuple[int, int]]]:
-    """Gives what ends it and returns how often it was done, with how many bytes."""
+    """Run a heavy request in another process. Yield a function that stops it and returns (repetitions, bytes)."""
     context = multiprocessing.get_context("spawn")
     has_begun, is_over, results = context.Event(), context.Event(), context.Queue()
     process = context.Process(target=again_and_again, args=(name, address, has_begun, is_over, results), daemon=True)
@@ -167,24 +167,24 @@ def heavily_used(name: str, address: str) -> Iterator[Callable[[], tuple[int, in
         process.join()
 
 
-# --- The measuring ------------------------------------------------------------------------------------------------
+# --- Measurement ---
 
 
 def late_heartbeats(address: str) -> float:
-    """As the member counts them."""
+    """Return the member's count of late heartbeats."""
     with urllib.request.urlopen(f"http://{address}/metrics", timeout=60) as answer:
         lines = answer.read().decode().splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith("etcd_server_heartbeat_send_failures"))
 
 
 def after(seconds: float) -> Callable[[], bool]:
-    """Says when they are over."""
+    """Return a function that returns True once `seconds` have passed."""
     until = time.monotonic() + seconds
     return lambda: time.monotonic() > until
 
 
 def measure(target: Target, heavy: str, seconds: float) -> dict[str, Phase]:
-    """The same steady load twice: alone, and beside what is heavy."""
+    """Run the steady load twice: on its own, and concurrently with the heavy request."""
     server = target.servers[target.leader()]
     address, pid, dice = server.target, server.process.pid, Random(1)
     found: dict[str, Phase] = {}
@@ -213,7 +213,7 @@ def measure(target: Target, heavy: str, seconds: float) -> dict[str, Phase]:
 
 
 def table(figures: dict[str, dict[str, Phase]]) -> list[str]:
-    """Markdown."""
+    """Return the lines of a Markdown table."""
     latencies = [f"{kind} p50/p99/max ms" for kind in KINDS]
     heads = [
         "concurrent load",

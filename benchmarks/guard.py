@@ -47,7 +47,7 @@ CLUSTER_ROUNDS: Final = 5
 #: The disk's speed is not what is guarded, and a stalled machine must not cause an election.
 CLUSTER_FLAGS: Final = ("--unsafe-no-fsync", "--heartbeat-interval=1000", "--election-timeout=5000")
 REPETITIONS: Final = 7
-#: At what seems slower: two threads of one core take from each other for seconds at a time.
+#: How often a slow workload is measured again. Hardware threads of one core can slow each other for seconds.
 SECOND_LOOKS: Final = 3
 CALLS: Final = 2_000
 PUTS: Final = 10_000
@@ -55,7 +55,7 @@ PUTS_OF_A_PASS: Final = 100
 FIELD_KEYS: Final = 5_000
 RANGES: Final = 1_000
 
-#: Makes what a thing needs, and gives what is to be measured.
+#: A context manager factory that sets up a workload and yields the function to measure.
 Prepared = Callable[[], contextlib.AbstractContextManager[Callable[[], None]]]
 
 REQUEST_HEAD: Final = Fields(
@@ -97,14 +97,14 @@ def cluster_in_loops(names: Sequence[str]) -> dict[str, float]:
 
 
 def seconds_of(work: Callable[[], None]) -> float:
-    """CPU time of this thread."""
+    """Return the CPU time that this thread spends in `work`."""
     began = time.thread_time()
     work()
     return time.thread_time() - began
 
 
 def calibration() -> None:
-    """What our work is made of, without any of it."""
+    """Do the dictionary and byte operations that are typical of dualmode, without calling dualmode."""
     table: dict[bytes, int] = {}
     pieces: list[bytes] = []
     for number in range(60_000):
@@ -126,7 +126,7 @@ def _opened(server: ServerConnection, client: ClientConnection) -> None:
 
 @contextlib.contextmanager
 def unary_calls() -> Iterator[Callable[[], None]]:
-    """Frames in, frames out: 2,000 puts as a server's connection sees them, ten to a read."""
+    """Pass 2,000 Puts and their responses through a server's HTTP/2 connection, 10 per read."""
     server = ServerConnection(lambda head: 1 << 20)
     client = ClientConnection(Http2Options())
     _opened(server, client)
@@ -147,7 +147,7 @@ def unary_calls() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def forwarded_calls() -> Iterator[Callable[[], None]]:
-    """The same through both halves of a proxy's connections: in, out to a member, back in, out to the client."""
+    """Pass 2,000 calls through a proxy's two HTTP/2 connections, from the client to a member and back."""
     near, asking = ServerConnection(lambda head: WHOLE_OR_STREAMED), ClientConnection(Http2Options())
     member, far = ServerConnection(lambda head: 1 << 20), ClientConnection(Http2Options(gathers_responses=True))
     _opened(near, asking)
@@ -173,7 +173,7 @@ def forwarded_calls() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def applied_puts() -> Iterator[Callable[[], None]]:
-    """10,000 puts of 1,000 keys, applied to a store in passes of a hundred."""
+    """Apply 10,000 Puts of 1,000 keys to a store, in batches of 100."""
     puts = [etcdserverpb.PutRequest(key=span_key(number % 1000), value=VALUE) for number in range(1000)]
     with _store() as store:
         applier = Bench(store).applier
@@ -191,7 +191,7 @@ def applied_puts() -> Iterator[Callable[[], None]]:
 
 
 def put(store: Store, numbers: Iterable[int]) -> None:
-    """These keys, in a pass."""
+    """Put the numbered keys in one apply batch."""
     store.begin_pass()
     for number in numbers:
         store.put(span_key(number), VALUE)
@@ -200,7 +200,7 @@ def put(store: Store, numbers: Iterable[int]) -> None:
 
 @contextlib.contextmanager
 def _store() -> Iterator[Store]:
-    """An empty one."""
+    """Yield an empty temporary store."""
     with tempfile.TemporaryDirectory() as folder:
         backend = Backend.open(Path(folder) / "store")
         yield Store(backend)
@@ -209,8 +209,10 @@ def _store() -> Iterator[Store]:
 
 @contextlib.contextmanager
 def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
-    """Asks ranges of 5,000 keys, with what a member remembers of its store; every twentieth time one is put before.
-    What was before that is remembered too, or only the history knows it."""
+    """Yield a function that runs ranges over 5,000 keys through the read caches, with a Put before every 20th.
+
+    If `is_past_known` is false, the undo log starts empty, so older revisions must be read from the history.
+    """
     with _store() as store:
         dice = Random(1)
         kv = ReadCaches(store)
@@ -226,7 +228,7 @@ def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
                         ranges.execute(store, request, b"", kv.counts, kv.records)
                         break
                     except ranges.ReadTooLargeError:
-                        pass  # what was read is kept: the next time it gets further
+                        pass  # the records read so far stay cached, so the next attempt gets further
                     except CountIncompleteError as long:
                         while not kv.counts.advance(long):
                             pass
@@ -240,7 +242,7 @@ def _field(is_past_known: bool = True) -> Iterator[Callable[..., None]]:
 
 @contextlib.contextmanager
 def old_pages() -> Iterator[Callable[[], None]]:
-    """A hundred keys from anywhere, as they were some hundred revisions ago."""
+    """Read 100 keys from a random position, at one of the last 1,000 revisions."""
 
     def make(dice: Random, revision: int) -> Any:
         then = revision - dice.randrange(RANGES)
@@ -253,7 +255,7 @@ def old_pages() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def far_pages() -> Iterator[Callable[[], None]]:
-    """The same behind more changes than are remembered."""
+    """Read 100 keys from a random position, at a revision that the undo log does not cover."""
 
     def make(dice: Random, revision: int) -> Any:
         key = span_key(dice.randrange(FIELD_KEYS - 100))
@@ -267,7 +269,7 @@ def far_pages() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def transactions_of_puts() -> Iterator[Callable[[], None]]:
-    """Fifty keys from anywhere in each, applied one by one, with what a member remembers."""
+    """Apply transactions of 50 random Puts, one per batch, while the read caches are maintained."""
     dice = Random(1)
     with _store() as store:
         store.on_change = ReadCaches(store).on_change
@@ -284,7 +286,7 @@ def transactions_of_puts() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def counts() -> Iterator[Callable[[], None]]:
-    """Of an interval from anywhere to anywhere."""
+    """Count the keys in random intervals."""
 
     def make(dice: Random, revision: int) -> Any:
         low, high = sorted((dice.randrange(FIELD_KEYS), dice.randrange(FIELD_KEYS)))
@@ -296,7 +298,7 @@ def counts() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def oldest_keys() -> Iterator[Callable[[], None]]:
-    """The key that was written first, of all from anywhere on."""
+    """Find the least recently modified key at or after a random key."""
     order = {"sort_target": etcdserverpb.RangeRequest.MOD, "sort_order": etcdserverpb.RangeRequest.ASCEND, "limit": 1}
 
     def make(dice: Random, revision: int) -> Any:
@@ -308,7 +310,7 @@ def oldest_keys() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def transactions_of_reads() -> Iterator[Callable[[], None]]:
-    """Fifty keys from anywhere in each, from their bytes to the answer's."""
+    """Parse, run and serialize transactions that read 50 random keys."""
     dice, get = Random(1), etcdserverpb.RangeRequest
     with _store() as store:
         put(store, range(FIELD_KEYS))
@@ -326,7 +328,7 @@ def transactions_of_reads() -> Iterator[Callable[[], None]]:
 
 @contextlib.contextmanager
 def compacted_records() -> Iterator[Callable[[], None]]:
-    """Keys that were written again in any order, and what that has left of the first time removed."""
+    """Compact a store whose keys have each been overwritten once, in random order."""
     with _store() as store:
         put(store, range(FIELD_KEYS))
         put(store, Random(1).sample(range(FIELD_KEYS), FIELD_KEYS))

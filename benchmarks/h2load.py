@@ -23,17 +23,17 @@ _UNITS: Final = {"us": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0}
 
 _HEADERS: Final = {
     False: ("-H", "content-type: application/grpc", "-H", "te: trailers"),
-    True: ("--h1", "-H", "content-type: application/json"),  # etcd has JSON on HTTP/1.1 only, where there is no TLS
+    True: ("--h1", "-H", "content-type: application/json"),  # without TLS, etcd serves JSON only over HTTP/1.1
 }
 
 
 class LoadFailedError(Exception):
-    """Not every request succeeded; the text is what the loader printed."""
+    """A request failed, or the load's result was wrong. The message has the details."""
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """What one run did: `data_bytes` are those of response bodies, latencies are sorted."""
+    """The result of one run. `data_bytes` counts response bodies, and the latencies are sorted."""
 
     requests: int
     seconds: float
@@ -49,12 +49,12 @@ def version() -> str:
 def run(
     url: str, workload: Workload, shape: Shape, requests: int, directory: Path, headers: Sequence[Header] = ()
 ) -> Load:
-    """`directory` is this run's own. Raises `LoadFailedError` when a single request did not get a 200."""
+    """Run h2load with its files in `directory`. Raises `LoadFailedError` if any response does not have status 200."""
     assert PROGRAM is not None
     directory.mkdir(exist_ok=True)
     body, log = directory / "body", directory / "latencies"
     body.write_bytes(workload.body)
-    log.unlink(missing_ok=True)  # h2load appends
+    log.unlink(missing_ok=True)  # h2load would append to an existing log
     command = [
         *(PROGRAM, f"-n{requests}", f"-c{shape.connections}", f"-m{shape.streams}", f"-d{body}", f"--log-file={log}"),
         *_HEADERS[bool(workload.json_path)],

@@ -29,14 +29,14 @@ from dualmode.api import etcdserverpb
 from tests.interop.grpc_client import Client
 
 FILL_SHAPE: Final = Shape(10, 50)
-#: Each key is put so often in one go, then the next.
+#: The number of consecutive Puts to one key before moving to the next.
 PUTS_IN_A_ROW: Final = 5000
 BESIDE_SECONDS: Final = 3.0
 COMPACTION_TIMEOUT_SECONDS: Final = 240.0
 
 
 def fill(target: Target, directory: Path, revisions: int, keys: int) -> None:
-    """Puts, one revision each. Raises `LoadFailedError` when a single one did not happen."""
+    """Write `revisions` Puts. Raises `LoadFailedError` if any of them was not applied."""
     url = target.servers[0].url
     requests = [etcdserverpb.PutRequest(key=b"history/%04d" % number, value=VALUE) for number in range(keys)]
     workloads = [Workload("Fill", "Put", request, True, None) for request in requests]
@@ -56,7 +56,7 @@ def revision(target: Target) -> int:
 
 
 def compact(address: str, at: int) -> None:
-    """Returns when it is done in the store, too. Raises `LoadFailedError` when what is older can still be read."""
+    """Compact physically and wait for it. Raises `LoadFailedError` if an older revision is still readable."""
     request = etcdserverpb.CompactionRequest(revision=at, physical=True)
     with Client(address) as client:
         client.call("Compact", request, COMPACTION_TIMEOUT_SECONDS)
@@ -70,7 +70,7 @@ def compact(address: str, at: int) -> None:
 
 
 def phases(target: Target) -> dict[str, dict[str, Any]]:
-    """Before, during and after: seconds, server CPU seconds, and each kind's p50, p99 and largest latency."""
+    """Measure the duration, server CPU time and latencies before, during and after a compaction."""
     found: dict[str, dict[str, Any]] = {}
     with SteadyLoad(target.servers[0].url) as load, ThreadPoolExecutor(1) as beside:
         for name in ("before", "during", "after"):
@@ -87,7 +87,7 @@ def phases(target: Target) -> dict[str, dict[str, Any]]:
 
 
 def measure(program: str, revisions: int, keys: int, directory: Path) -> dict[str, Any]:
-    """One server; a line for each figure."""
+    """Measure one server. Print each figure and return them all."""
 
     def say(what: str, value: str) -> None:
         click.echo(f"| {program} | {what} | {value} |")

@@ -14,7 +14,7 @@ _HEAD: Final = re.compile(rb"HTTP/1\.1 200 .*\r\ncontent-length: *(\d+)\r\n", re
 
 
 class Http1Connection:
-    """See http2_client.Connection; streams are the numbers of requests. One may be under way at a time."""
+    """A connection with at most one request in flight. Requests are numbered in place of stream IDs."""
 
     def __init__(self, authority: str, *paths: str, scheme: str = "http", headers: Sequence[Header] = ()) -> None:
         fields = ((b"Host", authority.encode()), (b"Content-Type", b"application/json"), *headers)
@@ -25,19 +25,21 @@ class Http1Connection:
         self._stream = 0
 
     def request(self, body: bytes, end: bool = True, path: int = 0) -> int:
-        """Asks with all of `body`."""
+        """Queue a request with a complete body, and return its number."""
         assert end, "streamed requests are not supported"
         self._stream += 1
         self.output += b"%sContent-Length: %d\r\n\r\n%s" % (self._heads[path], len(body), body)
         return self._stream
 
     def send(self, stream: int, body: bytes) -> None:
-        """Nothing comes behind a request that is whole."""
+        """Raise NotImplementedError, because request bodies are never streamed."""
         raise NotImplementedError
 
     def receive(self, data: bytes) -> list[tuple[int, bytes | None]]:
-        """Raises `LoadFailedError` unless the answer is a 200 that says its length, as answers do that are no longer
-        than a few keys."""
+        """Process received bytes, and return the response's events once it is complete.
+
+        Raises `LoadFailedError` unless the response has status 200 and a Content-Length, as small responses do.
+        """
         self._input += data
         head, found, body = self._input.partition(_HEAD_END)
         if not found:

@@ -23,7 +23,7 @@ Header = tuple[bytes, bytes]
 
 
 class StreamEndedError(Exception):
-    """The server reset a stream or ended the connection."""
+    """The server reset a stream or closed the connection."""
 
 
 def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
@@ -35,8 +35,10 @@ def _literal(name: bytes, value: bytes) -> bytes:
 
 
 class Connection:
-    """`receive` takes bytes and returns what came: (stream, data) with data None at the end of a stream; `output` holds
-    what is to be sent. `paths` are the methods that are called, `headers` what every call brings beside gRPC's own."""
+    """A client connection that calls the methods in `paths`, adding `headers` to every call.
+
+    `output` holds the bytes to send. `receive` returns (stream, data) pairs, where None marks the end of a stream.
+    """
 
     def __init__(self, authority: str, *paths: str, scheme: str = "http", headers: Sequence[Header] = ()) -> None:
         self._blocks = []
@@ -49,14 +51,14 @@ class Connection:
         self.output = bytearray(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(_SETTINGS, 0, 0, windows) + update)
         self._input = bytearray()
         self._next_stream = 1
-        self._window = _FIRST_WINDOW  #: what we may still send on the connection
-        self._first_window = _FIRST_WINDOW  #: that of a new stream
-        self._stream_windows: dict[int, int] = {}  #: of streams that were not half-closed at once
+        self._window = _FIRST_WINDOW  # the connection's send window
+        self._first_window = _FIRST_WINDOW  # the send window of a new stream
+        self._stream_windows: dict[int, int] = {}  # the send windows of streams longer than one frame
         self._blocked: deque[tuple[int, bytes, int]] = deque()
-        self._taken: dict[int, int] = {}  #: of our windows, for each open stream and (0) the connection
+        self._taken: dict[int, int] = {}  # receive window used, by stream; 0 is the connection
 
     def request(self, body: bytes, end: bool = True, path: int = 0) -> int:
-        """Opens a stream with `body`; `end` half-closes it."""
+        """Open a stream, queue `body` and return the stream ID. `end` half-closes the stream."""
         stream = self._next_stream
         self._next_stream += 2
         if not end or len(body) > _FRAME_BYTES:
@@ -70,11 +72,11 @@ class Connection:
         return stream
 
     def send(self, stream: int, body: bytes) -> None:
-        """One more message on a stream that `request` left open."""
+        """Queue another message on a stream that `request` left open."""
         self._queue(stream, frame(_DATA, 0, stream, body), len(body))
 
     def _queue(self, stream: int, frames: bytes, cost: int) -> None:
-        """In order over all streams: what waits for a window holds up what comes after it."""
+        """Send frames, or queue them if a window is exhausted. Blocked frames also hold up those of other streams."""
         if self._blocked or min(self._window, self._stream_windows.get(stream, cost)) < cost:
             self._blocked.append((stream, frames, cost))
             return
@@ -110,7 +112,7 @@ class Connection:
         return came
 
     def _give_back(self, stream: int, length: int) -> None:
-        """What was taken of our windows, once it is much: few streams are ever asked for so many bytes."""
+        """Count received bytes, and send WINDOW_UPDATE once they exceed 1 GiB."""
         taken = self._taken.get(stream, 0) + length
         if taken > _GIVE_BACK_BYTES:
             self.output += frame(_WINDOW_UPDATE, 0, stream, taken.to_bytes(4, "big"))
@@ -133,8 +135,10 @@ class Connection:
             raise StreamEndedError(f"frame type {kind} on stream {stream}: {payload!r}")
 
     def _resize(self, settings: bytes) -> None:
-        """A new first window changes those of open streams by the difference (RFC 9113, 6.9.2): Go's server widens it
-        when it finds the connection fast, and then counts on it."""
+        """Apply a new initial window size to the open streams (RFC 9113, section 6.9.2).
+
+        Go's server enlarges the window of a fast connection and then relies on the new size.
+        """
         for start in range(0, len(settings), 6):
             if int.from_bytes(settings[start : start + 2], "big") == _INITIAL_WINDOW_SIZE:
                 size = int.from_bytes(settings[start + 2 : start + 6], "big")

@@ -25,9 +25,9 @@ from benchmarks.workloads import ONE
 from tests.interop import processes
 from tests.interop.servers import start_member
 
-#: A server starts thirty times slower there.
+#: The start-up timeout. A server starts about 30 times slower under valgrind.
 START_SECONDS: Final = 300.0
-#: "  1,234,567 (12.3%)  file:function [library]"; the first one is the total.
+#: A line such as "  1,234,567 (12.3%)  file:function [library]". The first one is the total.
 _LINE: Final = re.compile(r"^ *([\d,]+) \([ \d.]+%\)  (\S.*)$", re.MULTILINE)
 _COMPILED_NAME: Final = re.compile(r"CPyDef_(\w+)")
 
@@ -54,9 +54,9 @@ def main(only: str, shape: str, ours: str, operations: int, most: int) -> None:
 
 
 def counted(case: Case, program: tuple[str, ...], operations: int, folder: Path) -> tuple[int, list[tuple[str, int]]]:
-    """(of all, of each compiled function with what it calls), for one operation; one run before it is not counted."""
+    """Return the instructions per operation after a warm-up run: the total, and each compiled function's share."""
     profile = folder / "profile"
-    # `env` becomes Python, which is to be counted: so children are.
+    # The command may start with `env`, which executes Python, so child programs must be traced.
     valgrind = ("valgrind", "--tool=callgrind", "--instr-atstart=no", "--trace-children=yes")
     command = (*valgrind, f"--callgrind-out-file={profile}", *program)
     with start_member(command, "counted", folder, None, FLAGS) as server:
@@ -64,7 +64,7 @@ def counted(case: Case, program: tuple[str, ...], operations: int, folder: Path)
         bench = Bench(target, ONE, folder, USUAL)
         bench.fill()
         case.take(bench, 0.1)
-        bench.speeds[case.workload, case.shape] = operations  # a run of a second then has so many
+        bench.speeds[case.workload, case.shape] = operations  # makes a one-second run do that many operations
         switch("on", server.process.pid)
         operations = case.take(bench, 1.0).operations
         switch("off", server.process.pid)
@@ -73,12 +73,12 @@ def counted(case: Case, program: tuple[str, ...], operations: int, folder: Path)
 
 
 def switch(state: str, pid: int) -> None:
-    """Counting."""
+    """Turn callgrind's instrumentation "on" or "off"."""
     subprocess.run(["callgrind_control", "-i", state, str(pid)], check=True, capture_output=True)
 
 
 def read(profile: Path, operations: int) -> tuple[int, list[tuple[str, int]]]:
-    """What `counted` gives, out of valgrind's file."""
+    """Parse a callgrind profile into the result of `counted`."""
     command = ["callgrind_annotate", "--inclusive=yes", "--threshold=100", str(profile)]
     lines = _LINE.findall(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
     counts = [(text, int(number.replace(",", "")) // operations) for number, text in lines]

@@ -18,17 +18,17 @@ from dualmode.api import etcdserverpb
 from tests.interop.grpc_client import Client
 
 _PATH: Final = "/etcdserverpb.Lease/LeaseKeepAlive"
-#: 1 to 1,000: as many as keep-alives are under way at most.
+#: The leases have IDs from 1 to this number, which is the most keep-alives that any shape has in flight.
 LEASES: Final = 1000
 
 
 class Streams:
-    """`answered` counts answers with a TTL above 0; anything else ends the run."""
+    """One keep-alive stream per connection. `answered` counts the responses; a TTL of 0 fails the run."""
 
     def __init__(self, links: Links, shape: Shape) -> None:
         self._links = links
         self._received = [bytearray() for _ in links.links]
-        self._known: dict[bytes, int] = {}  #: messages that were read and found right, and their lease
+        self._known: dict[bytes, int] = {}  # the lease ID of each response that was already validated
         self._bodies = {
             lease: grpc_message(etcdserverpb.LeaseKeepAliveRequest(ID=lease)) for lease in range(1, shape.at_once + 1)
         }
@@ -47,7 +47,7 @@ class Streams:
             self._streams[link] = http.request(self._bodies[lease], end=False)
 
     def answers(self, link: int, data: bytes) -> list[int]:
-        """Which leases were answered for by what came now."""
+        """Process received bytes, and return the IDs of the leases that were renewed."""
         buffer = self._received[link]
         buffer += data
         found, start = [], 0
@@ -73,13 +73,13 @@ class Streams:
 
 
 def prepare(client: Client) -> None:
-    """The leases that are kept."""
+    """Grant the leases."""
     for lease in range(1, LEASES + 1):
         client.LeaseGrant(ID=lease, TTL=LEASE_TTL_SECONDS)
 
 
 def check(client: Client) -> None:
-    """Raises `LoadFailedError` when one of them is gone."""
+    """Raise `LoadFailedError` if a lease no longer exists."""
     found = {lease.ID for lease in client.LeaseLeases().leases}
     if not found >= set(range(1, LEASES + 1)):
         raise LoadFailedError(f"{len(found)} of {LEASES} leases exist")
@@ -108,7 +108,7 @@ def run(url: str, shape: Shape, requests: int) -> Load:
 
 
 def sample(bench: Bench, shape: Shape, seconds: float) -> Sample:
-    """A run of about `seconds`."""
+    """Measure a run of about `seconds`."""
     client, url = bench.target.client, bench.target.servers[0].url
     if not client.LeaseLeases().leases:
         prepare(client)

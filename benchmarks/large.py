@@ -34,7 +34,7 @@ IDLE_STREAMS: Final = 40
 
 
 def fill(server: Server, first: int, last: int) -> None:
-    """Keys first to last, in transactions of a hundred, ten at a time."""
+    """Put the keys numbered from `first` up to `last`, in transactions of 100, with 10 in flight."""
 
     def put(start: int) -> None:
         puts = [
@@ -48,7 +48,7 @@ def fill(server: Server, first: int, last: int) -> None:
 
 
 def costs(bench: Bench) -> dict[str, float]:
-    """CPU microseconds of a Put and of a Range, the middle of three runs."""
+    """Return the CPU microseconds per Put and per Range, as the median of 3 runs."""
     found = {}
     for workload in WORKLOADS:
         if workload.name in ("Put", "Range"):
@@ -58,7 +58,7 @@ def costs(bench: Bench) -> dict[str, float]:
 
 
 def watch_others(server: Server) -> Links:
-    """10,000 watches on keys that nobody writes, on forty streams."""
+    """Create 10,000 watches on 40 streams, for keys that are never written."""
     links = Links(server.url, ("/etcdserverpb.Watch/Watch",), IDLE_STREAMS)
     seen = [0]
     for number, link in enumerate(links.links):
@@ -71,13 +71,13 @@ def watch_others(server: Server) -> Links:
     def take(number: int, stream: int, data: bytes | None) -> None:
         seen[0] += len(data or b"")
 
-    # An answer to a creation is 20 to 40 bytes: when so many have come, all are there.
+    # A creation response has 20 to 40 bytes, so this approximates waiting for all of them.
     links.pump(take, lambda: seen[0] >= 20 * IDLE_WATCHES)
     return links
 
 
 def measure(program: str, keys: int, directory: Path) -> dict[str, str]:
-    """One server from empty to large; a line for each figure, and all of them."""
+    """Measure one server as it grows from empty. Print each figure and return them all."""
     figures = {}
 
     def say(what: str, value: str) -> None:

@@ -18,7 +18,7 @@ from benchmarks.workloads import GRPC_PREFIX, SPAN_KEYS, VALUE, Shape, Workload,
 from dualmode.api import etcdserverpb
 from tests.interop.grpc_client import Client
 
-#: What is used unless something else is asked for.
+#: The default load generator.
 USUAL: Final = "h2load" if h2load.PROGRAM else "native"
 
 
@@ -32,8 +32,10 @@ def load(
     answer_bytes: int,
     headers: Sequence[Header] = (),
 ) -> Load:
-    """`loader` is "h2load" or "native", `directory` for its files, `answer_bytes` what `answer_size` has given. Raises
-    `LoadFailedError` when a request fails."""
+    """Run a load with `loader`, which is "h2load" or "native". Raises `LoadFailedError` if a request fails.
+
+    `directory` holds h2load's files, and `answer_bytes` is the result of `answer_size`.
+    """
     if loader == "h2load":
         return h2load.run(url, workload, shape, requests, directory, headers)
     make = Http1Connection if workload.json_path else Connection
@@ -41,7 +43,7 @@ def load(
 
 
 def _script(workload: Workload, answer_bytes: int) -> Script:
-    """Puts of random existing keys, drawn before the clock runs; otherwise always the same request."""
+    """Return the script for a workload. Puts use random existing keys, chosen in advance; others repeat one request."""
     if not workload.is_write:
         return repeated(workload.path, workload.body, answer_bytes)
     if workload.name != "Put":
@@ -53,7 +55,7 @@ def _script(workload: Workload, answer_bytes: int) -> Script:
 
 
 def answer_size(url: str, client: Client, workload: Workload, headers: Sequence[Header] = ()) -> int:
-    """Bytes of one answer now. It asks once; `client` speaks to the server at `url`."""
+    """Send the request once and return the size of its response. `client` must be connected to `url`."""
     if not workload.json_path:
         return int(client.call(workload.method, workload.request).ByteSize()) + len(GRPC_PREFIX)
     connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=10)

@@ -25,13 +25,13 @@ from dualmode.api import etcdserverpb as pb
 from tests.interop.clusters.cluster import Cluster
 from tests.interop.grpc_client import Client, RequestFeed, stream_call
 
-#: Puts in one transaction: etcd takes 128.
+#: The Puts per transaction. etcd allows 128.
 _BATCH = 125
 _LATE = "etcd_server_heartbeat_send_failures_total"
 
 
 class Asker:
-    """Asks again and again in a thread of its own, and notes how long each answer took."""
+    """A thread that repeats a request and records the latency of each response."""
 
     def __init__(self, name: str, ask: Callable[[], object], pause_seconds: float = 0.005) -> None:
         self.name = name
@@ -56,7 +56,7 @@ class Asker:
         self._thread.join()
 
     def line(self) -> str:
-        """Median, p99 and longest, in milliseconds."""
+        """Format the median, p99 and maximum latency in milliseconds."""
         ordered = sorted(self.seconds) or [0.0]
         shown = [ordered[len(ordered) // 2], ordered[min(len(ordered) - 1, len(ordered) * 99 // 100)], ordered[-1]]
         return f"{self.name}: {' / '.join(f'{1000 * one:.1f}' for one in shown)} ms ({len(self.seconds)} answers)"
@@ -64,7 +64,7 @@ class Asker:
 
 @contextmanager
 def progress(target: str) -> Iterator[Callable[[], object]]:
-    """A watch of a key that does not change; gives what asks its stream for progress."""
+    """Watch a key that never changes, and yield a function that requests and awaits a progress notification."""
     client, feed = Client(target), RequestFeed()
     answers = stream_call(client.channel, "/etcdserverpb.Watch/Watch", "WatchRequest", "WatchResponse")(feed)
     feed.send(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"elsewhere")))
@@ -82,7 +82,7 @@ def progress(target: str) -> Iterator[Callable[[], object]]:
 
 
 def fill(target: str, keys: int, versions: int = 1) -> None:
-    """Keys `k00000000` and on, each written so often."""
+    """Write `keys` keys, starting at `k00000000`, `versions` times each."""
 
     def put(start: int) -> None:
         with Client(target) as client:
@@ -96,7 +96,7 @@ def fill(target: str, keys: int, versions: int = 1) -> None:
 
 
 def late_heartbeats(target: str) -> float:
-    """As the member counts them."""
+    """Return the member's count of late heartbeats."""
     with urllib.request.urlopen(f"http://{target}/metrics", timeout=10) as answer:
         lines = answer.read().decode().splitlines()
     return sum(float(line.split()[-1]) for line in lines if line.startswith(_LATE))
@@ -104,7 +104,7 @@ def late_heartbeats(target: str) -> float:
 
 @contextmanager
 def watched(cluster: Cluster, puts: bool) -> Iterator[None]:
-    """Says afterwards who waited for how long, and what the cluster thought of it."""
+    """Run clients during the block, then print their latencies and the number of elections and late heartbeats."""
     leader = cluster.wait_for_leader()
     follower = next(name for name in cluster.members if name != leader)
     terms = {status["raftTerm"] for status in cluster.statuses().values()}
@@ -131,14 +131,14 @@ def watched(cluster: Cluster, puts: bool) -> Iterator[None]:
 
 
 def deletion(cluster: Cluster, keys: int) -> None:
-    """One DeleteRange of everything."""
+    """Measure one DeleteRange of all keys."""
     target = cluster.members[cluster.wait_for_leader()].target
     fill(target, keys)
     with watched(cluster, puts=False), Client(target) as client:
         began, note = time.perf_counter(), ""
         try:
             client.call("DeleteRange", pb.DeleteRangeRequest(key=b"k", range_end=b"l"), 300)
-        except grpc.RpcError as error:  # a request has a time; what is in the log is done all the same
+        except grpc.RpcError as error:  # a request that times out is still applied once it is in the log
             if "request timed out" not in str(error):
                 raise
             note = ", after the request had timed out"
@@ -148,7 +148,7 @@ def deletion(cluster: Cluster, keys: int) -> None:
 
 
 def compaction(cluster: Cluster, keys: int) -> None:
-    """A thousand keys with so many records of history together, compacted to the last revision."""
+    """Measure the compaction of 1,000 keys that have `keys` versions in total."""
     target = cluster.members[cluster.wait_for_leader()].target
     fill(target, 1000, keys // 1000)
     with watched(cluster, puts=True), Client(target) as client:

@@ -27,10 +27,11 @@ from dualmode.api import etcdserverpb
 from tests.interop.grpc_client import Client
 from tests.interop.servers import Server
 
-#: Requests of the run that warms up and tells how many make a run of the wanted length.
+#: The size of the warm-up run, whose speed determines the number of requests in a measured run.
 WARM_UP_REQUESTS: Final = 300
-#: To open connections is part of a run. Where they are many, each makes at least so many operations, unless the run
-#: would take so many times as long as others. Both sides get the same number, or one would divide the price by more.
+#: Opening the connections is part of a run. With many connections, each therefore does a minimum number of operations,
+#: unless that would make the run more than `LONGEST` times as long. Both servers get the same number, so that the cost
+#: of connecting is spread equally.
 MANY_CONNECTIONS: Final = 1000
 OPERATIONS_OF_A_CONNECTION: Final = 20
 LONGEST: Final = 10
@@ -38,8 +39,11 @@ LONGEST: Final = 10
 
 @dataclass
 class Bench:
-    """One side in one topology. `speeds` remembers each load's operations per second, `scripts` what was prepared.
-    `of_many` is shared by both sides: how many operations a run over very many connections has."""
+    """One server under test, in one topology.
+
+    `speeds` holds each load's last operations per second, and `scripts` the prepared scripts. `of_many`, which both
+    servers share, holds the number of operations for runs with many connections.
+    """
 
     target: Target
     topology: Topology
@@ -50,12 +54,12 @@ class Bench:
     scripts: dict[str, Script] = field(default_factory=dict)
 
     def fill(self) -> None:
-        """What the reads read."""
+        """Write the keys that the read workloads use."""
         self.target.client.Put(key=PUT_KEY, value=VALUE)
         put_all(self.target.client, [span_key(number) for number in range(SPAN_KEYS)])
 
     def sample(self, workload: Workload, shape: Shape, seconds: float) -> Sample:
-        """A run of about `seconds`."""
+        """Measure a run of about `seconds`."""
         return self.timed(workload.name, shape, seconds, lambda count: self._proven(workload, shape, count))
 
     def scripted(
@@ -66,7 +70,7 @@ class Bench:
         seconds: float,
         warm_up: int = WARM_UP_REQUESTS,
     ) -> Sample:
-        """The same for requests that vary; `prepare` is called once for each side."""
+        """Measure a run of varying requests. `prepare` is called once per server to build the script."""
         if name not in self.scripts:
             self.scripts[name] = prepare(self.target.client)
         script, url = self.scripts[name], self.target.servers[0].url
@@ -75,7 +79,7 @@ class Bench:
     def timed(
         self, name: str, shape: Shape, seconds: float, run: Callable[[int], Load], warm_up: int = WARM_UP_REQUESTS
     ) -> Sample:
-        """`run(operations)` once for about `seconds`, behind a first short one that tells how fast it is."""
+        """Measure `run(operations)` for about `seconds`. The first call of a load is preceded by a warm-up run."""
         key = name, str(shape)
         if key not in self.speeds:
             first = run(max(warm_up, shape.at_once))
@@ -92,8 +96,10 @@ class Bench:
         return sample_of(load, spent, loader_spent)
 
     def _proven(self, workload: Workload, shape: Shape, requests: int) -> Load:
-        """h2load sees HTTP's 200, which a gRPC error has too: the store says whether writes were applied, the size of
-        the answers whether reads did."""
+        """Run a load, and verify writes by the store's revision and reads by the size of the responses.
+
+        h2load checks only the HTTP status, which is 200 for gRPC errors too.
+        """
         servers = self.target.loaded(self.topology)
         clients = [self.target.clients[self.target.servers.index(server)] for server in servers]
         answers = [
@@ -128,20 +134,20 @@ class Bench:
 
 
 def operations_of(shape: Shape, usual: float) -> int:
-    """How many make a run, where `usual` would be done in the time of one."""
+    """Return the number of operations in a run, given that `usual` operations fit in its nominal duration."""
     least = OPERATIONS_OF_A_CONNECTION * shape.connections if shape.connections >= MANY_CONNECTIONS else 0
     return max(int(usual), min(least, int(usual * LONGEST)), shape.at_once)
 
 
 def put_all(client: Client, keys: Sequence[bytes], value: bytes = VALUE) -> None:
-    """In transactions of a hundred."""
+    """Put `keys` in transactions of 100."""
     for first in range(0, len(keys), 100):
         puts = [etcdserverpb.PutRequest(key=key, value=value) for key in keys[first : first + 100]]
         client.Txn(success=[etcdserverpb.RequestOp(request_put=put) for put in puts])
 
 
 def joined(loads: list[Load]) -> Load:
-    """Several loads that ran beside each other, as one."""
+    """Combine the results of loads that ran concurrently."""
     latencies = sorted(took for load in loads for took in load.latencies_microseconds)
     requests, size = sum(load.requests for load in loads), sum(load.data_bytes for load in loads)
     return Load(requests, max(load.seconds for load in loads), size, latencies)

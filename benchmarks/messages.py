@@ -8,19 +8,19 @@ _PREFIX_BYTES = 5
 
 
 class Messages:
-    """`receive` takes bytes cut anywhere; `each` is called with every whole message, `last` is the newest of them."""
+    """A splitter that accepts chunks of any size and calls `each` with every complete message."""
 
     def __init__(self, each: Callable[[bytes], None] | None = None) -> None:
         self._each = each
         self._parts: list[bytes] = []
         self._have = 0
-        self._need = _PREFIX_BYTES  #: of the prefix, or of prefix and message once its length is known
+        self._need = _PREFIX_BYTES  # the prefix size, plus the message's length once that is known
         self._whole: list[bytes] = []
         self.received_bytes = 0
 
     @property
     def last(self) -> bytes:
-        """b"" before the first."""
+        """The most recent complete message, or b"" if there is none."""
         return b"".join(self._whole)[_PREFIX_BYTES:]
 
     def receive(self, data: bytes) -> None:

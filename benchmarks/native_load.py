@@ -23,7 +23,7 @@ _READ_BYTES: Final = 1 << 20
 
 
 class Asking(Protocol):
-    """A connection as http2_client has it."""
+    """The interface of the sans-I/O HTTP/1.1 and HTTP/2 client connections."""
 
     output: bytearray
 
@@ -45,12 +45,12 @@ class Link:
         self.socket = socket.create_connection((target.hostname, target.port))
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         if target.scheme == "https":
-            context = ssl._create_unverified_context()  # loopback, and certificates of this very run
+            context = ssl._create_unverified_context()  # the server is on loopback, with certificates made for this run
             context.set_alpn_protocols(["h2"])
             self.socket = context.wrap_socket(self.socket)
 
     def flush(self) -> None:
-        """Blocks until all is sent: our requests are small and the server reads."""
+        """Send all queued output. Blocking is safe because requests are small and the server keeps reading."""
         if self.http.output:
             self.socket.sendall(self.http.output)
             self.http.output.clear()
@@ -65,7 +65,7 @@ class Link:
 
 
 class Links:
-    """Several connections to the methods `paths`, read as data comes."""
+    """A set of connections that call the methods in `paths` and are read as data arrives."""
 
     def __init__(
         self,
@@ -93,8 +93,11 @@ class Links:
         tick: Callable[[], float] = lambda: 1.0,
         timeout_seconds: float = RUN_TIMEOUT_SECONDS,
     ) -> None:
-        """Calls `take(link number, stream, data or None at the end)` until `is_done`; bounded in time. `tick` is
-        called between; it may send, and says after how many seconds at most it wants to be called again."""
+        """Call `take(link number, stream, data)` for everything received, until `is_done` returns True.
+
+        `data` is None at the end of a stream. `tick` runs before each wait, may send requests, and returns the maximum
+        seconds to wait. Raises `LoadFailedError` after `timeout_seconds`.
+        """
         deadline = time.monotonic() + timeout_seconds
         for link in self.links:
             link.flush()
@@ -113,7 +116,7 @@ class Links:
 
 
 class _Slot:
-    """One request under way at a time: the chain it is in, and what has come of the answer to its last call."""
+    """The state of one concurrent request: its current chain of calls and the response bytes received so far."""
 
     __slots__ = ("answer_bytes", "began", "chain", "link", "step", "turn")
 
@@ -133,7 +136,7 @@ def run(
     make: Callable[..., Asking] = Connection,
     timeout_seconds: float = RUN_TIMEOUT_SECONDS,
 ) -> Load:
-    """Runs so many chains, each answer checked for its size; an operation is a chain, its latency that of the whole."""
+    """Run `chains` chains of calls and check the size of each response. A whole chain counts as one operation."""
     links = Links(url, script.paths, shape.connections, headers, make)
     slots = [_Slot(number % shape.connections) for number in range(min(shape.at_once, chains))]
     asked: dict[tuple[int, int], tuple[int, _Slot]] = {}

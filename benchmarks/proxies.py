@@ -38,7 +38,7 @@ WATCHES = Shape(10, 100)
 
 @dataclass
 class Way:
-    """One way to the member: its URL, and the process that is paid for (None: direct)."""
+    """A route to the member: its URL, and the proxy process to measure, which is None for a direct connection."""
 
     name: str
     url: str
@@ -47,11 +47,11 @@ class Way:
 
 @contextmanager
 def etcd_proxy(program: str, directory: Path, kind: str, endpoint: str) -> Iterator[Way]:
-    """`etcd grpc-proxy start` or `etcd gateway start`."""
+    """Run `etcd grpc-proxy start` or `etcd gateway start`."""
     port = free_port()
     command = [program, kind, "start", f"--endpoints={endpoint}", f"--listen-addr=127.0.0.1:{port}"]
     if kind == "grpc-proxy":
-        # It asks itself for its metrics, and newer ones end when nobody answers there.
+        # The proxy fetches metrics from its advertised URL, and newer releases exit if that is unreachable.
         command += [f"--data-dir={directory / kind}", f"--advertise-client-url=127.0.0.1:{port}"]
 
     def is_ready() -> bool:
@@ -69,7 +69,7 @@ def etcd_proxy(program: str, directory: Path, kind: str, endpoint: str) -> Itera
 
 
 class Figures(NamedTuple):
-    """Of one run: requests per second, CPU microseconds of the proxy for each, and latencies in microseconds."""
+    """The result of one run: requests per second, the proxy's CPU microseconds per request, and latencies in µs."""
 
     speed: float
     cost: float
@@ -78,7 +78,7 @@ class Figures(NamedTuple):
 
 
 def measure(way: Way, workload: Workload, shape: Shape, requests: int, directory: Path) -> Figures:
-    """One run."""
+    """Measure one run through one route."""
     with Client(urlsplit(way.url).netloc) as client:
         answer_bytes = answer_size(way.url, client, workload)
     before = cpu_seconds(way.pid) if way.pid else 0.0
@@ -134,7 +134,7 @@ def main(seconds: float, rounds: int, compiled: bool, program: str) -> None:
 
 
 def show(workload: Workload, shape: Shape, ways: list[Way], rounds: int, seconds: float, directory: Path) -> None:
-    """One line for each way, medians of alternating rounds."""
+    """Measure the routes in alternating rounds and print their medians."""
     requests = {way.name: max(200, int(measure(way, workload, shape, 300, directory)[0] * seconds)) for way in ways}
     samples: dict[str, list[Figures]] = {way.name: [] for way in ways}
     for _ in range(rounds):
@@ -144,7 +144,7 @@ def show(workload: Workload, shape: Shape, ways: list[Way], rounds: int, seconds
 
 
 def show_medians(what: str, samples: dict[str, list[Figures]]) -> None:
-    """A line of a Markdown table for each way."""
+    """Print a Markdown table row for each route."""
     medians = {name: Figures(*map(statistics.median, zip(*found, strict=True))) for name, found in samples.items()}
     for name, one in medians.items():
         ratio = medians["grpc-proxy"].cost / one.cost if one.cost else 0.0
@@ -154,7 +154,7 @@ def show_medians(what: str, samples: dict[str, list[Figures]]) -> None:
 
 
 def fan_out(way: Way, direct: Way) -> Figures:
-    """The same, for each event that a client was given."""
+    """Measure watch fan-out through one route. Each event delivered to a watch counts as an operation."""
     total = WATCHES.at_once
     watchers = Watchers(way.url, WATCHES)
     client = Client(urlsplit(direct.url).netloc)
@@ -179,7 +179,7 @@ def fan_out(way: Way, direct: Way) -> Figures:
 
 
 def show_fan_out(ways: list[Way], rounds: int) -> None:
-    """As `show`."""
+    """Measure watch fan-out in alternating rounds and print each route's medians."""
     samples: dict[str, list[Figures]] = {way.name: [] for way in ways}
     for _ in range(rounds):
         for way in ways:

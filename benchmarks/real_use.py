@@ -20,33 +20,33 @@ LARGE_BYTES: Final = 100_000
 LARGE_KEYS: Final = 200
 PREFIX: Final = b"real/"
 END: Final = b"real0"
-#: One request at a time, of one program and of a hundred.
+#: 1 client and 100 clients, each with one request in flight.
 SHAPES: Final = (Shape(1, 1), Shape(100, 1))
-#: Beside reads, every so manieth request is a Put.
+#: In the read workloads, one in this many requests is a Put.
 READS_FOR_EACH_PUT: Final = 20
-#: How far behind a list is that others have written beside, in revisions; some requests are under way at any time.
+#: Historical reads lag by `UNDER_WAY` to `BEHIND` revisions. The minimum allows for Puts that are still in flight.
 BEHIND: Final = 2000
 UNDER_WAY: Final = 200
 PAGE_KEYS: Final = 500
-#: What is written between a list and one of its later pages, where it is much: 16 MB of values.
+#: The Puts between the first page of a list and a later one, which total 16 MB of values.
 SINCE: Final = 40_000
-#: Jobs that wait in each queue.
+#: The number of jobs waiting in each queue.
 WAITING_JOBS: Final = 10
 MANY: Final = 50
-#: Beside this one, so many keys are watched on another connection, each by one watch. The Puts are of these keys.
+#: The workload whose Puts go to `WATCHES` keys, each of which has one watch on another connection.
 WATCHED: Final = "Put seen by one of 500 watches"
 WATCHES: Final = 500
-#: By row: the prefix of the keys that are written since the revision that it asks for.
+#: For each workload, the prefix of the keys that are written after the revision that it reads.
 WRITTEN_SINCE: Final = {
     "Later page, other keys written": b"else/",
     "Later page, all keys overwritten twice": PREFIX,
 }
 
 _METHODS: Final = ("Range", "Put", "Txn", "LeaseGrant", "LeaseRevoke", "DeleteRange")
-#: An answer without records: it has a header, which an error has not.
+#: The minimum size of a response without records. It has a header, which an error lacks.
 _HEADER_BYTES: Final = 7
 _LARGEST_HEADER_BYTES: Final = 80
-#: What a record has beside its value, at most.
+#: The maximum size of a record, excluding its value.
 _RECORD_BYTES: Final = 60
 
 
@@ -59,23 +59,23 @@ def large_key(number: int) -> bytes:
 
 
 def first_page() -> Any:
-    """What a list of all keys begins with."""
+    """Return the request for the first page of a list of all keys."""
     return pb.RangeRequest(key=PREFIX, range_end=END, limit=PAGE_KEYS)
 
 
 def call(method: str, request: Any, records: int = 0, value_bytes: int = VALUE_BYTES) -> Call:
-    """A request whose answer has so many records, or says so much."""
+    """Return a call whose response is expected to hold `records` records or operation results."""
     largest = _LARGEST_HEADER_BYTES + records * (value_bytes + _RECORD_BYTES)
     return Call(_METHODS.index(method), grpc_message(request), _HEADER_BYTES + records * value_bytes, largest)
 
 
 class Field:
-    """The keys of one server, and the requests about them. `revision` is the server's once they are there."""
+    """A generator of requests for the keys of one server. `revision` tracks the server's expected revision."""
 
     def __init__(self, revision: int) -> None:
         self.dice = Random(revision)
         self.revision = revision
-        #: The one that later pages of a list ask for.
+        #: The revision at which the later pages of a list are read.
         self.listed = revision
         self.turns = 0
 
@@ -86,12 +86,12 @@ class Field:
         return self.dice.randbytes(size)
 
     def put(self) -> Call:
-        """Of any key. The revision goes up by one."""
+        """Return a Put of a random key, and advance `revision`."""
         self.revision += 1
         return call("Put", pb.PutRequest(key=key(self.any_key()), value=self.value()))
 
     def reads(self, read: Callable[[], Call]) -> Script:
-        """Reads, with a Put among them now and then."""
+        """Return a script that repeats `read`, with every 20th request replaced by a Put."""
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
             self.turns += 1
@@ -99,17 +99,17 @@ class Field:
 
         return script(chain)
 
-    # --- Reads -----------------------------------------------------------------------------------------------
+    # --- Reads ---
 
     def old_page(self) -> Call:
-        """500 neighbours as they were at the revision of a page that was read a little earlier."""
+        """Read 500 adjacent keys at a recent revision."""
         first = self.any_key(KEYS - PAGE_KEYS)
         revision = self.revision - self.dice.randrange(UNDER_WAY, BEHIND)
         request = pb.RangeRequest(key=key(first), range_end=END, limit=PAGE_KEYS, revision=revision)
         return call("Range", request, PAGE_KEYS)
 
     def late_page(self) -> Call:
-        """500 neighbours as they were when somebody began to list all."""
+        """Read 500 adjacent keys at the revision of the list's first page."""
         first = self.any_key(KEYS - PAGE_KEYS)
         request = pb.RangeRequest(key=key(first), range_end=END, limit=PAGE_KEYS, revision=self.listed)
         return call("Range", request, PAGE_KEYS)
@@ -123,7 +123,7 @@ class Field:
         return call("Range", pb.RangeRequest(key=key(first), range_end=key(first + PAGE_KEYS)), PAGE_KEYS)
 
     def first_behind(self) -> Call:
-        """`limit=1` from anywhere."""
+        """Read the first key at or after a random key."""
         return call("Range", pb.RangeRequest(key=key(self.any_key()), range_end=END, limit=1), 1)
 
     def count(self) -> Call:
@@ -131,13 +131,13 @@ class Field:
         return call("Range", pb.RangeRequest(key=key(low), range_end=key(high + 1), count_only=True))
 
     def newest(self) -> Call:
-        """Of a thousand neighbours."""
+        """Read the most recently modified of 1,000 adjacent keys."""
         first = self.any_key(KEYS - 1000)
         order = {"sort_target": pb.RangeRequest.MOD, "sort_order": pb.RangeRequest.DESCEND, "limit": 1}
         return call("Range", pb.RangeRequest(key=key(first), range_end=key(first + 1000), **order), 1)
 
     def oldest(self) -> Call:
-        """Of all keys from anywhere in the first half on."""
+        """Read the least recently modified key at or after a random key in the first half."""
         order = {"sort_target": pb.RangeRequest.MOD, "sort_order": pb.RangeRequest.ASCEND, "limit": 1}
         return call("Range", pb.RangeRequest(key=key(self.any_key(KEYS // 2)), range_end=END, **order), 1)
 
@@ -145,14 +145,14 @@ class Field:
         return call("Range", pb.RangeRequest(key=key(self.any_key())), 1)
 
     def many_keys(self) -> Call:
-        """A transaction of reads."""
+        """Read 50 random keys in one transaction."""
         reads = [pb.RequestOp(request_range=pb.RangeRequest(key=key(self.any_key()))) for _ in range(MANY)]
         return call("Txn", pb.TxnRequest(success=reads), MANY)
 
     def large_value(self) -> Call:
         return call("Range", pb.RangeRequest(key=large_key(self.any_key(LARGE_KEYS))), 1, LARGE_BYTES)
 
-    # --- Writes ----------------------------------------------------------------------------------------------
+    # --- Writes ---
 
     def puts(self) -> Script:
         return script(lambda slot, turn: (self.put(),))
@@ -165,7 +165,7 @@ class Field:
         return script(chain)
 
     def swaps(self) -> Script:
-        """A Txn that puts a key if it is there."""
+        """Put a random key in a transaction, on condition that it exists."""
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
             self.revision += 1
@@ -177,7 +177,7 @@ class Field:
         return script(chain)
 
     def transactions(self) -> Script:
-        """Of fifty Puts."""
+        """Put 50 random keys in one transaction."""
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
             self.revision += 1
@@ -188,7 +188,7 @@ class Field:
         return script(chain)
 
     def leases(self) -> Script:
-        """A lease is granted, a key put on it, the lease revoked: three calls."""
+        """Grant a lease, attach a key to it and revoke it, in three calls."""
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
             self.revision += 2
@@ -204,7 +204,7 @@ class Field:
         return script(chain)
 
     def comings_and_goings(self) -> Script:
-        """A new key is put, then deleted: two calls."""
+        """Create a key and delete it, in two calls."""
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
             self.revision += 2
@@ -216,8 +216,7 @@ class Field:
         return script(chain)
 
     def queues(self) -> Script:
-        """A job is put at the end of a queue, the first one is looked up, one is deleted: three calls. Each slot has a
-        queue of its own."""
+        """Append a job to the slot's own queue, read the first job and delete an old one, in three calls."""
         last: dict[int, int] = {}
 
         def chain(slot: int, turn: int) -> Sequence[Call]:
@@ -245,7 +244,7 @@ def script(chain: Callable[[int, int], Sequence[Call]]) -> Script:
     return Script(tuple(map(path_of, _METHODS)), chain)
 
 
-#: Name, how many times etcd's work for each CPU second is wanted, and the requests.
+#: Each workload's name, its target ratio of operations per CPU second to etcd's, and its script.
 ROWS: Final[tuple[tuple[str, float, Callable[[Field], Script]], ...]] = (
     ("500 keys at a recent revision", 4.0, lambda field: field.reads(field.old_page)),
     *((name, 4.0, lambda field: field.reads(field.late_page)) for name in WRITTEN_SINCE),

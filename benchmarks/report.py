@@ -22,7 +22,7 @@ FOLDER: Final = Path("bench-results")
 
 
 def machine(loader: str, repetitions: int, seconds: float, ours: str, etcd: str) -> dict[str, str]:
-    """Versions and the machine, without which figures say nothing."""
+    """Describe the versions, the machine and the method of a run."""
 
     def output(*command: str) -> str:
         return subprocess.run(command, capture_output=True, text=True, check=False).stdout.strip()
@@ -39,7 +39,7 @@ def machine(loader: str, repetitions: int, seconds: float, ours: str, etcd: str)
         "hot path": {"dualmode": "plain Python", "compiled": "compiled (`make wheel`)"}.get(ours, "not applicable"),
         "Python": platform.python_version(),
         "machine": f"{cores} cores, {cpu.split(': ')[1]}, Linux {platform.release()}",
-        "load average before": f"{os.getloadavg()[0]:.1f}",  # far above 0: others used the machine too
+        "load average before": f"{os.getloadavg()[0]:.1f}",  # a high value means that the machine was busy
         "load generator": h2load.version() if loader == "h2load" else "built-in",
         "method": f"median of {repetitions} runs of about {seconds} s each, servers alternating, fsync on",
     }
@@ -65,7 +65,7 @@ def show(results: Results) -> None:
 
 
 def keep(name: str, figures: dict[str, Any]) -> None:
-    """As JSON in a folder of the directory that this runs in."""
+    """Save `figures` as JSON in bench-results/, under the current directory."""
     FOLDER.mkdir(exist_ok=True)
     path = FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}{name}.json"
     path.write_text(json.dumps(figures, indent=1) + "\n")

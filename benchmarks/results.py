@@ -13,7 +13,7 @@ OURS: Final = "dualmode"
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """One run of one server: `operations` in `seconds` of wall time for `cpu_seconds` of the server."""
+    """One run against one server: `operations` took `seconds` of wall time and `cpu_seconds` of server CPU time."""
 
     operations: int
     seconds: float
@@ -21,7 +21,7 @@ class Sample:
     p50_microseconds: float
     p99_microseconds: float
     p999_microseconds: float
-    #: What the loader took of the same cores; 0: not known.
+    #: The load generator's CPU time, or 0 if it was not measured.
     loader_cpu_seconds: float = 0.0
 
     @property
@@ -30,23 +30,23 @@ class Sample:
 
     @property
     def cpu_microseconds(self) -> float:
-        """Server CPU time for each operation."""
+        """The server's CPU time per operation."""
         return self.cpu_seconds / self.operations * 1e6
 
 
 def percentile(ordered: Sequence[int], share: float) -> float:
-    """Nearest rank."""
+    """Return the nearest-rank percentile of sorted values. `share` is between 0 and 1."""
     return float(ordered[min(len(ordered) - 1, int(share * len(ordered)))])
 
 
 @dataclass
 class Row:
-    """A workload in a shape, with the samples of each server in the order they were taken."""
+    """One workload and shape, with each server's samples in the order measured. `bar` is the target ratio."""
 
     workload: str
     shape: str
     bar: float | None
-    #: Whether the slowest of a hundred answers may come no later than etcd's.
+    #: Whether the p99 latency must be no higher than etcd's.
     judges_p99: bool = False
     samples: dict[str, list[Sample]] = field(default_factory=lambda: {ETCD: [], OURS: []})
 
@@ -54,13 +54,13 @@ class Row:
         return median(getattr(sample, what) for sample in self.samples[server])
 
     def spread(self, server: str, what: str) -> float:
-        """(largest - smallest) / median."""
+        """Return the range of the samples divided by their median."""
         values = [getattr(sample, what) for sample in self.samples[server]]
         return (max(values) - min(values)) / median(values)
 
     @property
     def cpu_ratio(self) -> float:
-        """How many times etcd's throughput for each CPU second."""
+        """dualmode's operations per CPU second, divided by etcd's."""
         return self.middle(ETCD, "cpu_microseconds") / self.middle(OURS, "cpu_microseconds")
 
     @property
@@ -68,11 +68,11 @@ class Row:
         return self.middle(OURS, "per_second") / self.middle(ETCD, "per_second")
 
     def latency_ratio(self, share: str) -> float:
-        """Below 1: we answer sooner. `share` is "p50" or "p99"."""
+        """Return dualmode's latency divided by etcd's. `share` is "p50" or "p99"."""
         return self.middle(OURS, f"{share}_microseconds") / self.middle(ETCD, f"{share}_microseconds")
 
     def verdict(self) -> str:
-        """Against the bars of this row; empty where there is none."""
+        """Return whether the row meets its targets, as text, or "" if it has none."""
         if self.shape == "1x1" and self.bar is None:
             return self._latency_verdict("p50")
         verdicts = []
@@ -93,14 +93,14 @@ def _verdict(passed: bool, text: str) -> str:
 
 @dataclass
 class Results:
-    """Everything of one session of measuring."""
+    """All results of one benchmark invocation."""
 
     machine: dict[str, str]
     rows: list[Row] = field(default_factory=list)
     resident_mib: dict[str, float] = field(default_factory=dict)
 
     def row(self, workload: str, shape: str, bar: float | None, judges_p99: bool = False) -> Row:
-        """The row of this name, made when there is none."""
+        """Return the row for a workload and shape, creating it if necessary."""
         for row in self.rows:
             if (row.workload, row.shape) == (workload, shape):
                 return row
@@ -129,7 +129,7 @@ COLUMNS: Final = (
 
 
 def cells(row: Row) -> list[str]:
-    """One row of the table, as text. us/op is server CPU time; ratios above 1 are in our favour."""
+    """Format one row of the table. us/op is server CPU time, and ratios above 1 favour dualmode."""
     latencies = [
         "/".join(f"{row.middle(server, f'{it}_microseconds'):.0f}" for it in ("p50", "p99", "p999"))
         for server in (ETCD, OURS)

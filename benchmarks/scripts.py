@@ -12,13 +12,13 @@ from benchmarks.workloads import GRPC_PREFIX, SPAN_KEYS, VALUE, grpc_message
 from dualmode.api import etcdserverpb
 from tests.interop.grpc_client import path_of
 
-#: Bytes that an answer may grow by while writes go on: revisions and versions take more bytes as they rise.
+#: How much a response may grow per key during writes, because larger revisions and versions take more bytes.
 GROWTH_OF_A_KEY: Final = 12
-#: How many different requests are drawn before the clock runs.
+#: The number of random requests generated before the measurement.
 DRAWN: Final = 4096
 PAGE_KEYS: Final = 1000
 RANGES_BETWEEN_PUTS: Final = 10
-#: Ids of leases that we choose ourselves: all take four bytes, so all answers are equally large.
+#: The first lease ID. All IDs from here take 4 bytes, so all responses have the same size.
 FIRST_LEASE: Final = 1 << 21
 LEASES_OF_A_SLOT: Final = 100_000
 LEASE_TTL_SECONDS: Final = 600
@@ -26,8 +26,10 @@ LEASE_TTL_SECONDS: Final = 600
 
 @dataclass(frozen=True, slots=True)
 class Call:
-    """A gRPC message for the method with that number, and the size of the answer's message, prefix and all: an error
-    has none."""
+    """A gRPC request for the method with index `path`, and the allowed sizes of its response.
+
+    The sizes include the gRPC prefix. An error has no message, so it fails the size check.
+    """
 
     path: int
     body: bytes
@@ -37,21 +39,23 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """`chain(slot, turn)`: the calls, one after another, of that turn of that slot. There are as many slots as requests
-    are under way at once."""
+    """A source of requests. `chain(slot, turn)` returns the sequential calls of one operation.
+
+    There is one slot per concurrent request, and `turn` counts the operations of that slot.
+    """
 
     paths: tuple[str, ...]
     chain: Callable[[int, int], Sequence[Call]]
 
 
 def repeated(path: str, body: bytes, answer_bytes: int) -> Script:
-    """Always the same."""
+    """Return a script that repeats one request."""
     chain = (Call(0, body, answer_bytes, answer_bytes),)
     return Script((path,), lambda slot, turn: chain)
 
 
 def shuffled(path: str, bodies: Sequence[bytes], answer_bytes: int) -> Script:
-    """Several bodies, each slot at another."""
+    """Return a script that cycles through `bodies`, with each slot at a different offset."""
     calls = [(Call(0, body, answer_bytes, answer_bytes + GROWTH_OF_A_KEY),) for body in bodies]
     return Script((path,), lambda slot, turn: calls[(slot * 61 + turn) % len(calls)])
 
@@ -61,9 +65,9 @@ def _range(first: bytes, end: bytes, limit: int = 0) -> bytes:
 
 
 def changing_intervals(whole: Any) -> Script:
-    """Another thousand neighbours out of all keys each time; `whole` is the answer that has all of them."""
+    """Return a script that reads random intervals of 1,000 keys. `whole` is the response for all keys."""
     keys = [kv.key for kv in whole.kvs]
-    # What a key takes of an answer: its tag and length (two bytes for all of 128 to 16,383), then itself.
+    # Each record takes a tag (1 byte), a length (2 bytes for sizes of 128 to 16,383) and its own size.
     so_far = [0, *accumulate(3 + kv.ByteSize() for kv in whole.kvs)]
     rest = whole.ByteSize() - so_far[-1] - _count_bytes(whole.count) + _count_bytes(SPAN_KEYS)
     draw = Random(1)
@@ -80,7 +84,7 @@ def _count_bytes(count: int) -> int:
 
 
 def written_between(keys: Sequence[bytes], end: bytes, whole: Any, put_answer: Any) -> Script:
-    """Ten Ranges of all `keys`, then a Put of one of them, and so on."""
+    """Return a script that alternates 10 Ranges of all `keys` with a Put of one of them."""
     size = len(GRPC_PREFIX) + whole.ByteSize()
     ranges = (Call(0, _range(keys[0], end), size, size + GROWTH_OF_A_KEY * len(keys)),)
     draw = Random(1)
@@ -97,8 +101,10 @@ def written_between(keys: Sequence[bytes], end: bytes, whole: Any, put_answer: A
 
 
 def paging(first: bytes, end: bytes, ask: Callable[[Any], Any]) -> Script:
-    """From page to page, as a client lists what is too much for one answer: each begins behind the last key of the one
-    before it. `ask` answers a RangeRequest. Every slot is somewhere else on the way, and begins again at its end."""
+    """Return a script that lists a range page by page, with each slot cycling from a different page.
+
+    `ask` sends a RangeRequest and returns the response. It is used to find the page boundaries and sizes.
+    """
     pages = []
     key, more = first, True
     while more:
@@ -111,7 +117,7 @@ def paging(first: bytes, end: bytes, ask: Callable[[Any], Any]) -> Script:
 
 
 def leases(grant_answer: Any, revoke_answer: Any) -> Script:
-    """Grants a lease, then revokes it. The answers are those to a lease of `FIRST_LEASE` and its TTL."""
+    """Return a script that grants and revokes leases. The arguments are sample responses for `FIRST_LEASE`."""
     grant_size, revoke_size = (len(GRPC_PREFIX) + answer.ByteSize() for answer in (grant_answer, revoke_answer))
 
     def chain(slot: int, turn: int) -> Sequence[Call]:

@@ -41,7 +41,7 @@ def key_of(number: int) -> bytes:
 
 
 def transaction(numbers: Iterable[int], value_bytes: int) -> Any:
-    """Puts of these keys, with values that do not compress."""
+    """Return a transaction that puts the numbered keys with incompressible values."""
     noise = hashlib.shake_128(b"snapshot").digest(2 * value_bytes)
     puts = []
     for number in numbers:
@@ -51,7 +51,7 @@ def transaction(numbers: Iterable[int], value_bytes: int) -> Any:
 
 
 def fill(target: Target, keys: int, value_bytes: int) -> None:
-    """Every key once."""
+    """Put every key once, and verify the count."""
 
     def put(first: int) -> None:
         client.call("Txn", transaction(range(first, min(first + PUTS_OF_A_TXN, keys)), value_bytes))
@@ -64,8 +64,10 @@ def fill(target: Target, keys: int, value_bytes: int) -> None:
 
 
 def read(url: str, each: Callable[[bytes], None] | None = None) -> int:
-    """Reads one snapshot and returns the bytes of its stream; `each` takes every message. Raises `LoadFailedError` when
-    it ended before the end."""
+    """Read one snapshot, pass each message to `each`, and return the number of bytes received.
+
+    Raises `LoadFailedError` if the stream ends early.
+    """
     links = Links(url, (PATH,), 1)
     messages = Messages(each)
     ended = False
@@ -89,7 +91,7 @@ def read(url: str, each: Callable[[bytes], None] | None = None) -> int:
 
 
 def check(url: str) -> int:
-    """The bytes of the file. Raises `LoadFailedError` when it is not what its own digest, at the end of it, says."""
+    """Read one snapshot and return its size. Raises `LoadFailedError` if its trailing digest does not match."""
     digest, tail, size = hashlib.sha256(), b"", 0
 
     def each(message: bytes) -> None:
@@ -107,7 +109,7 @@ def check(url: str) -> int:
 
 
 def measure(target: Target) -> dict[str, float]:
-    """One snapshot."""
+    """Measure the time, CPU and memory of streaming one snapshot."""
     pid = target.servers[0].process.pid
     at_rest = target.resident_mib()
     forget_peak(pid)

@@ -28,7 +28,7 @@ _OURS: Final = (sys.executable, "-m", "dualmode", "member")
 _LOOK_SECONDS: Final = 0.002
 _BODY: Final = b'{"key":"YQ==","value":"YQ=="}'
 _REQUEST: Final = b"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: %d\r\n\r\n%s"
-#: A program of its own, since only the first member of one waits for imports. Prints pairs of seconds.
+#: Prints (start, stop) seconds for two embedded members. It needs a new process, as only the first member imports.
 _PROGRAM: Final = """
 import json, time
 began = time.perf_counter()
@@ -47,13 +47,13 @@ print(json.dumps([life(began), life(time.perf_counter())]))
 
 
 def environment(directory: str) -> dict[str, str]:
-    """With compiled modules kept in `directory`, also where the machine is set up not to write them."""
+    """Return an environment that caches bytecode in `directory`, even if caching is disabled on this machine."""
     kept = {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
     return {**kept, "PYTHONPYCACHEPREFIX": directory}
 
 
 def program(command: tuple[str, ...], environ: dict[str, str]) -> tuple[float, float, float]:
-    """Seconds until the first Put is answered, of the stop, and of the processor."""
+    """Run a server once. Return the seconds until its first Put, the seconds to shut down, and its CPU time."""
     client, peer = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     with tempfile.TemporaryDirectory() as directory:
         flags = {
@@ -92,7 +92,7 @@ def _puts(port: int) -> bool:
 
 
 def measure(etcd: str, environ: dict[str, str]) -> dict[str, tuple[float, ...]]:
-    """One round."""
+    """Measure each way of starting a member once."""
     done = subprocess.run([sys.executable, "-c", _PROGRAM], env=environ, capture_output=True, check=True)
     first, later = json.loads(done.stdout)
     return {

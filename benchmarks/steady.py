@@ -17,19 +17,21 @@ from tests.interop.grpc_client import path_of
 
 PER_SECOND: Final = 1000
 CONNECTIONS: Final = 10
-#: A load that should have ended long ago.
+#: The maximum duration of a run.
 LONGEST_SECONDS: Final = 300.0
 KINDS: Final = ("Put", "Range")
 
 
 class SteadyLoad:
-    """A context manager: its connections stay open from one `run` to the next. `key` gives each request its key, which
-    has to be there, with a value as long as `value` at least."""
+    """A context manager whose connections stay open between runs.
+
+    `key` returns the key for each request. That key must exist, with a value at least as long as `value`.
+    """
 
     def __init__(
         self, url: str, per_second: int = PER_SECOND, key: Callable[[], bytes] = lambda: PUT_KEY, value: bytes = VALUE
     ) -> None:
-        # epoll's waits are whole milliseconds, which is more than an answer takes.
+        # epoll rounds its timeout to milliseconds, which is longer than a response takes.
         self._links = Links(url, [path_of(kind) for kind in KINDS], CONNECTIONS, selector=selectors.SelectSelector())
         self._per_second = per_second
         self._key = key
@@ -40,8 +42,10 @@ class SteadyLoad:
         self.latencies: dict[str, list[int]] = {}
 
     def run(self, is_done: Callable[[], bool]) -> float:
-        """Until `is_done`, and what is under way then has been answered; returns the seconds it took. `latencies` has
-        the sorted microseconds of each kind afterwards, from when a request had to be sent."""
+        """Send requests until `is_done`, wait for those in flight, and return the elapsed seconds.
+
+        Afterwards `latencies` holds the sorted microseconds for each kind, measured from each request's scheduled time.
+        """
         started = time.perf_counter()
         self.latencies = {kind: [] for kind in KINDS}
         self._pace = Pace(self._per_second, int(self._per_second * LONGEST_SECONDS), started)
@@ -52,7 +56,7 @@ class SteadyLoad:
         return time.perf_counter() - started
 
     def summary(self) -> dict[str, list[float]]:
-        """Of the last run: each kind's p50, p99 and largest latency in microseconds."""
+        """Return the last run's p50, p99 and maximum latency for each kind, in microseconds."""
         return {
             kind: [percentile(took, 0.5), percentile(took, 0.99), float(took[-1])]
             for kind, took in self.latencies.items()
@@ -80,7 +84,7 @@ class SteadyLoad:
             self._came[link, stream] = self._came.get((link, stream), 0) + len(data)
             return
         kind, began = self._asked.pop((link, stream))
-        # An error has no message, nor has a key that is missing a value.
+        # An error has no message, and the response for a missing key has no value.
         least_bytes = len(self._value) if KINDS[kind] == "Range" else len(GRPC_PREFIX)
         if self._came.pop((link, stream), 0) < least_bytes:
             raise LoadFailedError(f"a {KINDS[kind]} failed")

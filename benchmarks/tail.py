@@ -33,23 +33,23 @@ from tests.interop.grpc_client import Client
 PER_SECOND: Final = 500
 VALUE: Final = b"v" * 400
 FILL_VALUE_BYTES: Final = 1024
-#: Of the other writes, 5 MB a second in values: dualmode flushes its memory every two seconds, and neither server is
-#: full, so that what is measured is not a queue.
+#: The rate of the bulk writes: 5 MB of values per second. dualmode then flushes its memtable every 2 seconds, and
+#: neither server is saturated, so the latency is not queueing time.
 TRANSACTIONS_PER_SECOND: Final = 100
-#: Where a server falls behind, the next transaction waits for the oldest of so many.
+#: The maximum number of bulk transactions in flight.
 TRANSACTIONS_AT_ONCE: Final = 16
-#: The steady load alone, in front of each phase: what the last one has left to do belongs to nobody.
+#: The unmeasured time before each phase, which lets the previous phase's background work finish.
 REST_SECONDS: Final = 3.0
 TIMEOUT_SECONDS: Final = 240.0
 QUIET: Final = "quiet"
 
-#: What one program did in one phase: seconds, the server's CPU seconds, and each kind's p50, p99 and largest latency in
-#: microseconds.
+#: The measurements of one program in one phase: its duration, the server's CPU seconds, and the p50, p99 and maximum
+#: latency of each kind in microseconds.
 Phase = dict[str, Any]
 
 
 def write(address: str, keys: int, seconds: float) -> None:
-    """Transactions at a fixed rate, each of other keys."""
+    """Send transactions of random keys at a fixed rate."""
     draw = Random(2)
     pace = Pace(TRANSACTIONS_PER_SECOND, int(TRANSACTIONS_PER_SECOND * seconds), time.monotonic())
     under_way: deque[Any] = deque()
@@ -82,7 +82,7 @@ def defragment(address: str) -> None:
 
 
 def phases(target: Target, keys: int, seconds: float, wanted: tuple[str, ...]) -> dict[str, Phase]:
-    """The other work has a process of its own: in ours it would hold up the steady load itself."""
+    """Measure each phase. The background work runs in another process, so that it does not delay the steady load."""
     address, draw = target.servers[0].target, Random(1)
     work: dict[str, tuple[Callable[..., None], *tuple[Any, ...]]] = {
         QUIET: (time.sleep, seconds),
@@ -108,7 +108,7 @@ def phases(target: Target, keys: int, seconds: float, wanted: tuple[str, ...]) -
 
 
 def measure(program: str, keys: int, seconds: float, wanted: tuple[str, ...], directory: Path) -> dict[str, Phase]:
-    """One server, from empty to the last phase."""
+    """Start and fill one server, then measure its phases."""
     with started(program, Path(program).name, ONE, directory) as target:
         for _ in range(2):
             snapshots.fill(target, keys, FILL_VALUE_BYTES)
@@ -116,7 +116,7 @@ def measure(program: str, keys: int, seconds: float, wanted: tuple[str, ...], di
 
 
 def table(figures: dict[str, dict[str, Phase]]) -> list[str]:
-    """Markdown, the programs below each other in every phase. A ratio is that of the p99 to the quiet phase's."""
+    """Return a Markdown table with a row per phase and program. Each p99 is also given relative to the quiet phase."""
     columns = [column for kind in KINDS for column in (f"{kind} p50/p99/max ms", "p99 to quiet")]
     lines = [
         "| during | server | s | CPU s | " + " | ".join(columns) + " |",

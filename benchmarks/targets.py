@@ -23,16 +23,16 @@ from tests.interop.grpc_client import Client, connect
 from tests.interop.processes import ServerFailedError, ServerProcess, free_port, is_http_ok
 from tests.interop.servers import DUALMODE, ETCD, START_ATTEMPTS, Certificates, Server, make_certificates, start_member
 
-#: `make wheel` puts the compiled modules there.
+#: Where `make wheel` puts the compiled modules.
 COMPILED = Path(__file__).parents[1] / "build" / "compiled"
-# -P: what is in the current folder, the plain modules, is not looked at.
+# -P keeps the plain modules in the current directory off the import path.
 COMPILED_DUALMODE = ("env", f"PYTHONPATH={COMPILED}", sys.executable, "-P", "-m", "dualmode")
 PROGRAMS: dict[str, tuple[str, ...]] = {
     "etcd": (str(ETCD),),
     "dualmode": (*DUALMODE, "member"),
     "compiled": (*COMPILED_DUALMODE, "member"),
 }
-#: Of benches that take one program after the other.
+#: The option of the benchmarks that measure several programs in turn.
 PROGRAMS_OPTION = click.option(
     "--program",
     "programs",
@@ -41,27 +41,27 @@ PROGRAMS_OPTION = click.option(
     show_default=True,
     help="etcd, dualmode, compiled, or the path of an etcd binary. Repeatable.",
 )
-#: The same for both. fsync stays on, the data directories lie beside each other.
+#: The flags for both programs. fsync stays enabled, and the data directories share a file system.
 FLAGS = ("--snapshot-count=100000", "--quota-backend-bytes=4294967296")
-#: Three members and a loader on a few cores: a leader must not lose its office because it waited for a core.
+#: Long timeouts, so that a leader that competes for a few cores is not deposed.
 CLUSTER_FLAGS = ("--heartbeat-interval=500", "--election-timeout=5000")
 
 
 class OpenCertificates(Certificates):
-    """Of a server that asks clients for none: h2load has none to show."""
+    """Certificates for a server that does not require client certificates, which h2load cannot present."""
 
     def server_flags(self) -> list[str]:
         return [f"--cert-file={self.server_certificate}", f"--key-file={self.server_key}"]
 
 
 def open_certificates(directory: Path) -> Certificates:
-    """Made for this run."""
+    """Generate certificates for this run."""
     return OpenCertificates(**asdict(make_certificates(directory)))
 
 
 @dataclass
 class Target:
-    """The members of one side, with a client for each, and what every call of a loader has to bring."""
+    """The members under test, a client for each, and the headers that the load generator must send."""
 
     servers: list[Server]
     clients: list[Client] = field(init=False)
@@ -71,7 +71,7 @@ class Target:
         self.clients = [connect(server) for server in self.servers]
 
     def turn_auth_on(self) -> None:
-        """From here on every call is that of an ordinary user. Tokens live for minutes and each use prolongs them."""
+        """Enable authentication and make all later calls as an ordinary user. Each use extends the token's lifetime."""
         self.close()
         client = authorised.turn_on(self.servers[0])
         self.clients = [client]
@@ -82,8 +82,11 @@ class Target:
         return self.clients[0]
 
     def leader(self) -> int:
-        """Which of the members leads now. One that is alone is not asked: with authentication on, newer ones of etcd
-        tell nobody without a token."""
+        """Return the index of the current leader.
+
+        A single member is not queried, because newer etcd releases require a token for Status if authentication is
+        enabled.
+        """
         if len(self.servers) == 1:
             return 0
 
@@ -103,24 +106,24 @@ class Target:
             raise AssertionError(f"{error}\n{logs}") from None
 
     def loaded(self, topology: Topology) -> list[Server]:
-        """The members that a load is sent to."""
+        """Return the members that receive the load."""
         return self.servers if topology.is_spread else [self.servers[self.leader()]]
 
     def settle(self, key: bytes) -> None:
-        """Returns once every member has applied all that was acknowledged: its cost belongs to the run."""
+        """Wait until every member has applied all acknowledged writes, because that cost belongs to the run."""
         for client in self.clients:
             client.Range(key=key)
 
     def cpu_seconds(self) -> float:
-        """Of all members together."""
+        """Return the total CPU time of all members."""
         return sum(cpu_seconds(server.process.pid) for server in self.servers)
 
     def resident_mib(self) -> float:
-        """Of the largest member."""
+        """Return the resident memory of the largest member."""
         return max(resident_mib(server.process.pid) for server in self.servers)
 
     def restart(self) -> float:
-        """Of a member that is alone. Returns the seconds from its launch until it is healthy."""
+        """Restart a single-member target, and return the seconds from its launch until it is healthy."""
         self.close()
         self.servers[0].stop()
         began = time.monotonic()
@@ -135,8 +138,7 @@ class Target:
 
 
 def open_files() -> int:
-    """How many files this process may have open. The limit is raised as far as it may be; servers and h2load inherit
-    it."""
+    """Raise the open file limit to the hard limit and return it. The servers and h2load inherit it."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft != hard:
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
@@ -152,8 +154,7 @@ def started(
     tls: Certificates | None = None,
     cluster_flags: tuple[str, ...] = CLUSTER_FLAGS,
 ) -> Iterator[Target]:
-    """Runs the members that a topology wants; `name` makes their names. `program` is one of PROGRAMS, or another etcd's
-    path."""
+    """Run the members of a topology, named after `name`. `program` is a key of PROGRAMS or an etcd binary's path."""
     command = PROGRAMS.get(program, (program,))
     with contextlib.ExitStack() as stack:
         if topology.members == 1:
@@ -171,7 +172,7 @@ def started(
 def _cluster(
     program: tuple[str, ...], name: str, members: int, directory: Path, flags: tuple[str, ...]
 ) -> Iterator[list[Server]]:
-    """A new cluster on loopback, its members speaking to each other without anything in between."""
+    """Run a new cluster on loopback, whose members connect to each other directly."""
     for attempt in range(1, START_ATTEMPTS + 1):
         servers = _make_cluster(program, [f"{name}-{number}" for number in range(members)], directory, flags)
         try:
@@ -180,7 +181,7 @@ def _cluster(
             for server in servers:
                 server.process.wait_ready()
             break
-        except ServerFailedError:  # another process may have been quicker to take a port
+        except ServerFailedError:  # another process may have taken a port first
             for server in servers:
                 server.process.kill()
                 shutil.rmtree(server.data_directory, ignore_errors=True)

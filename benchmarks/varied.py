@@ -17,21 +17,21 @@ from benchmarks.workloads import SHAPES, SPAN_KEYS, VALUE, Shape
 from tests.interop.grpc_client import Client
 
 FIELD_KEYS: Final = 20_000
-#: Far more than a server of ours keeps of them beside the store.
+#: Far more keys than fit in dualmode's range cache.
 WIDE_KEYS: Final = 400_000
 PAGED_KEYS: Final = 100_000
 
 
 @dataclass(frozen=True, slots=True)
 class Varied:
-    """A row whose requests vary, in all shapes; `check` raises when the server does not hold what it has to then."""
+    """A workload with varying requests. `check` raises if the server's state is wrong after a run."""
 
     name: str
     prepare: Callable[[Client], Script]
     bar: float | None
     check: Callable[[Client], None] = lambda client: None
     shapes: tuple[Shape, ...] = SHAPES
-    #: Requests before the clock runs: few where a server may need 20 ms for each.
+    #: The number of warm-up requests. It is lower for workloads that can take 20 ms per request.
     warm_up: int = WARM_UP_REQUESTS
 
     def sample(self, bench: Bench, shape: Shape, seconds: float) -> Sample:
@@ -93,7 +93,7 @@ def _all_revoked(client: Client) -> None:
 
 
 def _real(name: str, bar: float, requests: Callable[[real_use.Field], Script]) -> Varied:
-    """A row of `real_use`. All of them are about keys that are put once, and written to from then on."""
+    """Return a `real_use` workload. All of them share one set of keys, which the first one creates."""
 
     def prepare(client: Client) -> Script:
         whole = client.Range(key=real_use.PREFIX, range_end=real_use.END, count_only=True)

@@ -22,17 +22,17 @@ from tests.interop.grpc_client import path_of
 _PATH: Final = "/etcdserverpb.Watch/Watch"
 PREFIX: Final = b"watched/"
 BAR: Final = 3.0
-#: Connections with a stream each x watches on it.
+#: The number of connections, each with one stream, times the watches per stream.
 SHAPES: Final = (Shape(10, 100), Shape(1, 1000), Shape(1000, 1))
-#: A hundred thousand events: CPU time is counted in hundredths of a second.
+#: The Puts per run, which produce 100,000 events: enough to measure the CPU time precisely.
 PUTS: Final = 100
-#: Puts beside which the latency of events is measured: well below what either server can do.
+#: The rate of Puts while event latency is measured. It is well below either server's capacity.
 PUTS_PER_SECOND: Final = 2000
 PUT_CONNECTIONS: Final = 10
 
 
 def responses(buffer: bytearray) -> Iterator[Any]:
-    """The whole gRPC messages at the start of the buffer, which they leave."""
+    """Yield the complete watch responses at the start of `buffer`, and remove them from it."""
     start = 0
     while len(buffer) - start >= 5:
         end = start + 5 + int.from_bytes(buffer[start + 1 : start + 5], "big")
@@ -44,14 +44,16 @@ def responses(buffer: bytearray) -> Iterator[Any]:
 
 
 def creation(key: bytes = PREFIX, range_end: bytes = PREFIX[:-1] + b"0") -> bytes:
-    """Asks for a watch, of all of `PREFIX` unless told otherwise."""
+    """Return the message that creates a watch, by default on all keys under `PREFIX`."""
     create = etcdserverpb.WatchCreateRequest(key=key, range_end=range_end)
     return grpc_message(etcdserverpb.WatchRequest(create_request=create))
 
 
 class Watchers:
-    """`shape.connections` with one stream each and `shape.streams` watches on it: what `create` asks for, given the
-    number of the connection."""
+    """`shape.connections` connections, each with one stream of `shape.streams` watches.
+
+    `create` takes a connection's number and returns the message that creates one of its watches.
+    """
 
     def __init__(self, url: str, shape: Shape, create: Callable[[int], bytes] = lambda number: creation()) -> None:
         self._links = Links(url, (_PATH,), shape.connections)
@@ -63,7 +65,7 @@ class Watchers:
                 link.http.send(stream, create(number))
 
     def wait(self, created: int | None = None, events: int | None = None) -> None:
-        """Reads until so many watches were created, or so many events came in all."""
+        """Read until the total number of created watches or of events reaches the given value."""
         self._links.pump(self._take, lambda: created == self.created or events == self.events)
 
     def _take(self, number: int, stream: int, data: bytes | None) -> None:
@@ -80,7 +82,7 @@ class Watchers:
 
 @contextmanager
 def watched_keys(url: str) -> Iterator[None]:
-    """Each of `real_use.WATCHES` keys has a watch, on a stream whose events are read and thrown away."""
+    """Watch each of `real_use.WATCHES` keys on one stream, and discard the events."""
     links = Links(url, (_PATH,), 1)
     link = links.links[0]
     requests = [
@@ -115,14 +117,14 @@ def watched_keys(url: str) -> Iterator[None]:
 
 
 def fan_out(bench: Bench, shape: Shape) -> Sample:
-    """Puts, one after another, each seen by every watcher before the next. An operation is one event delivered."""
+    """Measure sequential Puts that each reach every watch before the next. Each delivered event is an operation."""
     watchers = Watchers(bench.target.servers[0].url, shape)
     total = shape.at_once
     took: list[int] = []
     try:
         watchers.wait(created=total)
         for number in range(PUTS + 1):
-            if number == 1:  # the first has warmed up
+            if number == 1:  # the first Put is a warm-up
                 before, started = bench.target.cpu_seconds(), time.perf_counter()
             began = time.perf_counter()
             bench.target.client.Put(key=PREFIX + b"key", value=VALUE)
@@ -136,7 +138,7 @@ def fan_out(bench: Bench, shape: Shape) -> Sample:
 
 
 class _UnderLoad:
-    """A watch on the first connection; on the others puts of another key each, at a fixed rate."""
+    """A watch on the first connection, and Puts of distinct keys at a fixed rate on the others."""
 
     def __init__(self, links: Links) -> None:
         self._links = links
@@ -176,7 +178,7 @@ class _UnderLoad:
 
 
 def latency_under_load(bench: Bench, seconds: float) -> Sample:
-    """An operation is a Put and its event; the latency is from the one to the other."""
+    """Measure the latency from a Put to its watch event. The Put and the event count as one operation."""
     links = Links(bench.target.servers[0].url, (_PATH, path_of("Put")), 1 + PUT_CONNECTIONS)
     try:
         load = _UnderLoad(links)

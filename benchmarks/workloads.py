@@ -9,11 +9,11 @@ from dualmode.api import etcdserverpb
 from dualmode.rpc.gateway.json_encode import encode
 from tests.interop.grpc_client import path_of
 
-#: 8 bytes, as many keys in the field have; h2load sends one body per run, so one key is put again and again.
+#: A key of a typical length, 8 bytes. h2load sends one body per run, so it puts this key repeatedly.
 PUT_KEY: Final = b"bench-01"
 VALUE: Final = b"v" * 256
 SPAN_KEYS: Final = 1000
-#: In front of each gRPC message: not compressed, then its length.
+#: The prefix of a gRPC message: the compression flag and the length.
 GRPC_PREFIX: Final = bytes(5)
 
 
@@ -23,7 +23,7 @@ def span_key(number: int) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class Shape:
-    """`connections` x `streams`: how many requests are under way at once, and over how many sockets."""
+    """The concurrency of a load: `connections` sockets, each with `streams` requests in flight."""
 
     connections: int
     streams: int
@@ -33,39 +33,39 @@ class Shape:
 
     @property
     def at_once(self) -> int:
-        """Requests under way at any time."""
+        """The total number of requests in flight."""
         return self.connections * self.streams
 
     def divided(self, among: int) -> list[Shape]:
-        """The same load for several members: each connection goes to one of them."""
+        """Divide the connections among several members, and return each member's shape."""
         counts = [self.connections // among + (number < self.connections % among) for number in range(among)]
         return [Shape(count, self.streams) for count in counts if count]
 
 
 SHAPES: Final = (Shape(1, 100), Shape(10, 10), Shape(100, 1), Shape(100, 10), Shape(1000, 1), Shape(1, 1))
-#: Where the bars of throughput for each CPU second hold.
+#: The shapes to which the targets for operations per CPU second apply.
 BAR_SHAPES: Final = (Shape(1, 100), Shape(10, 10), Shape(100, 10))
-#: HTTP/1.1 has one request at a time on a connection.
+#: The shapes for JSON, because HTTP/1.1 has one request in flight per connection.
 JSON_SHAPES: Final = (Shape(10, 1), Shape(100, 1), Shape(1000, 1), Shape(1, 1))
-#: Where the slowest of a hundred answers has to come no later than etcd's.
+#: The shape at which the p99 latency must be no higher than etcd's.
 P99_SHAPE: Final = Shape(100, 10)
 
 
 def bar_at(bar: float | None, shape: Shape) -> float | None:
-    """Bars are for load: one client alone is judged by its latency, one request a connection not at all."""
+    """Return the target ratio `bar` if it applies to `shape`, and otherwise None."""
     return bar if shape in BAR_SHAPES else None
 
 
 @dataclass(frozen=True, slots=True)
 class Topology:
-    """How many members, and whether the load goes to all of them or to the leader."""
+    """A deployment: the number of members, and whether the load goes to all of them or to the leader."""
 
     name: str
     members: int = 1
     is_spread: bool = False
-    #: https toward clients.
+    #: Whether clients connect over TLS.
     has_tls: bool = False
-    #: Every call brings the token of a user who is not root and has a role.
+    #: Whether every call sends the token of a user who has a role and is not root.
     has_auth: bool = False
 
 
@@ -75,29 +75,31 @@ THREE_SPREAD: Final = Topology("three members, load on all", 3, is_spread=True)
 TLS: Final = Topology("TLS", has_tls=True)
 AUTH: Final = Topology("auth on", has_auth=True)
 TOPOLOGIES: Final = (ONE, TLS, AUTH, THREE, THREE_SPREAD)
-#: Where clusters are measured.
+#: The shapes in which clusters are measured.
 CLUSTER_SHAPES: Final = (Shape(10, 10), Shape(100, 10))
 
 
 @dataclass(frozen=True, slots=True)
 class Workload:
-    """One request sent again and again. `is_write`: the version of PUT_KEY counts what succeeded; otherwise the
-    bytes of the answers do. `bar`: how many times etcd's throughput for each CPU second we want."""
+    """One request that is sent repeatedly. `bar` is the target ratio of operations per CPU second to etcd's.
+
+    A load is verified by the store's revision if `is_write`, and otherwise by the size of the responses.
+    """
 
     name: str
     method: str
     request: Any
     is_write: bool
     bar: float | None
-    #: The same with three members; None: not measured there.
+    #: The target with three members, or None if that is not measured.
     cluster_bar: float | None = None
-    #: The same over TLS.
+    #: The target over TLS.
     tls_bar: float | None = None
-    #: The same with a token in every call.
+    #: The target with a token in every call.
     auth_bar: float | None = None
-    #: Whether the p99 has a bar too.
+    #: Whether the p99 latency has a target too.
     judges_p99: bool = False
-    #: The JSON gateway's path, where it is asked over HTTP/1.1 in place of gRPC.
+    #: The JSON gateway's path, if the request is sent over HTTP/1.1 instead of gRPC.
     json_path: str = ""
 
     @property
@@ -114,7 +116,7 @@ class Workload:
         return bar_at(self.bar, shape)
 
     def bar_in(self, topology: Topology) -> float | None:
-        """Where the topology is not the plain one; None: not measured there."""
+        """Return the target for a topology with TLS, authentication or three members, or None if it is not measured."""
         if topology.has_auth:
             return self.auth_bar
         return self.tls_bar if topology.has_tls else self.cluster_bar
@@ -131,7 +133,7 @@ def grpc_message(request: Any) -> bytes:
 
 
 def _compare_and_swap() -> Any:
-    """Succeeds each time: the value is what the last one left."""
+    """Return a compare-and-swap that always succeeds, because it writes the value that it expects."""
     swap = etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=PUT_KEY, value=VALUE))
     compare = etcdserverpb.Compare(key=PUT_KEY, target=3, result=0, value=VALUE)
     return etcdserverpb.TxnRequest(compare=[compare], success=[swap])

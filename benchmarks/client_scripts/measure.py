@@ -15,7 +15,7 @@ EVENTS = 40_000
 
 
 def timed(work, count=CALLS):
-    """(a second, microseconds of processor time each)"""
+    """Run `work`, and return its operations per second and CPU microseconds per operation."""
     wall, cpu = time.perf_counter(), time.process_time()
     work()
     wall, cpu = time.perf_counter() - wall, time.process_time() - cpu
@@ -30,7 +30,7 @@ async def timed_async(work, count=CALLS):
 
 
 def blocking(put, get, watch):
-    """`watch` gives (an iterator over the events of a prefix, a function that ends it)."""
+    """Measure a blocking client. `watch(prefix)` returns an event iterator and a function that cancels it."""
 
     def puts():
         for _ in range(CALLS):
@@ -125,7 +125,7 @@ async def ours_asyncio(host, port):
         start = (await client.get("bench/start")).mod_revision
 
         async def watch(prefix, start):
-            # Confirmed by the server, as the others' are when they are given.
+            # Wait for the server to confirm the watch, as the other clients do.
             return await client.watch(prefix, prefix=True, from_revision=start).__aenter__()
 
         return await asynchronous(client, start, watch)

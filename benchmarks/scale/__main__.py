@@ -28,16 +28,16 @@ from tests.interop import processes
 from tests.interop.processes import ServerFailedError
 
 Part = Callable[[Target, int, float], Iterator[tuple[str, float]]]
-#: A row's name, then what each program has there at each size.
+#: The results by row name, program and size.
 Table = dict[str, dict[str, dict[int, float]]]
 
 SECONDS: Final = 1.0
-#: What a member that does not stand the size looks like: the others are measured all the same.
+#: The errors of a member that cannot handle a size. The remaining measurements still run.
 FAILURES: Final = (LoadFailedError, StreamEndedError, ServerFailedError, grpc.RpcError, OSError)
 
 
 def measure(part: Part, program: str, size: int, seconds: float = SECONDS) -> Iterator[tuple[str, float]]:
-    """Rows as they are found."""
+    """Measure one part on a new member, yielding (row name, value) pairs."""
     with tempfile.TemporaryDirectory(prefix="scale-") as folder, started(program, "scale", ONE, Path(folder)) as target:
         yield from part(target, size, seconds)
 
@@ -52,7 +52,7 @@ def markdown(table: Table, programs: Sequence[str]) -> Iterator[str]:
 
 
 def shown(value: float | None) -> str:
-    """A count as it is, of what was measured three digits or all before the point."""
+    """Format a count exactly, and a measurement with at least three digits."""
     if value is None:
         return "failed"
     return f"{value:,}" if isinstance(value, int) else f"{value:,.{0 if value >= 100 else 1 if value >= 10 else 2}f}"

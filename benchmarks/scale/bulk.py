@@ -10,14 +10,14 @@ from benchmarks.scripts import Script
 from benchmarks.targets import Target
 from benchmarks.workloads import PUT_KEY, Shape
 
-#: A load that should have ended long ago.
+#: The timeout of a bulk load.
 LONGEST_SECONDS: Final = 1800.0
-#: For one answer about everything that is there.
+#: The timeout of a request that covers all keys or leases.
 WHOLE_TIMEOUT_SECONDS: Final = 120.0
 
 
 def cost(target: Target, script: Script, shape: Shape, requests: int) -> tuple[float, float]:
-    """Seconds of wall time, and CPU seconds of the member, until it has applied them all."""
+    """Run a load, and return the wall time and the member's CPU time until it has applied every request."""
     before, began = target.cpu_seconds(), time.monotonic()
     native_load.run(target.servers[0].url, script, shape, requests, timeout_seconds=LONGEST_SECONDS)
     target.settle(PUT_KEY)

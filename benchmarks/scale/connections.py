@@ -18,7 +18,7 @@ from benchmarks.watching import Watchers, creation
 from benchmarks.workloads import ONE, VALUE, Shape
 from dualmode.api import etcdserverpb as pb
 
-#: Of those who put.
+#: The concurrency of the Puts.
 SHAPE: Final = Shape(10, 10)
 
 
@@ -27,7 +27,7 @@ def key(number: int) -> bytes:
 
 
 def measure(target: Target, connections: int, seconds: float) -> Iterator[tuple[str, float]]:
-    """Each watches a key of its own. `seconds` is how long a run of Puts takes."""
+    """Measure connections that each watch their own key. `seconds` is the duration of a run of Puts."""
     yield "connections, each with a watch", connections
     url, memory = target.servers[0].url, target.resident_mib()
     before, began = target.cpu_seconds(), time.monotonic()
@@ -43,7 +43,7 @@ def measure(target: Target, connections: int, seconds: float) -> Iterator[tuple[
 
 
 def cost_of_a_put(target: Target, watchers: Watchers, keys: int, seconds: float) -> float:
-    """The middle of three runs; each ends when so many events have come as there were Puts."""
+    """Return the CPU microseconds per Put, as the median of 3 runs. A run ends when every Put's event has arrived."""
     draw = Random(1)
     script = real_use.script(
         lambda slot, turn: (real_use.call("Put", pb.PutRequest(key=key(draw.randrange(keys)), value=VALUE)),)

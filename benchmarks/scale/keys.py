@@ -24,7 +24,7 @@ VALUE_BYTES: Final = 64
 PUTS_OF_A_TXN: Final = 100
 PAGE_KEYS: Final = 500
 SHAPE: Final = Shape(10, 10)
-#: A page also counts all keys that follow, which takes a server that walks through them a second or more.
+#: Fewer concurrent pages, because each also counts all later keys, which can take a server a second or more.
 PAGE_SHAPE: Final = Shape(10, 1)
 
 
@@ -33,7 +33,7 @@ def key(number: int) -> bytes:
 
 
 def measure(target: Target, keys: int, seconds: float) -> Iterator[tuple[str, float]]:
-    """`seconds` is how long a run of reads takes."""
+    """Measure writing the keys, restarting and reading. `seconds` is the duration of a run of reads."""
     yield "keys", keys
     took, spent = bulk.cost(target, puts(keys), SHAPE, -(-keys // PUTS_OF_A_TXN))
     prove(target, keys)
@@ -52,7 +52,7 @@ def measure(target: Target, keys: int, seconds: float) -> Iterator[tuple[str, fl
 
 
 def puts(keys: int) -> Script:
-    """Each key once, in transactions of a hundred. Values do not compress."""
+    """Return a script that puts each key once, with incompressible values, in transactions of 100."""
     firsts, noise = count(0, PUTS_OF_A_TXN), Random(1)
 
     def chain(slot: int, turn: int) -> Sequence[Call]:
@@ -66,7 +66,7 @@ def puts(keys: int) -> Script:
 
 
 def reads(keys: int, records: int) -> Script:
-    """So many neighbours from a key on that is drawn anew each time; of a single one, the key alone."""
+    """Return a script that reads `records` adjacent keys from a random position, or gets one key if it is 1."""
     draw = Random(1)
 
     def chain(slot: int, turn: int) -> Sequence[Call]:
@@ -78,7 +78,7 @@ def reads(keys: int, records: int) -> Script:
 
 
 def prove(target: Target, keys: int) -> None:
-    """Raises `LoadFailedError` unless so many are there."""
+    """Raise `LoadFailedError` unless exactly `keys` keys exist."""
     request = pb.RangeRequest(key=PREFIX, range_end=END, count_only=True)
     found = target.client.call("Range", request, bulk.WHOLE_TIMEOUT_SECONDS).count
     if found != keys:

@@ -15,7 +15,7 @@ from benchmarks.workloads import Shape
 from dualmode.api import etcdserverpb as pb
 
 SHAPE: Final = Shape(10, 100)
-#: None ends while this runs.
+#: Long enough that no lease expires during the benchmark.
 TTL_SECONDS: Final = 7 * 24 * 3600
 
 
@@ -36,7 +36,7 @@ def measure(target: Target, leases: int, _seconds: float) -> Iterator[tuple[str,
 
 
 def prove(target: Target, leases: int) -> None:
-    """Raises `LoadFailedError` unless exactly these are there."""
+    """Raise `LoadFailedError` unless exactly the granted leases exist."""
     answer = target.client.call("LeaseLeases", pb.LeaseLeasesRequest(), bulk.WHOLE_TIMEOUT_SECONDS)
     missing = set(range(FIRST_LEASE, FIRST_LEASE + leases)) ^ {lease.ID for lease in answer.leases}
     if missing:
