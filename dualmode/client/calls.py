@@ -102,7 +102,7 @@ class _Call:
 def _only(messages: Sequence[Message]) -> Message:
     """Return the single message of a unary response. Raises CallError if there is not exactly one."""
     if len(messages) != 1:
-        raise CallError(Code.INTERNAL, f"a unary call was answered with {len(messages)} messages")
+        raise CallError(Code.INTERNAL, f"a unary call received {len(messages)} messages")
     return messages[0]
 
 

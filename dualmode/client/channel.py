@@ -60,7 +60,7 @@ class Channel:
         """Whether the open connection has reached the server's limit on concurrent streams."""
         return self._connection is not None and self._connection.is_open and not self.has_capacity
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Wait until a full connection has a free stream. Another waiting task may take it first."""
         if self._connection is not None and self.is_full:
             capacity = trio.Event()
@@ -120,7 +120,7 @@ class Channel:
             connection = await self.connection()
             if connection.can_open_stream:
                 return connection
-            await self.wait_for_room()
+            await self.wait_for_capacity()
 
 
 @asynccontextmanager

@@ -48,7 +48,7 @@ async def connect(
                 socket_stream.abort()
                 raise
     except trio.TooSlowError:
-        raise PeerError(f"{target}: no answer within {timeout_seconds:g} s") from None
+        raise PeerError(f"{target}: no response within {timeout_seconds:g} s") from None
     except OSError as error:
         raise PeerError(f"{target}: {error.strerror or reason_of(error)}") from error
     if not connection.is_open:

@@ -252,7 +252,7 @@ class UpstreamConnection:
         data: bytes | None = first
         while self._process(data):
             if self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
-                await self._socket_stream.wait_for_room()
+                await self._socket_stream.wait_for_capacity()
             rounds = self.rounds
             if rounds is None:
                 data = await self._socket_stream.receive()

@@ -332,7 +332,7 @@ class Connection(FlusherMember):
         """
         while not self._wants_input and not self.is_ending:
             if not self._has_capacity:
-                await self._socket_stream.wait_for_room()
+                await self._socket_stream.wait_for_capacity()
                 self._resume_requests()
             else:
                 await self._wanted.wait()

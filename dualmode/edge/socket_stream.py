@@ -164,7 +164,7 @@ class SocketStream:
             data = self.tls.take_output()
         self._send_raw(data)
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Wait until at most half of CONNECTION_UNSENT_BYTES is unsent, or the connection has failed."""
         await self._wait_until_unsent(limits.CONNECTION_UNSENT_BYTES // 2)
 

@@ -169,6 +169,6 @@ def _fields(data: bytes) -> Iterator[tuple[int, int | bytes]]:
         else:
             raise ChangeDecodeError(f"configuration change: wire type {wire}")
         if size > len(data) - position:
-            raise ChangeDecodeError("configuration change: cut short")
+            raise ChangeDecodeError("configuration change: truncated")
         yield tag >> 3, data[position : position + size]
         position += size

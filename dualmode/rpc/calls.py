@@ -123,7 +123,7 @@ class ServerStream(Protocol):
     async def send(self, message: bytes) -> None:
         """Queue a message, then wait until the queue is below the high-water mark."""
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Wait until the unsent bytes are below the high-water mark."""
 
     @property

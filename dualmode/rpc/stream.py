@@ -134,9 +134,9 @@ class StreamBase:
 
     async def send(self, message: bytes) -> None:
         self.send_now(message)
-        await self.wait_for_room()
+        await self.wait_for_capacity()
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         while self.is_open and self.unsent_bytes > limits.STREAM_UNSENT_BYTES:
             await self._drained.wait()
 
@@ -166,7 +166,7 @@ class StreamBase:
         for callback in self._drained_callbacks:
             callback()
 
-    def gone(self) -> None:
+    def disconnect(self) -> None:
         """End the stream and cancel its handler, because the client has left."""
         if not self.is_open:
             return
@@ -194,4 +194,4 @@ class StreamSink:
         self._stream.drained()
 
     def on_reset(self, error_code: int) -> None:
-        self._stream.gone()
+        self._stream.disconnect()

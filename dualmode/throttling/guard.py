@@ -93,7 +93,7 @@ class _LimitedRoute:
 
     def __init__(self, route: Route, limits: ClientLimits, head: RequestHead) -> None:
         #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
-        self.behind = route
+        self.guarded_route = route
         self._limits = limits
         self._counts_bytes = limits.buckets.counts_bytes and not brings_events(head)
         self.body_limit = route.body_limit
@@ -108,10 +108,10 @@ class _LimitedRoute:
         if name is not None and self._counts_bytes:
             link = _CountingLink(link, self._limits, name)
             link.charge(len(body))
-        return self.behind.serve(link, stream_id, head, body)
+        return self.guarded_route.serve(link, stream_id, head, body)
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self.behind.refuse_body(link, stream_id, head, start)
+        self.guarded_route.refuse_body(link, stream_id, head, start)
 
 
 class _CountingLink(LinkAround):

@@ -128,7 +128,7 @@ async def test_a_status_is_raised() -> None:
     }  # fmt: skip
     expected = [
         ("fail", Code.FAILED_PRECONDITION, "etcdserver: not now", True),
-        ("silent", Code.INTERNAL, "a unary call was answered with 0 messages", True),
+        ("silent", Code.INTERNAL, "a unary call received 0 messages", True),
         ("short", Code.INTERNAL, "the server ended the stream within a message", True),
         ("text", Code.UNAVAILABLE, "unexpected HTTP status code received from server: 503", True),
         ("compressed", Code.INTERNAL, "grpc: compressed flag set with identity or empty encoding", True),
@@ -383,7 +383,7 @@ async def test_nobody_there_is_unavailable_and_nothing_has_left(tmp_path: Path) 
 async def test_a_server_that_says_nothing_is_given_up() -> None:
     with socket.create_server(("127.0.0.1", 0)) as dumb:
         async with open_channel(f"http://127.0.0.1:{dumb.getsockname()[1]}", connect_seconds=0.1) as channel:
-            with pytest.raises(CallError, match=r"no answer within 0\.1 s"):
+            with pytest.raises(CallError, match=r"no response within 0\.1 s"):
                 await channel.unary("/s/echo", b"")
             with pytest.raises(CallError) as raised:
                 await channel.unary("/s/echo", b"", timeout=0.02)

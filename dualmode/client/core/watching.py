@@ -123,7 +123,7 @@ class Responses:
         self._drop_stream()
         self.next_revision = revision or self.next_revision
 
-    async def ask_progress(self) -> None:
+    async def request_progress(self) -> None:
         """Ask the server for a progress notification."""
         if self._stream is not None:
             self._stream.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()).SerializeToString())

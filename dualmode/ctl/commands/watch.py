@@ -58,7 +58,7 @@ class Watch:
         """Request a progress notification, if the watch has started."""
         if self.responses is not None:
             self.pending_progress += 1
-            await self.responses.ask_progress()
+            await self.responses.request_progress()
 
     def should_print_progress(self) -> bool:
         """Account for a progress notification and return whether to print it. The client also requests some itself."""

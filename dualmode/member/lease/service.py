@@ -127,7 +127,7 @@ class LeaseService:
             try:
                 while (message := await stream.receive()) is not None:
                     while stream.is_open and not self._accept(stream, renewals, [message], True):
-                        await stream.wait_for_room()
+                        await stream.wait_for_capacity()
                         await renewals.wait_for_capacity()
             except RpcError as error:
                 failure = error

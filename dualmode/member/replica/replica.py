@@ -58,7 +58,7 @@ LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0
 #: The interval between checks of free disk space. It is short because a disk can fill quickly.
 FREE_SPACE_CHECK_SECONDS: Final = 0.2
 
-#: WAL writes without a read from a second client connection, after which the first client counts as alone.
+#: WAL writes without a read from a second client connection, after which a single client is assumed.
 WRITES_UNTIL_SINGLE_CLIENT: Final = 16
 #: A write of more entries than this serves concurrent requests, even if they share a connection.
 _SINGLE_CLIENT_ENTRIES: Final = 2
@@ -437,7 +437,7 @@ class Replica:
         ready, trace = batch.ready, batch.trace
         if batch.send_stage == _AFTER_APPLY:
             self._send(ready)
-        trace.step("applied and answered")
+        trace.step("applied and responded")
         self.node.advance(ready, applied)
         self._note_leadership()
         if trace.took_seconds() > self._slow_apply_seconds:

@@ -164,7 +164,7 @@ class SnapshotService:
         encoded_version = etcdserverpb.SnapshotResponse(version=version).SerializeToString()
         while chunks.left_bytes:
             data, count = await self._run_exclusively(_next_frames, chunks, encoded_version)
-            await stream.wait_for_room()
+            await stream.wait_for_capacity()
             stream.send_frames(data, count)
         response = etcdserverpb.SnapshotResponse(blob=chunks.digest(), version=version)
         await stream.send(response.SerializeToString())

@@ -50,7 +50,7 @@ class NamedRoute:
 
     def __init__(self, route: Route, user: str, logins: Logins, *, lets_unknown_pass: bool) -> None:
         #: The wrapped route, which `rpc.gateway.routes.upgraded` inspects.
-        self.behind = route
+        self.guarded_route = route
         self._known = LoggedInRoute(route, user, logins)
         self._unknown = route if lets_unknown_pass else None
         self._user = user

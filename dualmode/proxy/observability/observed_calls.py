@@ -15,7 +15,7 @@ from dualmode.http.routing import Link, LinkAround, PeerIdentity, Route, Sink
 #: The ways in which a call can end without a complete response.
 CLIENT_LEFT = "the client gave up or went away"
 RESET = "reset by the proxy"
-FAULT = "a fault of the proxy"
+INTERNAL_ERROR = "internal error in the proxy"
 
 #: Called once for each finished call.
 Observer = Callable[["ObservedCall"], None]
@@ -66,7 +66,7 @@ class _ObservedRoute:
         try:
             call.sink = self._route.serve(call, stream_id, head, body)
         except Exception:
-            call.finish(FAULT)
+            call.finish(INTERNAL_ERROR)
             raise
         return None if call.sink is None and call.is_over else call
 

@@ -165,9 +165,9 @@ class KeepAliveService:
         try:
             while (message := await stream.receive()) is not None:
                 shared.keep_alives.renew(stream, decode(etcdserverpb.LeaseKeepAliveRequest, message).ID)
-                await shared.call.wait_for_room()
+                await shared.call.wait_for_capacity()
                 if stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
-                    await stream.wait_for_room()
+                    await stream.wait_for_capacity()
             while stream.is_open and shared.keep_alives.awaits(stream):
                 await shared.answered.wait()
         finally:

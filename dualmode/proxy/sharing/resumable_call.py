@@ -94,11 +94,11 @@ class ResumableCall:
         return call
 
     def send(self, message: bytes) -> None:
-        """Queue a message. Callers apply back-pressure with `wait_for_room`."""
+        """Queue a message. Callers apply back-pressure with `wait_for_capacity`."""
         self._unsent.append(message)
         self._wake.set()
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         """Wait until the queue is below its limit or the call has ended."""
         while len(self._unsent) > QUEUED_REQUESTS and not self.is_over:
             await self._capacity.wait()

@@ -105,7 +105,7 @@ class SharedWatchService:
         try:
             while (message := await stream.receive()) is not None:
                 await self._handle(attachment, client, message)
-                await attachment.shared.call.wait_for_room()
+                await attachment.shared.call.wait_for_capacity()
                 # Stop reading the requests of a client that is not reading the responses.
                 while stream.is_open and stream.unsent_bytes > limits.WATCH_STREAM_UNSENT_BYTES:
                     await changed.wait()

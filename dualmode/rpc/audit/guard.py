@@ -71,7 +71,7 @@ class _AuditedRoute:
 
     def __init__(self, guard: AuditGuard, route: Route, head: RequestHead, path: bytes) -> None:
         self.guard = guard
-        self.behind = route
+        self.guarded_route = route
         self.body_limit = route.body_limit
         self.is_grpc = is_grpc(head)
         self.transport = "grpc" if self.is_grpc else "websocket" if wants_websocket(head) else "http"
@@ -88,7 +88,7 @@ class _AuditedRoute:
         if body:
             call.read_body(body)
         try:
-            sink = self.behind.serve(call, stream_id, head, body)
+            sink = self.guarded_route.serve(call, stream_id, head, body)
         except Exception:
             call.finish(Code.INTERNAL.name)
             raise
@@ -97,7 +97,7 @@ class _AuditedRoute:
         return None if call.sink is None and call.is_over else call
 
     def refuse_body(self, link: Link, stream_id: int, head: RequestHead, start: bytes) -> None:
-        self.behind.refuse_body(_AuditedCall(self, link, stream_id, head), stream_id, head, start)
+        self.guarded_route.refuse_body(_AuditedCall(self, link, stream_id, head), stream_id, head, start)
 
 
 class _AuditedCall(LinkAround):

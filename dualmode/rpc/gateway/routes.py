@@ -32,8 +32,8 @@ def json_routes(table: MethodTable) -> dict[bytes, Route]:
 def upgraded(route: Route) -> Route | None:
     """Return a WebSocket route around a gateway route, or None for any other route. An `access_guard.Upgrade`."""
     served: Any = route
-    while hasattr(served, "behind"):  # unwrap guards
-        served = served.behind
+    while hasattr(served, "guarded_route"):  # unwrap guards
+        served = served.guarded_route
     if not isinstance(served, JsonUnaryRoute | JsonStreamRoute | JsonNotFoundRoute):
         return None
     from dualmode.rpc.gateway.websocket import WebSocketRoute  # slow to import and rarely used

@@ -97,7 +97,7 @@ class FakeStream:
     async def send(self, message: bytes) -> None:
         self.send_now(message)
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         while self.unsent_bytes:  # noqa: ASYNC110 - the test changes it
             await trio.sleep(1)
 

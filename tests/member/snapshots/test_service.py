@@ -41,7 +41,7 @@ class Stream:
         assert len(messages) == count
         self.answers += messages
 
-    async def wait_for_room(self) -> None:
+    async def wait_for_capacity(self) -> None:
         await self._before_room()
 
     async def send(self, message: bytes) -> None:

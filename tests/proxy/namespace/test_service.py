@@ -161,7 +161,7 @@ async def test_a_unary_call_has_one_answer_however_long_it_is(second: bytes) -> 
         it.upstreams.asked[0].answer(second)
         await wait_all_tasks_blocked()
         assert answer.messages == []
-        assert answer.grpc_status == (13, "a unary call was answered with 2 messages")
+        assert answer.grpc_status == (13, "a unary call received 2 messages")
 
 
 async def test_errors_of_members_pass_unchanged() -> None:

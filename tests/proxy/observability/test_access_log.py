@@ -15,7 +15,7 @@ from structlog.testing import capture_logs
 from dualmode.http.interface import STREAMED, Fields, RequestHead
 from dualmode.http.routing import Link, PeerIdentity, Route, Sink
 from dualmode.proxy.observability.access_log import write_line
-from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, FAULT, RESET, CallObservers
+from dualmode.proxy.observability.observed_calls import CLIENT_LEFT, INTERNAL_ERROR, RESET, CallObservers
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
 from tests.interop.servers import Server, start_proxy
@@ -196,7 +196,7 @@ def test_a_fault_of_ours_has_its_line_too(lines: list[Any]) -> None:
     served.answer = fail
     with pytest.raises(ZeroDivisionError):
         route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
-    assert lines[0]["fault"] == FAULT
+    assert lines[0]["fault"] == INTERNAL_ERROR
 
 
 def test_a_body_that_is_too_long(lines: list[Any]) -> None:
