@@ -29,7 +29,7 @@ def test_the_list_names_modules() -> None:
 
 
 @pytest.mark.skipif(not IS_COMPILED, reason="these are the plain modules: `make test-compiled` has the others")
-def test_what_is_listed_is_compiled() -> None:
+def test_listed_modules_are_compiled() -> None:
     for name in modules():
         spec = find_spec(name)
         assert spec is not None

@@ -7,14 +7,14 @@ from graphlib import TopologicalSorter
 import grimp
 
 
-def test_no_module_needs_itself_by_way_of_others() -> None:
+def test_there_are_no_import_cycles() -> None:
     graph = grimp.build_graph("dualmode", cache_dir=None)
     needs = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
     needs["dualmode"] = set()  # what it offers to programs is imported when they ask for it
     TopologicalSorter(needs).prepare()  # raises CycleError, which names them
 
 
-def test_a_member_starts_without_the_libraries_that_it_seldom_needs():
+def test_a_member_starts_without_importing_rarely_needed_libraries():
     program = "import sys, dualmode.lifecycle, dualmode.member.start; print(*sys.modules)"
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
     loaded = set(result.stdout.split())

@@ -17,7 +17,7 @@ from hatch_readme import absolute  # noqa: E402
 from tools import release  # noqa: E402
 
 
-def test_links_and_pictures_of_the_readme_work_anywhere() -> None:
+def test_readme_links_and_images_use_absolute_urls() -> None:
     text = absolute((ROOT / "README.md").read_text(encoding="utf-8"), "https://example.org/it", "v1.0")
     targets = re.findall(r"\]\(([^)]+)\)", text)
     assert [target for target in targets if not re.match(r"https?://|#", target)] == []
@@ -26,7 +26,7 @@ def test_links_and_pictures_of_the_readme_work_anywhere() -> None:
 
 
 @pytest.mark.parametrize("machine", MACHINES)
-def test_a_wheel_for_any_linux(machine: str) -> None:
+def test_a_portable_wheel_targets_manylinux(machine: str) -> None:
     toolchain = Portable(machine)
     python = f"cp{sys.version_info.major}{sys.version_info.minor}"
     assert toolchain.tag == f"{python}-{python}-manylinux_2_17_{machine}.manylinux2014_{machine}"

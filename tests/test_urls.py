@@ -78,7 +78,7 @@ def test_an_address_has_a_host() -> None:
 
 
 @pytest.mark.parametrize("text", ["http://:2379", ":2379", "ftp://127.0.0.1:21", "http://127.0.0.1", "unix://", "a b"])
-def test_what_is_no_address_is_refused_by_name(text: str) -> None:
+def test_an_invalid_address_is_refused_and_named_in_the_error(text: str) -> None:
     with pytest.raises(StartError) as raised:
         parse_address(text)
     assert str(raised.value).endswith(text)

@@ -11,7 +11,7 @@ from dualmode.api.descriptors import POOL
 from tools.compile_protos import generated_files
 
 
-def test_the_descriptor_set_is_what_the_protos_say() -> None:
+def test_the_descriptor_set_matches_the_proto_files() -> None:
     for path, content in generated_files().items():
         assert path.read_bytes() == content, f"{path.name} is stale: run `make protos`"
 
@@ -37,17 +37,17 @@ assert other.FromString(one(key=b"k", lease=-1).SerializeToString()).lease == -1
 
 
 @pytest.mark.parametrize("first", ["ours", "theirs"])
-def test_another_set_of_the_same_names_may_live_in_the_default_pool(first: str) -> None:
+def test_the_same_names_can_be_registered_in_the_default_pool(first: str) -> None:
     subprocess.run([sys.executable, "-c", SECOND_SET, first], check=True)
 
 
-def test_enums_outside_messages_are_ints_by_both_spellings() -> None:
+def test_top_level_enum_values_are_ints_with_or_without_the_enum_name() -> None:
     assert etcdserverpb.AlarmType.NOSPACE == etcdserverpb.NOSPACE == 1
     assert raftpb.MessageType.MsgPreVote == raftpb.MsgPreVote == 17
     assert raftpb.ConfChangeType.ConfChangeAddLearnerNode == 3
 
 
-def test_enums_inside_messages_hang_on_the_class() -> None:
+def test_nested_enum_values_are_class_attributes() -> None:
     assert etcdserverpb.Compare.GREATER == 1
     assert etcdserverpb.RangeRequest.DESCEND == 2
     assert mvccpb.Event.DELETE == 1
@@ -58,7 +58,7 @@ def test_an_unknown_name_is_an_attribute_error() -> None:
         _ = etcdserverpb.PutRequset
 
 
-def test_every_namespace_finds_a_message_of_its_own() -> None:
+def test_every_namespace_resolves_its_messages() -> None:
     for namespace, message in [
         (api.authpb, "Permission"),
         (api.dualmodepb, "PrefixUsage"),
@@ -78,7 +78,7 @@ def test_every_namespace_finds_a_message_of_its_own() -> None:
         assert getattr(namespace, message)().SerializeToString() == b""
 
 
-def test_a_heartbeat_of_a_real_member() -> None:
+def test_a_captured_heartbeat_round_trips() -> None:
     """Captured from etcd 3.4.23: all scalars are written, zeros too."""
     wire = bytes.fromhex(
         "0808 10d7bb88bfbab3b6f476 189c94a0a195d4c3e977 2002 2800 3000 4004 4a0a12080a02280010001800 5000 5800"
@@ -90,14 +90,14 @@ def test_a_heartbeat_of_a_real_member() -> None:
     assert message.SerializeToString() == wire
 
 
-def test_a_put_in_the_log_of_a_real_member() -> None:
+def test_a_captured_put_entry_round_trips() -> None:
     wire = bytes.fromhex("220b0a03") + b"foo" + bytes.fromhex("1204") + b"bar1" + bytes.fromhex("a206020807")
     request = etcdserverpb.InternalRaftRequest.FromString(wire)
     assert (request.put.key, request.put.value, request.header.ID) == (b"foo", b"bar1", 7)
     assert request.SerializeToString() == wire
 
 
-def test_the_services_clients_look_for() -> None:
+def test_all_client_facing_methods_are_defined() -> None:
     methods = {
         f"{service.full_name}/{method.name}"
         for file in ("etcdserverpb/rpc.proto", "v3electionpb/v3election.proto", "v3lockpb/v3lock.proto")

@@ -20,19 +20,19 @@ def test_keys(name: bytes, lease_id: int, key: bytes) -> None:
     assert concurrency.key_of(name, lease_id) == key
 
 
-def test_a_line_is_all_keys_under_its_name_and_no_others() -> None:
+def test_the_queue_range_covers_exactly_the_keys_under_the_name() -> None:
     request = concurrency.oldest(concurrency.prefix_of(b"x"))
     assert (request.key, request.range_end, request.limit) == (b"x/", b"x0", 1)
 
 
-def test_those_before_are_the_ones_created_earlier() -> None:
+def test_predecessors_are_selected_by_create_revision() -> None:
     request = concurrency.last_before(b"x/", 7)
     assert request.max_create_revision == 6
     assert (request.sort_order, request.sort_target) == (pb.RangeRequest.DESCEND, pb.RangeRequest.CREATE)
 
 
 @pytest.mark.parametrize("succeeded", [True, False])
-def test_a_place_is_the_create_revision(succeeded: bool) -> None:
+def test_the_queue_position_is_the_create_revision(succeeded: bool) -> None:
     kv = {"kvs": [{"create_revision": 4}]}
     answer = pb.TxnResponse(
         header=pb.ResponseHeader(revision=9), succeeded=succeeded, responses=[pb.ResponseOp(response_range=kv)]
@@ -40,7 +40,7 @@ def test_a_place_is_the_create_revision(succeeded: bool) -> None:
     assert concurrency.create_revision_of(answer) == (9 if succeeded else 4)
 
 
-def test_nobody_touches_a_key_that_is_not_theirs_any_more() -> None:
+def test_changes_to_a_key_are_conditional_on_ownership() -> None:
     for request in (concurrency.replace(b"x/1", 4, b"v", 1), concurrency.leave(b"x/1", 4)):
         (compare,) = request.compare
         assert (compare.key, compare.target, compare.create_revision) == (b"x/1", pb.Compare.CREATE, 4)

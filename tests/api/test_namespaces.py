@@ -32,7 +32,7 @@ print(faults)
 """
 
 
-def test_threads_that_ask_at_once_get_whole_classes() -> None:
+def test_concurrent_threads_get_complete_classes() -> None:
     environment = {**os.environ, "PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
     for _ in range(3):
         done = subprocess.run(

@@ -21,7 +21,7 @@ def row(etcd: list[float], ours: list[float], shape: str = "10x10", bar: float |
     return Row("Put", shape, bar, samples={ETCD: [sample(it) for it in etcd], OURS: [sample(it) for it in ours]})
 
 
-def test_the_middle_of_an_uneven_series_counts() -> None:
+def test_the_ratio_uses_the_median() -> None:
     assert row([40, 60, 500], [20, 30, 10]).cpu_ratio == pytest.approx(3.0)
 
 
@@ -35,16 +35,16 @@ def test_the_middle_of_an_uneven_series_counts() -> None:
         (row([10], [90], shape="1x1"), "FALLS SHORT (1.5)"),
     ],
 )
-def test_bars(measured: Row, verdict: str) -> None:
+def test_verdicts_follow_the_performance_targets(measured: Row, verdict: str) -> None:
     assert measured.verdict() == verdict
 
 
-def test_the_slowest_of_a_hundred_has_a_verdict_of_its_own() -> None:
+def test_p99_has_its_own_verdict() -> None:
     fast_but_uneven = Row("Put", "100x10", 2.0, True, {ETCD: [sample(40, p50=100)], OURS: [sample(10, p50=110)]})
     assert fast_but_uneven.verdict() == "PASS (2.0), FALLS SHORT (p99 1.10x)"
 
 
-def test_a_slower_answer_falls_short_at_1x1() -> None:
+def test_higher_latency_falls_short_at_1x1() -> None:
     slow = Row("Put", "1x1", None, samples={ETCD: [sample(1, p50=100)], OURS: [sample(1, p50=101)]})
     assert slow.verdict() == "FALLS SHORT (p50 1.01x)"
 
@@ -101,7 +101,7 @@ def test_client_waits_for_the_window_of_a_stream_that_stays_open() -> None:
     assert 16_000 < len(connection.output) - before < 2 * 16_000
 
 
-def test_client_gives_windows_back() -> None:
+def test_client_sends_window_updates() -> None:
     connection = Connection("localhost", "/x")
     connection.output.clear()
     big = frame(0, 0, 1, bytes(1 << 20))
@@ -111,7 +111,7 @@ def test_client_gives_windows_back() -> None:
     assert connection.output == frame(8, 0, 0, taken.to_bytes(4, "big")) + frame(8, 0, 1, taken.to_bytes(4, "big"))
 
 
-def test_client_has_wider_windows_when_the_settings_change() -> None:
+def test_client_applies_a_larger_window_from_settings() -> None:
     connection = Connection("localhost", "/x")
     connection.receive(frame(8, 0, 0, (1_000_000).to_bytes(4, "big")))
     stream = connection.request(b"", end=False)
@@ -135,7 +135,7 @@ def test_client_reports_a_reset() -> None:
         Connection("localhost", "/x").receive(frame(3, 0, 1, bytes(4)))
 
 
-def test_bars_are_for_load_and_json_has_shapes_of_its_own() -> None:
+def test_targets_depend_on_the_shape_and_json_has_its_own_shapes() -> None:
     put, json_put = (next(one for one in WORKLOADS if one.name == name) for name in ("Put", "Put as JSON"))
     assert {str(shape): put.bar_at(shape) for shape in put.shapes} == {
         "1x100": 2.0,

@@ -31,7 +31,7 @@ RESULTS = Results(
 )
 
 
-def test_a_chart_says_and_shows_each_ratio() -> None:
+def test_a_chart_labels_and_draws_each_ratio() -> None:
     text = chart("A & B", [Measured("met <1>", 4.0, 2.0), Measured("missed", 1.5, 2.0), Measured("plain", 0.5, None)])
     root = ElementTree.fromstring(text)
     words = [it.text for it in root.iter(f"{SVG}text")]
@@ -46,21 +46,21 @@ def test_a_chart_says_and_shows_each_ratio() -> None:
     assert [float(it.get("x1", "")) for it in marks] == [pytest.approx(x_of(2.0), abs=0.1)] * 2
 
 
-def test_the_axis_is_logarithmic_and_ends() -> None:
+def test_the_axis_is_logarithmic_and_clamped() -> None:
     assert x_of(2.0) - x_of(1.0) == pytest.approx(x_of(1.0) - x_of(0.5))
     assert x_of(1000.0) == x_of(LARGEST)
 
 
-def test_one_chart_for_each_shape_and_for_what_has_bars_of_its_own() -> None:
+def test_one_chart_per_shape_and_per_separate_target() -> None:
     made = charts(RESULTS)
     assert sorted(made) == ["cpu-100x10.svg", "cpu-1x1.svg", "cpu-watch.svg", "p50-1x1.svg", "p99.svg"]
     assert all(f"Watch fan-out {shape}" in made["cpu-watch.svg"] for shape in ("10x100", "1000x1"))
 
 
-def test_what_is_drawn_is_shown(tmp_path: Path) -> None:
+def test_every_chart_is_referenced(tmp_path: Path) -> None:
     names = draw(RESULTS, tmp_path)
     assert sorted(names) == sorted(path.name for path in tmp_path.iterdir())
 
 
-def test_what_was_kept_is_drawn_alike() -> None:
+def test_saved_results_produce_the_same_charts() -> None:
     assert charts(Results.from_json(json.loads(json.dumps(RESULTS.as_json())))) == charts(RESULTS)

@@ -13,7 +13,7 @@ def test_single_keys_are_measured_over_tls_too() -> None:
     assert [case.name for case in cases("put", "10x10")] == ["Put", "Put, TLS"]
 
 
-def test_the_loader_has_a_column() -> None:
+def test_the_load_generator_has_a_column() -> None:
     runs = [Sample(1000, seconds, 0.2, 1.0, 2.0, 3.0, loader_cpu_seconds=0.3) for seconds in (0.25, 0.5, 4.0)]
     row = Row("Put", "10x10", None, samples={"a member": runs, "one proxy": runs[:1]})
     assert table([row])[2:] == [

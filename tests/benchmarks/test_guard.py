@@ -12,7 +12,7 @@ from benchmarks import guard
 
 
 @pytest.mark.parametrize(("factor", "code"), [(1.0, 0), (1.5, 0), (2.0, 1)])
-def test_what_is_twice_as_slow_is_told(
+def test_a_twofold_slowdown_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float, code: int
 ) -> None:
     recorded = dict.fromkeys([*guard.GUARDED, *guard.CLUSTER_GUARDED], 3.0)
@@ -27,7 +27,7 @@ def test_what_is_twice_as_slow_is_told(
 
 
 @pytest.mark.parametrize("name", guard.GUARDED)
-def test_what_is_measured_runs_and_is_recorded(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_measurement_runs_and_has_a_baseline(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(guard, "CALLS", 20)
     monkeypatch.setattr(guard, "PUTS", 200)
     with guard.GUARDED[name]() as work:

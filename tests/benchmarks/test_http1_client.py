@@ -21,7 +21,7 @@ def asked() -> Http1Connection:
     return connection
 
 
-def test_an_answer_is_whole_with_its_last_byte() -> None:
+def test_a_response_completes_with_its_last_byte() -> None:
     for cut in range(len(ANSWER)):
         connection = asked()
         assert connection.receive(ANSWER[:cut]) == []
@@ -39,12 +39,12 @@ def test_an_answer_is_whole_with_its_last_byte() -> None:
     ],
     ids=["refused", "without a length", "two"],
 )
-def test_nothing_else_is_taken_for_one(answer: bytes) -> None:
+def test_an_unexpected_response_fails_the_run(answer: bytes) -> None:
     with pytest.raises(LoadFailedError):
         asked().receive(answer)
 
 
-def test_a_request_brings_its_headers() -> None:
+def test_a_request_includes_its_headers() -> None:
     sent = bytes(asked().output)
     assert sent.startswith(b"POST /v3/kv/range HTTP/1.1\r\nHost: 127.0.0.1:1\r\n")
     assert sent.endswith(b"\r\nauthorization: abc\r\nContent-Length: 2\r\n\r\n{}")

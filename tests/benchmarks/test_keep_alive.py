@@ -26,7 +26,7 @@ def answer(lease: int, ttl: int = 600) -> bytes:
     return grpc_message(etcdserverpb.LeaseKeepAliveResponse(ID=lease, TTL=ttl))
 
 
-def test_answers_are_counted_however_they_come() -> None:
+def test_responses_are_counted_in_any_chunking() -> None:
     for size in range(1, 60):
         some, wire = streams(), answer(1) + answer(2) + answer(3)
         found = [it for at in range(0, len(wire), size) for it in some.answers(0, wire[at : at + size])]
@@ -35,6 +35,6 @@ def test_answers_are_counted_however_they_come() -> None:
 
 
 @pytest.mark.parametrize("wrong", [answer(1, ttl=0), answer(4)])
-def test_a_lease_that_is_gone_or_another_ends_the_run(wrong: bytes) -> None:
+def test_an_expired_or_wrong_lease_fails_the_run(wrong: bytes) -> None:
     with pytest.raises(LoadFailedError, match="unexpected keep-alive response"):
         streams().answers(0, wrong)

@@ -20,7 +20,7 @@ def test_messages_in_every_chunking() -> None:
         assert (messages.last, messages.received_bytes) == (b"the third", len(wire))
 
 
-def test_what_is_not_whole_is_not_the_last() -> None:
+def test_last_ignores_an_incomplete_message() -> None:
     messages = Messages()
     assert messages.last == b""
     messages.receive(framed(b"whole") + framed(b"cut off")[:-1])

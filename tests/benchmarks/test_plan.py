@@ -18,17 +18,17 @@ def bars(name: str) -> dict[str, float | None]:
     ("name", "bar"),
     [("Lease keep-alive", 2.0), ("Put, auth on", 2.0), ("Range, auth on", 3.0), ("Paging, 100,000 keys", 3.0)],
 )
-def test_bars_of_load(name: str, bar: float) -> None:
+def test_performance_targets_under_load(name: str, bar: float) -> None:
     load = {"1x100": bar, "10x10": bar, "100x1": None, "100x10": bar, "1000x1": None, "1x1": None}
     assert bars(name) == load
 
 
-def test_no_row_is_there_twice() -> None:
+def test_rows_are_unique() -> None:
     rows = [(case.name, case.shape) for case in plan("", "")]
     assert len(rows) == len(set(rows)) > 100
 
 
-def test_the_tail_is_judged_for_put_and_range_only() -> None:
+def test_p99_is_checked_only_for_put_and_range() -> None:
     assert [(case.name, case.shape) for case in plan("", "") if case.judges_p99] == [
         ("Put", "100x10"),
         ("Range", "100x10"),
@@ -41,7 +41,7 @@ def test_rows_are_chosen_by_name_and_shape() -> None:
     assert not plan("no such row", "")
 
 
-def test_many_connections_want_many_files() -> None:
+def test_many_connections_need_a_higher_file_limit() -> None:
     (many,) = plan("keep-alive", "1000x1")
     assert not many.fits(1024)
     assert many.fits(1000 + OTHER_FILES)
@@ -58,11 +58,11 @@ def test_many_connections_want_many_files() -> None:
         (Shape(1000, 1), 100.0, 1000),
     ],
 )
-def test_length_of_a_run(shape: Shape, usual: float, operations: int) -> None:
+def test_operations_per_run(shape: Shape, usual: float, operations: int) -> None:
     assert operations_of(shape, usual) == operations
 
 
-def test_a_pace_sends_what_is_due_however_late_it_is_asked() -> None:
+def test_the_pacer_catches_up_when_polled_late() -> None:
     pace = Pace(100.0, 10, start=5.0)
     assert (pace.due(5.0), pace.due(5.0)) == (1, 0)
     assert pace.wait_seconds(5.0) == pytest.approx(0.01)

@@ -10,7 +10,7 @@ PUT = 1
 
 
 @pytest.mark.parametrize(("name", "bar", "requests"), ROWS, ids=lambda it: it if isinstance(it, str) else "")
-def test_no_request_is_made_twice(name: str, bar: float, requests: object) -> None:
+def test_requests_are_varied(name: str, bar: float, requests: object) -> None:
     field = Field(30_000)
     script = requests(field)  # type: ignore[operator]
     calls = [call for turn in range(2 * READS_FOR_EACH_PUT) for call in script.chain(turn % 2, turn)]

@@ -20,14 +20,14 @@ RUN_SECONDS = 0.05
 @pytest.mark.parametrize(
     ("part", "size", "rows"), [(connections.measure, 20, 5), (leases.measure, 300, 5), (keys.measure, 1050, 8)]
 )
-def test_a_member_holds_what_it_is_given(part: object, size: int, rows: int) -> None:
+def test_each_benchmark_runs_at_a_small_size(part: object, size: int, rows: int) -> None:
     found = dict(measure(part, "dualmode", size, RUN_SECONDS))  # type: ignore[arg-type]
     assert len(found) == rows
     assert next(iter(found.values())) == size
     assert all(value > 0 for name, value in found.items() if name.startswith(("until", "restart", "memory with")))
 
 
-def test_what_is_not_there_is_noticed(tmp_path: Path) -> None:
+def test_missing_keys_and_leases_are_detected(tmp_path: Path) -> None:
     with started("dualmode", "scale", ONE, tmp_path) as target:
         target.client.LeaseGrant(ID=FIRST_LEASE, TTL=600)
         target.client.call("Put", pb.PutRequest(key=keys.key(0)))
@@ -39,7 +39,7 @@ def test_what_is_not_there_is_noticed(tmp_path: Path) -> None:
             keys.prove(target, 2)
 
 
-def test_a_size_that_failed_is_named_in_its_place() -> None:
+def test_a_failed_size_is_marked_in_its_cell() -> None:
     table = {
         "keys": {"a": {10: 10, 100: 100}, "b": {10: 10, 100: 100}},
         "took, s": {"a": {100: 1234.5}, "b": {10: 0.5}},

@@ -32,7 +32,7 @@ def request_of(call: scripts.Call) -> Any:
     return etcdserverpb.RangeRequest.FromString(call.body[len(GRPC_PREFIX) :])
 
 
-def test_changing_intervals_know_the_size_of_each_answer() -> None:
+def test_varying_ranges_predict_each_response_size() -> None:
     script = scripts.changing_intervals(answer(KEYS, len(KEYS)))
     asked = set()
     for turn in range(50):
@@ -44,7 +44,7 @@ def test_changing_intervals_know_the_size_of_each_answer() -> None:
     assert len(asked) > 40
 
 
-def test_pages_follow_each_other_through_all_keys() -> None:
+def test_consecutive_pages_cover_all_keys() -> None:
     def ask(request: Any) -> Any:
         found = between(request)
         return answer(found[: request.limit], len(found), more=len(found) > request.limit)
@@ -57,7 +57,7 @@ def test_pages_follow_each_other_through_all_keys() -> None:
     assert walk[2].smallest < walk[0].smallest  # the last page has 500 keys
 
 
-def test_puts_come_between_ranges() -> None:
+def test_puts_are_interleaved_with_ranges() -> None:
     put = etcdserverpb.PutResponse(header=etcdserverpb.ResponseHeader(revision=5))
     script = scripts.written_between(KEYS[:1000], b"field0", answer(KEYS[:1000], 1000), put)
     period = RANGES_BETWEEN_PUTS + 1
@@ -67,7 +67,7 @@ def test_puts_come_between_ranges() -> None:
     assert ranged.smallest == len(GRPC_PREFIX) + answer(KEYS[:1000], 1000).ByteSize()
 
 
-def test_every_lease_is_another_and_takes_as_many_bytes() -> None:
+def test_leases_have_distinct_ids_of_equal_encoded_size() -> None:
     header = etcdserverpb.ResponseHeader(revision=5)
     granted = etcdserverpb.LeaseGrantResponse(header=header, ID=FIRST_LEASE, TTL=600)
     script = scripts.leases(granted, etcdserverpb.LeaseRevokeResponse(header=header))
@@ -83,7 +83,7 @@ def test_every_lease_is_another_and_takes_as_many_bytes() -> None:
     assert len(seen) == 9
 
 
-def test_a_loader_that_repeats_or_shuffles() -> None:
+def test_scripts_repeat_or_shuffle_requests() -> None:
     same = scripts.repeated("/x", b"body", 7)
     assert same.chain(1, 2) == same.chain(3, 4)
     bodies = [b"%d" % number for number in range(100)]

@@ -12,7 +12,7 @@ def phase(put_p99: float, range_p99: float) -> dict[str, Any]:
     return {"seconds": 10.04, "cpu_seconds": 2.5, **latencies}
 
 
-def test_each_program_is_compared_with_itself_when_quiet() -> None:
+def test_each_program_is_compared_with_its_own_quiet_baseline() -> None:
     etcd = {QUIET: phase(4000, 2000), "snapshot": phase(20_000, 2000)}
     ours = {QUIET: phase(2000, 1000), "snapshot": phase(3000, 4000)}
     assert table({"etcd": etcd, "dualmode": ours})[2:] == [

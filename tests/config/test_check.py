@@ -118,7 +118,7 @@ _CLIENT = "--advertise-client-urls=http://127.0.0.1:1 --listen-client-urls="
         ),
     ],
 )
-def test_faults_of_a_member(line: str, fault: str) -> None:
+def test_invalid_member_options_are_reported(line: str, fault: str) -> None:
     errors = check(_values(line), Mode.MEMBER)
     assert len(errors) == 1
     assert fault in errors[0]
@@ -142,7 +142,7 @@ def test_faults_of_a_member(line: str, fault: str) -> None:
         ("--listen-client-urls=https://127.0.0.1:1", "must be provided for client url https://127.0.0.1:1"),
     ],
 )
-def test_faults_of_a_proxy(line: str, fault: str) -> None:
+def test_invalid_proxy_options_are_reported(line: str, fault: str) -> None:
     errors = check(_values(line, "proxy"), Mode.PROXY)
     assert len(errors) == 1
     assert fault in errors[0]
@@ -173,20 +173,20 @@ def test_faults_of_a_proxy(line: str, fault: str) -> None:
         f"{_CLIENT}http://127.0.0.2:1,http://127.0.0.1:1,http://[::1]:1 --listen-metrics-urls=http://127.0.0.3:1",
     ],
 )
-def test_what_works(line: str) -> None:
+def test_valid_member_options_are_accepted(line: str) -> None:
     assert check(_values(line), Mode.MEMBER) == []
 
 
-def test_what_only_a_member_needs_is_not_asked_of_a_proxy() -> None:
+def test_member_only_checks_do_not_apply_to_a_proxy() -> None:
     line = "--listen-client-urls=http://127.0.0.1:1 --heartbeat-interval=0 --bcrypt-cost=99 --cert-file=a --key-file=b"
     assert check(_values(line, "proxy"), Mode.PROXY) == []
 
 
-def test_a_faulty_value_is_not_checked_against_others() -> None:
+def test_an_invalid_value_is_not_checked_against_others() -> None:
     values = _values("--heartbeat-interval=x --election-timeout=1")
     assert len(values.errors) == 1
     assert check(values, Mode.MEMBER) == []
 
 
-def test_one_option_with_several_faults() -> None:
+def test_each_error_of_an_option_is_reported() -> None:
     assert len(check(_values("--listen-peer-urls=http://a:1,http://b:1"), Mode.MEMBER)) == 2

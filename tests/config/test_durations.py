@@ -47,13 +47,13 @@ def test_refuses(text: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["10", "1.5", "-3"])
-def test_a_number_without_a_unit_is_told_so(text: str) -> None:
+def test_a_missing_unit_is_reported(text: str) -> None:
     with pytest.raises(ValueError, match=f'missing unit in duration "{text}"'):
         parse_duration(text)
 
 
 @pytest.mark.parametrize("text", ["9223372036854775808ns", "2562048h", "99999999999999999999h"])
-def test_longer_than_go_can_count(text: str) -> None:
+def test_a_duration_beyond_the_go_maximum_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="292 years"):
         parse_duration(text)
 

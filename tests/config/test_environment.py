@@ -11,27 +11,27 @@ def _strongest(environ: dict[str, str]) -> dict[str, str]:
     return {one.option.name: one.text for one in read_environment(environ).given}
 
 
-def test_ours_beat_etcds() -> None:
+def test_dualmode_variables_override_etcd_variables() -> None:
     assert _strongest({"ETCD_NAME": "a", "DUALMODE_NAME": "b"}) == {"name": "b"}
     assert _strongest({"ETCD_NAME": "a"}) == {"name": "a"}
 
 
-def test_the_later_spelling_beats_the_earlier() -> None:
+def test_the_newer_spelling_overrides_the_older() -> None:
     environ = {"ETCD_CORRUPT_CHECK_TIME": "2s", "ETCD_EXPERIMENTAL_CORRUPT_CHECK_TIME": "1s"}
     assert _strongest(environ) == {"corrupt-check-time": "2s"}
 
 
-def test_empty_counts_as_none() -> None:
+def test_an_empty_variable_counts_as_unset() -> None:
     assert _strongest({"ETCD_NAME": ""}) == {}
     assert _strongest({"ETCD_NAME": "a", "DUALMODE_NAME": ""}) == {"name": "a"}
 
 
-def test_sources_are_the_variables() -> None:
+def test_the_source_names_the_variable() -> None:
     (one,) = read_environment({"ETCD_DATA_DIR": "/d"}).given
     assert (one.source.kind, str(one.source)) == ("environment", "ETCD_DATA_DIR")
 
 
-def test_unknown_ones_are_noticed_and_nothing_more() -> None:
+def test_unknown_variables_only_produce_notices() -> None:
     reading = read_environment(
         {"ETCD_NAEM": "a", "ETCD_SERVICE_HOST": "h", "DUALMODE_QQQ": "", "HOME": "/", "ETCDCTL_API": "3"}
     )
@@ -48,7 +48,7 @@ def test_variables_that_etcd_reads_elsewhere_are_known() -> None:
     assert read_environment({"ETCD_UNSUPPORTED_ARCH": "arm64"}).notices == []
 
 
-def test_quotes_around_nothing_are_nothing() -> None:
+def test_a_quoted_empty_value_counts_as_unset() -> None:
     assert _strongest({"ETCD_NAME": '""', "ETCD_DATA_DIR": "\r"}) == {}
 
 
@@ -62,18 +62,18 @@ def test_quotes_around_nothing_are_nothing() -> None:
         ("/data\rETCD_NAME=a", "ETCD_DATA_DIR: contains a carriage return"),
     ],
 )
-def test_what_files_of_variables_do_not_take_away(text: str, fault: str) -> None:
+def test_leftover_environment_file_syntax_is_refused(text: str, fault: str) -> None:
     reading = read_environment({"ETCD_DATA_DIR": text})
     assert reading.given == []
     assert reading.errors[0].startswith(fault)
 
 
-def test_a_quoted_hash_is_a_hash() -> None:
+def test_a_quoted_hash_sign_is_not_a_comment() -> None:
     assert _strongest({"ETCD_NAME": '"node #1"', "ETCD_INITIAL_CLUSTER_TOKEN": "a#b"}) == {
         "name": '"node #1"',
         "initial-cluster-token": "a#b",
     }
 
 
-def test_a_byte_order_mark_before_the_first_variable() -> None:
+def test_a_byte_order_mark_before_a_variable_is_ignored() -> None:
     assert _strongest({"\ufeffETCD_NAME": "a"}) == {"name": "a"}

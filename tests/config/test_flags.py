@@ -57,7 +57,7 @@ def test_parses(line: str, given: list[tuple[str, str]]) -> None:
         ]),
     ],
 )  # fmt: skip
-def test_faults(line: str, errors: list[str]) -> None:
+def test_invalid_flags_are_reported(line: str, errors: list[str]) -> None:
     assert parse_flags(line.split(), BY_NAME).errors == errors
 
 
@@ -68,7 +68,7 @@ def test_sources_name_the_spelling_that_was_used() -> None:
 
 
 @given(st.lists(st.text(alphabet="-=ahnme. \u00e9", max_size=8), max_size=6))
-def test_every_word_is_taken_or_told(words: list[str]) -> None:
+def test_every_argument_is_accepted_or_reported(words: list[str]) -> None:
     reading = parse_flags(words, BY_NAME)
     if words and words != ["--"]:
         assert reading.given or reading.errors

@@ -75,7 +75,7 @@ def test_refuses(kind: Kind, text: str, fault: str) -> None:
         kind.parse(text)
 
 
-def test_bare_numbers_of_the_file_are_nanoseconds() -> None:
+def test_bare_durations_in_the_file_are_nanoseconds() -> None:
     assert kinds.DURATION.from_number is not None
     assert kinds.DURATION.parse(kinds.DURATION.from_number(600_000_000_000)) == 600_000_000_000
 

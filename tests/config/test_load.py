@@ -39,7 +39,7 @@ def test_precedence(
     assert str(loaded.values.source("name")) == source.format(file=path)
 
 
-def test_a_file_leaves_flags_and_environment_in_force(tmp_path: Path) -> None:
+def test_flags_and_environment_still_apply_with_a_file(tmp_path: Path) -> None:
     path = tmp_path / "f.yml"
     path.write_text("name: f\nheartbeat-interval: 50\n")
     loaded = load("", ["--election-timeout=700"], {"ETCD_CONFIG_FILE": str(path), "ETCD_SNAPSHOT_COUNT": "7"})
@@ -48,14 +48,14 @@ def test_a_file_leaves_flags_and_environment_in_force(tmp_path: Path) -> None:
     assert (values["election-timeout"], values["snapshot-count"]) == (700, 7)
 
 
-def test_the_flag_for_the_file_beats_the_variable(tmp_path: Path) -> None:
+def test_the_config_file_flag_overrides_the_variable(tmp_path: Path) -> None:
     for name in ("a", "b"):
         (tmp_path / name).write_text(f"name: {name}")
     environ = {"ETCD_CONFIG_FILE": str(tmp_path / "a")}
     assert load("", [f"--config-file={tmp_path / 'b'}"], environ).values["name"] == "b"
 
 
-def test_all_faults_at_once_each_with_its_source(tmp_path: Path) -> None:
+def test_all_errors_are_reported_together_with_their_sources(tmp_path: Path) -> None:
     path = tmp_path / "f.yml"
     path.write_text("nmae: a\nsnapshot-count: many\n")
     loaded = load(
@@ -76,7 +76,7 @@ def test_all_faults_at_once_each_with_its_source(tmp_path: Path) -> None:
     ]
 
 
-def test_files_that_cannot_be_read(tmp_path: Path) -> None:
+def test_unreadable_files_are_reported(tmp_path: Path) -> None:
     missing, binary, long = tmp_path / "missing", tmp_path / "binary", tmp_path / "long"
     binary.write_bytes(b"\xff\xfea")
     long.write_text("#" * (CONFIG_FILE_BYTES + 1))
@@ -90,13 +90,13 @@ def test_files_that_cannot_be_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
-def test_files_of_every_unicode(encoding: str, tmp_path: Path) -> None:
+def test_files_in_any_unicode_encoding_are_read(encoding: str, tmp_path: Path) -> None:
     path = tmp_path / "f.yml"
     path.write_bytes("name: München\r\n".encode(encoding))
     assert load("", [f"--config-file={path}"], {}).values["name"] == "München"
 
 
-def test_a_file_of_a_code_page_is_told_with_its_line(tmp_path: Path) -> None:
+def test_a_legacy_encoding_is_reported_with_the_line(tmp_path: Path) -> None:
     path = tmp_path / "f.yml"
     path.write_bytes(b"# one\nname: M\xfcnchen\n")
     assert _faults(load("", [f"--config-file={path}"], {})) == [
@@ -105,29 +105,29 @@ def test_a_file_of_a_code_page_is_told_with_its_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("quoted", ['"m1"', "'m1'", "m1\r", ' "m1" ', "\u201cm1\u201d", "\u00a0m1\t"])
-def test_what_surrounds_a_value_is_not_part_of_it(quoted: str) -> None:
+def test_surrounding_quotes_and_whitespace_are_stripped(quoted: str) -> None:
     assert load("", [], {"ETCD_NAME": quoted}).values["name"] == "m1"
     assert load("", [f"--name={quoted}"], {}).values["name"] == "m1"
 
 
-def test_a_quote_that_does_not_end_is_told() -> None:
+def test_an_unclosed_quote_is_reported() -> None:
     assert _faults(load("", [], {"ETCD_DATA_DIR": '"/var/lib/etcd'})) == [
         'ETCD_DATA_DIR: "/var/lib/etcd has an opening quote but no closing quote; remove it'
     ]
 
 
-def test_quotes_around_each_part_of_a_list() -> None:
+def test_quotes_around_list_items_are_stripped() -> None:
     loaded = load("", ['--log-outputs="stderr", "stdout"', "--initial-cluster='a=http://h:1','b=http://h:2'"], {})
     assert loaded.values["log-outputs"] == ("stderr", "stdout")
     assert list(loaded.values["initial-cluster"]) == ["a", "b"]
 
 
-def test_spaces_of_a_prefix_of_keys_and_of_a_password_are_kept() -> None:
+def test_spaces_in_a_key_prefix_or_password_are_kept() -> None:
     loaded = load("proxy", ["--namespace=a ", "--discovery-password= 'x"], {})
     assert (loaded.values["namespace"], loaded.values["discovery-password"]) == ("a ", " 'x")
 
 
-def test_notices_of_what_does_nothing() -> None:
+def test_options_without_effect_produce_notices() -> None:
     loaded = load("member", ["--enable-v2", "--endpoints=a:1"], {"ETCD_NAMESPACE": "n", "ETCD_LOGGER": "zap"})
     assert loaded.notices_for(Mode.MEMBER) == [
         "--endpoints has no effect on a member",
@@ -137,7 +137,7 @@ def test_notices_of_what_does_nothing() -> None:
     loaded.settings(Mode.MEMBER)
 
 
-def test_notices_of_values_that_do_nothing() -> None:
+def test_values_without_effect_produce_notices() -> None:
     loaded = load("", ["--feature-gates=PriorityRequest=true,LeaseCheckpoint=true", "--bcrypt-cost=3"], {})
     loaded.settings(Mode.MEMBER)
     assert loaded.notices_for(Mode.MEMBER) == [
@@ -146,11 +146,11 @@ def test_notices_of_values_that_do_nothing() -> None:
     ]
 
 
-def test_the_value_of_an_ignored_option_must_be_one() -> None:
+def test_the_value_of_an_ignored_option_is_still_validated() -> None:
     assert _faults(load("", ["--backend-batch-limit=x"], {})) == ['--backend-batch-limit: "x" is not an integer']
 
 
-def test_help_beside_a_fault() -> None:
+def test_the_help_flag_is_recognized_despite_errors() -> None:
     assert load("", ["--nmae=a", "--help"], {}).has_flag("help")
     assert not load("", [], {}).has_flag("help")
 

@@ -41,7 +41,7 @@ OF_THE_PROXIES = frozenset(
 
 @pytest.mark.interop
 @pytest.mark.parametrize("program", [path for path in (ETCD, DEBIAN_ETCD) if path.exists()])
-def test_every_flag_of_etcd_is_known(program: object) -> None:
+def test_every_etcd_flag_is_known(program: object) -> None:
     text = subprocess.run([str(program), "--help"], capture_output=True, text=True, check=False, timeout=20)
     flags = set(re.findall(r"^\s+--([a-z0-9-]+)", text.stdout + text.stderr, re.MULTILINE))
     assert len(flags) >= 80
@@ -53,17 +53,17 @@ def test_flags_of_later_releases_and_of_the_proxies_are_known() -> None:
 
 
 @pytest.mark.parametrize("option", OPTIONS, ids=lambda option: option.name)
-def test_defaults_are_values(option: Option) -> None:
+def test_defaults_round_trip_through_their_text(option: Option) -> None:
     for command in ("", *Mode):
         value = option.kind.parse(option.default_for(command))
         assert option.kind.parse(option.kind.show(value)) == value
 
 
-def test_every_option_helps_or_says_why_not() -> None:
+def test_every_option_has_help_or_a_reason_for_being_ignored() -> None:
     assert [option.name for option in OPTIONS if not (option.help or option.ignored)] == []
 
 
-def test_variables_of_an_option() -> None:
+def test_variable_names_of_an_option() -> None:
     assert BY_NAME["corrupt-check-time"].variables == (
         "DUALMODE_CORRUPT_CHECK_TIME",
         "DUALMODE_EXPERIMENTAL_CORRUPT_CHECK_TIME",
@@ -77,7 +77,7 @@ def test_no_two_options_share_a_variable() -> None:
     assert len(variables) == len(set(variables))
 
 
-def test_groups_of_the_file() -> None:
+def test_yaml_groups() -> None:
     assert {group[0] for group in YAML_GROUPS} == {
         "client-transport-security",
         "peer-transport-security",
@@ -88,7 +88,7 @@ def test_groups_of_the_file() -> None:
     assert not YAML_GROUPS & BY_YAML_PATH.keys()
 
 
-def test_no_two_options_share_a_place_in_the_file() -> None:
+def test_no_two_options_share_a_yaml_path() -> None:
     for option in OPTIONS:
         assert option.yaml_path is None or BY_YAML_PATH[option.yaml_path] is option
         assert all(BY_YAML_PATH[(name,)] is option for name in option.names)

@@ -25,7 +25,7 @@ def _proxy(line: str = "", command: str = "proxy") -> ProxySettings:
     return settings
 
 
-def test_a_member_by_default() -> None:
+def test_member_defaults() -> None:
     settings = _member()
     assert settings.data_dir == Path("default.etcd")
     assert settings.member_dir == Path("default.etcd/member")
@@ -43,7 +43,7 @@ def test_a_member_by_default() -> None:
     assert not settings.cluster.discovery.is_wanted
 
 
-def test_zero_and_costs_that_bcrypt_does_not_know_mean_the_default() -> None:
+def test_zero_values_and_invalid_bcrypt_costs_select_the_default() -> None:
     settings = _member(
         "--snapshot-count=0 --auth-token-ttl=0 --experimental-compaction-batch-limit=0 --max-concurrent-streams=0 "
         "--bcrypt-cost=3 --watch-progress-notify-interval=0"
@@ -56,7 +56,7 @@ def test_zero_and_costs_that_bcrypt_does_not_know_mean_the_default() -> None:
     assert settings.core.auth == default.core.auth
 
 
-def test_no_time_at_all_for_an_answer_is_not_meant() -> None:
+def test_a_zero_keepalive_timeout_disables_the_timeout() -> None:
     """As a bound of no seconds it would end every connection whose other end is not quick enough."""
     assert _member("--grpc-keepalive-timeout=0").serving.keepalive_timeout_seconds == math.inf
     assert _proxy("--dial-keepalive-timeout=0").keepalive_timeout_seconds == 20
@@ -64,33 +64,33 @@ def test_no_time_at_all_for_an_answer_is_not_meant() -> None:
     assert _member(discovery).cluster == _member().cluster
 
 
-def test_zero_lets_other_members_take_their_time() -> None:
+def test_zero_peer_timeouts_disable_the_timeouts() -> None:
     """As a bound of no seconds it would end every connection between them."""
     core = _member("--raft-read-timeout=0 --raft-write-timeout=0s").core
     assert (core.peer_read_seconds, core.peer_write_seconds) == (math.inf, math.inf)
 
 
-def test_the_switch_of_old_for_a_talkative_log() -> None:
+def test_the_legacy_debug_flag_sets_the_log_level() -> None:
     assert _member("--debug").log.level == "debug"
     assert _member("--debug --log-level=warn").log.level == "warn"
     assert _member("--debug=false").log.level == "info"
 
 
-def test_other_words_for_a_choice() -> None:
+def test_choices_accept_alternative_spellings() -> None:
     assert _member("--log-level=INFO").log.level == "info"
     assert _member("--log-level=warning").log.level == "warn"
     assert _member("--log-level=").log.level == "info"
     assert _member("--auto-compaction-mode= --metrics=").core.auto_compaction_mode == "periodic"
 
 
-def test_the_name_is_in_the_data_dir_and_in_the_cluster() -> None:
+def test_the_name_determines_the_default_data_dir_and_initial_cluster() -> None:
     settings = _member("--name m1 --initial-advertise-peer-urls http://10.0.0.1:2380")
     assert settings.data_dir == Path("m1.etcd")
     assert list(settings.cluster.initial_cluster) == ["m1"]
     assert [str(url) for url in settings.cluster.initial_cluster["m1"]] == ["http://10.0.0.1:2380"]
 
 
-def test_no_cluster_is_made_up_where_discovery_is_wanted() -> None:
+def test_discovery_disables_the_default_initial_cluster() -> None:
     settings = _member("--discovery-endpoints d:1 --discovery-token t --discovery-user u:secret")
     discovery = settings.cluster.discovery
     assert settings.cluster.initial_cluster == {}
@@ -160,7 +160,7 @@ def test_tls_groups_do_not_mix() -> None:
         ("--feature-gates=AllBeta=true", (True, False)),
     ],
 )
-def test_features(line: str, checks: tuple[bool, bool]) -> None:
+def test_feature_flags(line: str, checks: tuple[bool, bool]) -> None:
     found = _member(line).core
     assert (found.initial_corrupt_check, found.lease_checkpoint) == checks
 
@@ -177,7 +177,7 @@ def test_defragmentation_may_stop_the_health_service(line: str, stops: bool) -> 
     assert _member(line).stop_serving_on_defragmentation is stops
 
 
-def test_a_proxy_by_name() -> None:
+def test_defaults_of_the_proxy_command() -> None:
     settings = _proxy()
     assert settings.data_dir == Path("default.proxy")
     assert settings.proxy_dir == Path("default.proxy/proxy")
@@ -187,7 +187,7 @@ def test_a_proxy_by_name() -> None:
     assert not settings.is_readonly
 
 
-def test_a_proxy_as_etcd_has_it() -> None:
+def test_defaults_of_etcds_proxy_mode() -> None:
     settings = _proxy("--proxy=readonly --initial-cluster=a=http://a:1,b=http://b:1", command="")
     assert settings.data_dir == Path("default.etcd")
     assert [str(url) for url in settings.serving.client_urls] == ["http://localhost:2379"]
@@ -196,7 +196,7 @@ def test_a_proxy_as_etcd_has_it() -> None:
     assert settings.is_readonly
 
 
-def test_etcds_proxy_without_a_cluster_looks_at_this_machine() -> None:
+def test_etcds_proxy_mode_defaults_to_a_local_peer() -> None:
     assert [str(url) for url in _proxy("--proxy=on", command="").member_peer_urls] == ["http://localhost:2380"]
 
 
@@ -210,19 +210,19 @@ def test_etcds_proxy_without_a_cluster_looks_at_this_machine() -> None:
         ("--discovery-srv=d --initial-cluster=x=http://a:1", [], [], "d"),
     ],
 )
-def test_one_source_of_endpoints(line: str, endpoints: list[str], peers: list[str], domain: str) -> None:
+def test_only_one_source_of_endpoints_is_used(line: str, endpoints: list[str], peers: list[str], domain: str) -> None:
     settings = _proxy(line)
     assert [str(url) for url in settings.endpoints] == endpoints
     assert [str(url) for url in settings.member_peer_urls] == peers
     assert settings.srv_domain == domain
 
 
-def test_named_endpoints_beat_srv_records() -> None:
+def test_explicit_endpoints_override_srv_records() -> None:
     settings = _proxy("--endpoints=b:1 --discovery-srv=d")
     assert ([str(url) for url in settings.endpoints], settings.srv_domain) == (["http://b:1"], "")
 
 
-def test_units_of_a_proxy() -> None:
+def test_proxy_options_are_converted_to_their_units() -> None:
     settings = _proxy("--proxy-dial-timeout=1500 --namespace=\u00e9/ --dial-keepalive-time=3s")
     assert settings.dial_timeout_seconds == 1.5
     assert settings.namespace == b"\xc3\xa9/"

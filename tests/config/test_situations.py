@@ -29,7 +29,7 @@ def errors(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
     return caught.value.faults
 
 
-def test_a_static_pod_of_kubernetes() -> None:
+def test_a_kubernetes_static_pod() -> None:
     """Flags of two releases of etcd at once, a second port for probes, and a snapshot count of old."""
     settings, notices = started(
         "--advertise-client-urls=https://10.0.0.5:2379 --cert-file=/pki/server.crt --client-cert-auth=true "
@@ -47,7 +47,7 @@ def test_a_static_pod_of_kubernetes() -> None:
     assert len(settings.serving.client_urls) == 2
 
 
-def test_the_store_of_a_vector_database_in_a_compose_file() -> None:
+def test_a_compose_file_for_a_vector_database() -> None:
     """Flags with one dash and with two, and sizes in the environment."""
     settings, notices = started(
         "-advertise-client-urls=http://etcd:2379 -listen-client-urls http://0.0.0.0:2379 --data-dir /etcd",
@@ -63,7 +63,7 @@ def test_the_store_of_a_vector_database_in_a_compose_file() -> None:
     assert settings.data_dir == Path("/etcd")
 
 
-def test_an_environment_file_from_a_template_of_python() -> None:
+def test_an_environment_file_from_a_python_template() -> None:
     """Booleans with a capital, and the comma that a loop over hosts leaves at the end."""
     settings, notices = started(
         environ={
@@ -87,45 +87,45 @@ def test_an_environment_file_from_a_template_of_python() -> None:
     assert not settings.cluster.peer_tls.client_cert_auth
 
 
-def test_a_flag_and_its_variable() -> None:
+def test_a_flag_overrides_its_variable() -> None:
     """etcd refuses the pair since 3.4, and units that worked before did not start any more."""
     assert started("--name=m2", {"ETCD_NAME": "m1"})[0].name == "m2"
 
 
-def test_a_list_in_a_compose_file_with_colons() -> None:
+def test_a_compose_list_with_colons_produces_a_notice() -> None:
     settings, notices = started(environ={"ETCD_NAME: node0": ""})
     assert settings.name == "default"
     assert notices == ["ETCD_NAME: node0: invalid variable name; in a Compose list, write ETCD_NAME=node0"]
 
 
-def test_a_backslash_too_many_in_a_unit_of_systemd() -> None:
+def test_a_stray_backslash_in_a_systemd_unit_is_diagnosed() -> None:
     """It joins the next line of the unit to the command."""
     (fault,) = errors("--client-cert-auth Restart=on-failure")
     assert "it looks like a systemd setting; check for a stray backslash before it" in fault
 
 
-def test_backslashes_that_a_shell_has_doubled() -> None:
+def test_doubled_backslashes_are_diagnosed() -> None:
     (fault,) = errors("--name m1 '\\' --data-dir d")
     assert "a single backslash at the very end of the line" in fault
 
 
-def test_a_command_from_a_web_page() -> None:
+def test_a_typographic_dash_is_diagnosed() -> None:
     assert "write -- instead" in errors("\u2013name m1")[0]
 
 
-def test_a_command_in_an_environment_file() -> None:
+def test_an_unexpanded_command_substitution_produces_a_notice() -> None:
     """systemd runs none there, and etcd makes a directory of that name."""
     _, notices = started(environ={"ETCD_NAME": "$(hostname -s)"})
     assert notices == ["ETCD_NAME: $(hostname -s) contains an unexpanded placeholder"]
 
 
 @pytest.mark.parametrize("host", ["$(POD_IP)", "etcd", "{{ ip }}"])
-def test_names_and_placeholders_to_listen_at(host: str) -> None:
+def test_host_names_and_placeholders_in_listen_urls_are_refused(host: str) -> None:
     line = f"--advertise-client-urls=http://a:1 --listen-client-urls='http://{host}:2379'"
     assert any(host in fault for fault in errors(line))
 
 
-def test_an_address_that_is_everywhere_is_advertised() -> None:
+def test_advertising_a_wildcard_address_produces_a_notice() -> None:
     """Clients that ask for the members then try to connect to themselves."""
     _, notices = started("--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://0.0.0.0:2379")
     assert notices == [
@@ -149,13 +149,13 @@ _CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth"
         ),
     ],
 )
-def test_certificates_where_clients_come_without_tls(line: str, notice: str | None) -> None:
+def test_certificates_for_plaintext_listeners_produce_a_notice(line: str, notice: str | None) -> None:
     """The member asks nobody for the certificates that its command line speaks of."""
     _, notices = started(line)
     assert notices == ([f"{notice}, where TLS is not used"] if notice else [])
 
 
-def test_a_whitelist_of_more_than_names() -> None:
+def test_whitelist_entries_that_are_not_host_names_produce_notices() -> None:
     """Requests are looked up by the name of the host, and none has such a one."""
     _, notices = started("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")
     assert notices == [
@@ -164,12 +164,12 @@ def test_a_whitelist_of_more_than_names() -> None:
     ]
 
 
-def test_more_streams_than_there_are() -> None:
+def test_max_concurrent_streams_is_capped_with_a_notice() -> None:
     _, notices = started("--max-concurrent-streams=4294967295")
     assert notices == ["--max-concurrent-streams: capped at the maximum of 16384"]
 
 
-def test_variables_of_a_service_called_etcd() -> None:
+def test_kubernetes_service_variables_change_no_setting() -> None:
     """Kubernetes puts them into every pod of the namespace; none of them is an option."""
     neighbours = {
         "ETCD_SERVICE_HOST": "10.43.0.9",
@@ -182,7 +182,7 @@ def test_variables_of_a_service_called_etcd() -> None:
     assert len(notices) == len(neighbours)
 
 
-def test_a_file_that_helm_and_an_operator_have_written(tmp_path: Path) -> None:
+def test_a_file_generated_by_helm_or_an_operator(tmp_path: Path) -> None:
     """JSON is YAML; numbers went through a float, and what is off is there as an empty text."""
     file = tmp_path / "etcd.conf"
     file.write_text(
@@ -196,7 +196,7 @@ def test_a_file_that_helm_and_an_operator_have_written(tmp_path: Path) -> None:
     assert settings.serving.keepalive_interval_seconds == 600
 
 
-def test_a_duration_in_the_file_without_its_unit(tmp_path: Path) -> None:
+def test_a_duration_without_a_unit_in_the_file(tmp_path: Path) -> None:
     """etcd takes nanoseconds there, and nothing else; who writes 5 means seconds."""
     file = tmp_path / "etcd.yml"
     file.write_text("warning-apply-duration: 5\ngrpc-keepalive-interval: 5000000000\ncorrupt-check-time: 0\n")
@@ -208,7 +208,7 @@ def test_a_duration_in_the_file_without_its_unit(tmp_path: Path) -> None:
     ]
 
 
-def test_an_upstart_job_with_a_folded_list(tmp_path: Path) -> None:
+def test_a_folded_yaml_list_is_parsed(tmp_path: Path) -> None:
     """YAML folds the lines of a long list, and leaves a space behind each comma."""
     file = tmp_path / "etcd.yml"
     file.write_text("name: a\ninitial-cluster: >\n  a=http://10.0.0.1:2380,\n  b=http://10.0.0.2:2380\n")

@@ -39,18 +39,18 @@ def faults_of(*flags: str, command: str = "proxy", environ: dict[str, str] | Non
         ("--retry-delay=-1s", "--retry-delay must be greater than 0"),
     ],
 )
-def test_what_cannot_be_kept_is_refused(flag: str, told: str) -> None:
+def test_unenforceable_options_are_refused(flag: str, told: str) -> None:
     (fault,) = faults_of(flag)
     assert told in fault
 
 
-def test_tls_is_not_ours() -> None:
+def test_tls_options_are_refused() -> None:
     errors = faults_of("--listen-client-urls=https://127.0.0.1:1", "--cert-file=a", "--key-file=b")
     assert len(errors) == 3
     assert "which does not terminate TLS: write http://127.0.0.1:1" in errors[-1]
 
 
-def test_a_promise_of_the_environment_is_refused_as_well() -> None:
+def test_an_unenforceable_option_in_the_environment_is_refused() -> None:
     assert len(faults_of(environ={"ETCD_CLIENT_CERT_AUTH": "true"})) == 1
 
 
@@ -69,7 +69,7 @@ def test_a_promise_of_the_environment_is_refused_as_well() -> None:
         "--listen-metrics-urls=http://127.0.0.1:1",
     ],
 )
-def test_what_goes_with_it(flag: str) -> None:
+def test_supported_options_are_accepted_without_notices(flag: str) -> None:
     loaded = load("proxy", ["--mode=tcp", flag], {})
     settings = loaded.settings(Mode.PROXY)
     assert isinstance(settings, ProxySettings)
@@ -77,7 +77,7 @@ def test_what_goes_with_it(flag: str) -> None:
     assert loaded.notices_for(Mode.PROXY) == []
 
 
-def test_endpoints_are_needed_without_the_sub_command() -> None:
+def test_endpoints_are_required_without_the_subcommand() -> None:
     (fault,) = faults_of("--proxy=on", command="")
     assert "--mode tcp needs --endpoints or --discovery-srv" in fault
     assert faults_of("--proxy=on", "--endpoints=a:1", command="") == []
@@ -93,10 +93,10 @@ def test_endpoints_are_needed_without_the_sub_command() -> None:
         ([], []),
     ],
 )  # fmt: skip
-def test_the_rest_is_told_of(flags: list[str], notices: list[str]) -> None:
+def test_other_options_produce_notices(flags: list[str], notices: list[str]) -> None:
     assert load("proxy", flags, {}).notices_for(Mode.PROXY) == notices
 
 
-def test_the_address_of_etcds_gateway_needs_no_scheme() -> None:
+def test_a_gateway_listen_address_needs_no_scheme() -> None:
     settings = load("proxy", ["--listen-addr=127.0.0.1:1"], {}).settings(Mode.PROXY)
     assert [str(url) for url in settings.serving.client_urls] == ["http://127.0.0.1:1"]

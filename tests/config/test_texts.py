@@ -24,7 +24,7 @@ SAMPLES = [path for path in sorted((ROOT / "conf").glob("**/*.yml")) if path.nam
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_help_of_a_mode_lists_what_it_has(mode: Mode) -> None:
+def test_help_lists_the_options_of_the_mode(mode: Mode) -> None:
     text = help_text(mode)
     for option in OPTIONS:
         listed = bool(re.search(rf"^  --{re.escape(option.name)}( |$)", text, re.MULTILINE))
@@ -39,7 +39,7 @@ def test_help_shows_the_defaults_of_the_mode() -> None:
     assert "(default http://localhost:2379)" in help_text("member")
 
 
-def test_help_without_a_topic_teaches() -> None:
+def test_help_without_a_topic_shows_an_overview() -> None:
     text = help_text("")
     for word in ("Usage:", "Examples:", "dualmode member", "dualmode proxy", "dualmode config", "Exit codes"):
         assert word in text
@@ -47,7 +47,7 @@ def test_help_without_a_topic_teaches() -> None:
     assert "exit code 2" in help_text("config")
 
 
-def test_the_first_line_of_the_version_is_etcds() -> None:
+def test_version_prints_the_etcd_version_first() -> None:
     lines = version_text().splitlines()
     assert lines[0] == f"etcd Version: {ETCD_VERSION}"
     assert lines[1] == f"dualmode Version: {__version__}"
@@ -72,12 +72,12 @@ def test_config_as_json_hides_secrets() -> None:
     assert "hunter2" not in text
 
 
-def test_config_in_another_format() -> None:
+def test_config_refuses_an_unknown_format() -> None:
     with pytest.raises(ConfigError, match='"xml" is not one of table, json'):
         load("member", ["-w", "xml"], {}, WRITE_OUT).settings(Mode.MEMBER)
 
 
-def test_the_page_of_options_is_up_to_date() -> None:
+def test_the_options_page_is_up_to_date() -> None:
     assert (ROOT / "docs" / "configuration.md").read_text(encoding="utf-8") == document(), (
         "run `python -m dualmode.config.document`"
     )
@@ -88,7 +88,7 @@ def test_the_page_has_every_option() -> None:
     assert [option.name for option in OPTIONS if f"`--{option.name}" not in text] == []
 
 
-def test_there_are_samples() -> None:
+def test_the_samples_exist() -> None:
     assert {"member.yml", "member-tls.yml", "proxy.yml"} <= {path.name for path in SAMPLES}
 
 

@@ -48,7 +48,7 @@ def test_durations_are_text_or_nanoseconds() -> None:
     assert _given("grpc-keepalive-interval: 10m") == {"grpc-keepalive-interval": "10m"}
 
 
-def test_names_and_tokens_stay_as_they_are_written() -> None:
+def test_names_and_tokens_are_kept_verbatim() -> None:
     """YAML would read them as 1, 257988, true, 1.1 and a date."""
     text = """
         name: 01
@@ -60,7 +60,7 @@ def test_names_and_tokens_stay_as_they_are_written() -> None:
     assert list(_given(text).values()) == ["01", "0767704", "yes", "1.10", "2024-01-01"]
 
 
-def test_names_that_older_samples_have_within_the_groups() -> None:
+def test_legacy_keys_within_groups_are_accepted() -> None:
     text = """
         client-transport-security:
           ca-file: a.pem
@@ -80,7 +80,7 @@ def test_names_that_older_samples_have_within_the_groups() -> None:
     }
 
 
-def test_names_that_only_the_file_has() -> None:
+def test_file_only_keys_are_accepted() -> None:
     text = """
         experimental-snapshot-catch-up-entries: 100
         discovery-config:
@@ -135,11 +135,11 @@ def test_flat_names_of_grouped_options_work_too() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "# nothing", "wal-dir:", "client-transport-security:", "name: null", "name: ~"])
-def test_nothing_is_given(text: str) -> None:
+def test_empty_input_sets_no_option(text: str) -> None:
     assert _given(text) == {}
 
 
-def test_a_file_with_nothing_in_it_is_told() -> None:
+def test_an_empty_file_produces_a_notice() -> None:
     assert parse_file("# name: a\n", "f.yml").notices == ["f.yml: the file is empty"]
 
 
@@ -151,15 +151,15 @@ def test_a_file_with_nothing_in_it_is_told() -> None:
         '{\n\t"name": "a",\t"data-dir":\t"b"}',
     ],
 )
-def test_tabs_between_words(text: str) -> None:
+def test_tabs_are_accepted_as_separators(text: str) -> None:
     assert _given(text) == {"name": "a", "data-dir": "b"}
 
 
-def test_tabs_that_are_quoted() -> None:
+def test_quoted_tabs_are_kept() -> None:
     assert _given('name: "a\tb"') == {"name": "a\tb"}
 
 
-def test_sources_have_lines() -> None:
+def test_sources_include_line_numbers() -> None:
     reading = parse_file("name: a\nclient-transport-security:\n  key-file: k\n", "c/f.yml")
     assert [str(one.source) for one in reading.given] == [
         "c/f.yml line 1, name",
@@ -200,21 +200,21 @@ def test_sources_have_lines() -> None:
         ("name: \x01", "f.yml: invalid YAML: unacceptable character #x0001: special characters are not allowed"),
     ],
 )  # fmt: skip
-def test_faults(text: str, fault: str) -> None:
+def test_invalid_files_are_reported(text: str, fault: str) -> None:
     reading = parse_file(text, "f.yml")
     assert reading.given == [] or fault.endswith("first set on line 1")
     assert reading.errors == [fault]
 
 
-def test_all_faults_at_once() -> None:
+def test_all_errors_are_reported_together() -> None:
     assert len(parse_file("a: 1\nb: 2\nclient-transport-security: {c: 3}\n", "f.yml").errors) == 3
 
 
-def test_a_document_that_refers_to_itself_ends() -> None:
+def test_a_recursive_document_is_refused() -> None:
     assert len(parse_file("&a name: *a", "f.yml").errors + parse_file("name: &a [*a]", "f.yml").errors) >= 1
 
 
 @given(st.text(alphabet="name: -[]{}&*#'\"\n\t|>?!%@0a\x00\ud7ff", max_size=40))
-def test_any_text_is_read_or_told(text: str) -> None:
+def test_any_text_is_parsed_or_reported(text: str) -> None:
     reading = parse_file(text, "f.yml")
     assert all(fault.startswith("f.yml") for fault in reading.errors)

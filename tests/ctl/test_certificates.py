@@ -38,21 +38,21 @@ def test_a_server_is_verified_by_its_hosts(authority: Pair, server: Pair) -> Non
         assert verifier.verify(server.certificate, []) == [server.certificate, authority.certificate]
 
 
-def test_a_client_is_verified_by_its_authority(authority: Pair) -> None:
+def test_a_client_is_verified_by_its_ca(authority: Pair) -> None:
     certificate = issue(authority, "alice", ["alice.example"], CLIENT, NOW, 30).certificate
     names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
     assert [name.value for name in names] == ["alice"]
     assert _policy(authority).build_client_verifier().verify(certificate, []).chain[0] == certificate
 
 
-def test_a_client_without_hosts_has_no_empty_list_of_them(authority: Pair) -> None:
+def test_a_client_without_hosts_has_no_san_extension(authority: Pair) -> None:
     certificate = issue(authority, "root", [], CLIENT, NOW, 30).certificate
     with pytest.raises(x509.ExtensionNotFound):
         certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     certificate.verify_directly_issued_by(authority.certificate)
 
 
-def test_openssl_shakes_hands_with_them_strictly(authority: Pair, server: Pair, tmp_path: Path) -> None:
+def test_a_strict_openssl_handshake_succeeds(authority: Pair, server: Pair, tmp_path: Path) -> None:
     client = issue(authority, "alice", [], CLIENT, NOW, 3650)
     pairs = {"ca": authority, "server": server, "client": client}
     for name, pair in pairs.items():
@@ -77,25 +77,25 @@ def test_openssl_shakes_hands_with_them_strictly(authority: Pair, server: Pair, 
     assert (("commonName", "alice"),) in found["subject"]
 
 
-def test_life(server: Pair) -> None:
+def test_validity_period(server: Pair) -> None:
     assert server.certificate.not_valid_before_utc == NOW - datetime.timedelta(minutes=5)
     assert server.certificate.not_valid_after_utc == NOW + datetime.timedelta(days=30)
 
 
-def test_names_that_x509_cannot_hold(authority: Pair) -> None:
+def test_names_that_x509_cannot_hold_are_refused(authority: Pair) -> None:
     with pytest.raises(ValueError, match=r"."):
         issue(authority, "a" * 65, [], CLIENT, NOW, 1)
     with pytest.raises(ValueError, match=r"."):
         issue(authority, "a", ["b\u00fccher.example"], SERVER, NOW, 1)
 
 
-def test_a_pair_read_again(server: Pair) -> None:
+def test_a_key_pair_round_trips(server: Pair) -> None:
     again = load_pair(server.certificate_pem, server.key_pem)
     assert again.certificate == server.certificate
     assert again.key.private_numbers() == server.key.private_numbers()
 
 
-def test_pairs_that_are_none(authority: Pair, server: Pair) -> None:
+def test_invalid_key_pairs_are_refused(authority: Pair, server: Pair) -> None:
     other = rsa.generate_private_key(65537, 2048).private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
     )
@@ -118,6 +118,6 @@ def test_description(authority: Pair, server: Pair) -> None:
 
 
 @pytest.mark.parametrize("days", [-1, 31])
-def test_description_out_of_its_time(days: int, server: Pair) -> None:
+def test_the_description_flags_a_certificate_outside_its_validity_period(days: int, server: Pair) -> None:
     rows = dict(describe(server.certificate, NOW + datetime.timedelta(days=days)))
     assert rows["valid"].endswith("(not currently valid)")

@@ -24,7 +24,7 @@ def _contents(directory: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in directory.iterdir()}
 
 
-def test_a_first_call_makes_everything(directory: Path) -> None:
+def test_the_first_call_creates_all_files(directory: Path) -> None:
     assert _create(directory, "--client-cn", "root", "--client-cn", "alice", "--hosts", "etcd.example, 10.0.0.1") == 0
     names = ["ca", "client-alice", "client-root", "peer", "proxy", "server"]
     assert sorted(_contents(directory)) == sorted(
@@ -37,7 +37,7 @@ def test_a_first_call_makes_everything(directory: Path) -> None:
     pair.certificate.verify_directly_issued_by(authority.certificate)
 
 
-def test_a_second_call_adds_and_changes_nothing(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_second_call_adds_files_and_keeps_existing_ones(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     before = _contents(directory)
     capsys.readouterr()
@@ -48,7 +48,7 @@ def test_a_second_call_adds_and_changes_nothing(directory: Path, capsys: pytest.
     assert capsys.readouterr().out.splitlines()[0] == f"kept {directory / 'ca.pem'}"
 
 
-def test_force_makes_all_anew(directory: Path) -> None:
+def test_force_regenerates_all_files(directory: Path) -> None:
     _create(directory)
     before = _contents(directory)
     assert _create(directory, "--force") == 0
@@ -58,7 +58,9 @@ def test_force_makes_all_anew(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("missing", ["ca.pem", "ca-key.pem", "server.pem", "server-key.pem", "client-root-key.pem"])
-def test_half_a_pair_is_left_alone(missing: str, directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_incomplete_pair_is_not_overwritten(
+    missing: str, directory: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     _create(directory)
     (directory / missing).unlink()
     before = _contents(directory)
@@ -67,9 +69,7 @@ def test_half_a_pair_is_left_alone(missing: str, directory: Path, capsys: pytest
     assert f"{missing} is missing" in capsys.readouterr().err
 
 
-def test_certificates_without_their_authority_are_left_alone(
-    directory: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_certificates_without_their_ca_are_not_overwritten(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     for name in ("ca.pem", "ca-key.pem"):
         (directory / name).unlink()
@@ -79,7 +79,7 @@ def test_certificates_without_their_authority_are_left_alone(
     assert "server.pem exists but the CA is missing" in capsys.readouterr().err
 
 
-def test_what_is_there_must_be_a_pair(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_existing_certificate_and_key_must_match(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     _create(directory)
     (directory / "ca.pem").write_text("nonsense")
     assert _create(directory, "--client-cn", "bob") == 1
@@ -97,17 +97,17 @@ def test_what_is_there_must_be_a_pair(directory: Path, capsys: pytest.CaptureFix
         ["--nonsense"],
     ],
 )
-def test_arguments_that_are_refused_make_nothing(arguments: list[str], directory: Path) -> None:
+def test_invalid_arguments_create_nothing(arguments: list[str], directory: Path) -> None:
     assert _create(directory, *arguments) == 2
     assert not directory.exists()
 
 
-def test_a_host_that_is_none(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_host_is_refused(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert _create(directory, "--hosts", "b\u00fccher.example") == 1
     assert "Error: " in capsys.readouterr().err
 
 
-def test_a_directory_that_cannot_be_made(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_directory_that_cannot_be_created_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "file").touch()
     assert _create(tmp_path / "file" / "certs") == 1
     assert "Not a directory" in capsys.readouterr().err
@@ -125,7 +125,7 @@ def test_show(directory: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert lines[lines.index("") + 1] == "subject:   CN=dualmode development CA,O=dualmode development"
 
 
-def test_show_what_is_no_certificate(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_show_refuses_a_file_without_a_certificate(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "file").write_text("nonsense")
     assert main(["show", str(tmp_path / "file")]) == 1
     assert "contains no PEM certificate" in capsys.readouterr().err
@@ -136,7 +136,7 @@ def test_help() -> None:
     assert main(["--help"]) == 0
 
 
-def test_what_does_not_do_any_more_is_made_anew(directory: Path) -> None:
+def test_outdated_certificates_are_regenerated(directory: Path) -> None:
     """A server that has to have another name, and a user of an authority that is gone."""
     create = ["create", "--dir", str(directory)]
     assert main([*create, "--client-cn", "bob"]) == 0

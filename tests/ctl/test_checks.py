@@ -8,7 +8,7 @@ from dualmode.ctl.commands.checks import DATASCALE, PERF, Load, evaluate, load_o
 from dualmode.ctl.errors import CommandError
 
 
-def test_a_fit_cluster_passes():
+def test_a_healthy_cluster_passes():
     told = list(evaluate([0.01] * 990, Load(100, 1), 10))
     assert told == [
         (True, "Throughput is 100 writes/s"),
@@ -17,7 +17,7 @@ def test_a_fit_cluster_passes():
     ]
 
 
-def test_each_fault_is_named():
+def test_each_failed_criterion_is_reported():
     told = list(evaluate([0.01] * 10 + [0.9] * 10, Load(100, 1), 1))
     assert told == [
         (False, "Throughput too low: 21 writes/s"),
@@ -26,7 +26,7 @@ def test_each_fault_is_named():
     ]
 
 
-def test_loads_by_letter_and_name():
+def test_workloads_are_selected_by_letter_or_name():
     assert load_of("S", PERF) == load_of("small", PERF) == Load(150, 50)
     assert load_of("xLarge", DATASCALE).limit == 3_000_000
     with pytest.raises(CommandError, match="unknown load option x"):

@@ -60,20 +60,20 @@ def test_flags(line: str, words: list[str], given: dict[str, object]) -> None:
         ("lease frob", 'unknown command "frob" for "root lease"'),
     ],
 )
-def test_lines_that_cannot_be_followed(line: str, complaint: str) -> None:
+def test_invalid_command_lines_are_usage_errors(line: str, complaint: str) -> None:
     with pytest.raises(UsageError) as refused:
         read(line)
     assert complaint in str(refused.value)
 
 
-def test_the_beginning_of_a_name_will_do() -> None:
+def test_commands_can_be_abbreviated() -> None:
     assert read("le gr")[0] == "root lease grant"
 
 
 @pytest.mark.parametrize(
     ("line", "is_taken"), [("--limit", True), ("--prefix", False), ("--limit=1", False), ("--new", True)]
 )
-def test_a_flag_may_have_its_value_in_the_next_word(line: str, is_taken: bool) -> None:
+def test_a_flag_can_take_its_value_from_the_next_argument(line: str, is_taken: bool) -> None:
     assert Flags(GET.flags).takes_next_word(line) is is_taken
 
 
@@ -98,11 +98,11 @@ def test_numbers() -> None:
         ('put k ""', ["put", "k", ""]),
     ],
 )
-def test_words_of_a_line(line: str, words: list[str]) -> None:
+def test_a_line_is_split_into_words(line: str, words: list[str]) -> None:
     assert split(line) == words
 
 
 @pytest.mark.parametrize("line", ['put k "never ends', "put k 'never ends", r'put k "\q"'])
-def test_a_quotation_must_end(line: str) -> None:
+def test_an_unclosed_quote_is_refused(line: str) -> None:
     with pytest.raises(ValueError):
         split(line)

@@ -28,16 +28,16 @@ def test_hex():
     assert as_hex(b"a\n") == rb"\x61\x0a"
 
 
-def test_json_can_stand_in_a_page():
+def test_json_escapes_html_characters():
     assert to_json({"a": "<b>&", "c": [1, True]}) == r'{"a":"\u003cb\u003e\u0026","c":[1,true]}'
 
 
-def test_a_message_has_no_empty_fields():
+def test_empty_message_fields_are_omitted():
     response = pb.RangeResponse(kvs=[{"key": b"a", "version": 1}], count=1)
     assert as_struct(response) == {"kvs": [{"key": "YQ==", "version": 1}], "count": 1}
 
 
-def test_an_answer_within_a_transaction_names_its_kind():
+def test_a_response_within_a_transaction_names_its_type():
     response = pb.TxnResponse(succeeded=True, responses=[{"response_put": {"header": {"revision": 5}}}])
     inner = {"Response": {"response_put": {"header": {"revision": 5}}}}
     assert as_struct(response) == {"succeeded": True, "responses": [inner]}

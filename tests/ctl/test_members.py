@@ -16,7 +16,9 @@ from dualmode.ctl.program import main
         ("http://a:1/x", "URL must not contain a path: http://a:1/x"),
     ],
 )
-def test_what_is_wrong_with_a_peer_url(command: str, urls: str, told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_invalid_peer_url_is_reported(
+    command: str, urls: str, told: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     words = ["member", *command.split(), f"--peer-urls={urls}", "--endpoints=127.0.0.1:1"]
     assert main(words, lambda: None, "dualmode ctl") == 1
     assert capsys.readouterr().err == f"Error: {told}\n"
@@ -29,6 +31,6 @@ def test_what_is_wrong_with_a_peer_url(command: str, urls: str, told: str, capsy
         ("m4 http://a:1", "too many arguments, did you mean --peer-urls=http://a:1"),
     ],
 )
-def test_urls_without_their_flag(words: str, told: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_peer_urls_without_their_flag_are_refused(words: str, told: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["member", "add", *words.split()], lambda: None, "dualmode ctl") == 128
     assert capsys.readouterr().err == f"Error: {told}\n"

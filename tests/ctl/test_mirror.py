@@ -19,7 +19,7 @@ from dualmode.ctl.commands.mirror import batches
     ],
     ids=["none", "by number", "by size", "one that is too large goes alone", "alone"],
 )
-def test_no_transaction_is_larger_than_a_member_takes(value_sizes: list[int], expected: list[int]) -> None:
+def test_no_transaction_exceeds_the_member_limits(value_sizes: list[int], expected: list[int]) -> None:
     operations = [
         pb.RequestOp(request_put=pb.PutRequest(key=b"%d" % number, value=bytes(size)))
         for number, size in enumerate(value_sizes)

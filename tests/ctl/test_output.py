@@ -34,7 +34,7 @@ def test_a_hash_has_no_leading_zeros_and_columns_grow() -> None:
         (8 << 30, "8.6 GB"),
     ],
 )  # fmt: skip
-def test_sizes_in_words(size: int, words: str) -> None:
+def test_human_readable_sizes(size: int, words: str) -> None:
     assert format_size(size) == words
 
 
@@ -49,7 +49,7 @@ def test_sizes_in_words(size: int, words: str) -> None:
         (b"", b"\0", b"[, <open ended> (prefix )"),  # what the role root has
     ],
 )
-def test_what_a_role_may_touch(key: bytes, range_end: bytes, words: bytes) -> None:
+def test_permission_ranges_are_formatted(key: bytes, range_end: bytes, words: bytes) -> None:
     assert accounts.interval(key, range_end) == words
 
 
@@ -70,7 +70,7 @@ STATUS = pb.StatusResponse(
 )
 
 
-def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
+def test_status_has_the_columns_of_the_selected_release() -> None:
     answers = [("http://a:1", STATUS)]
     assert statuses(answers, with_new_columns=False).render("simple").decode() == (
         "http://a:1, ab, 3.6.1, 40 kB, true, false, 2, 7, 6, one, two\n"
@@ -89,13 +89,13 @@ def test_a_status_has_the_columns_of_the_release_that_is_wanted() -> None:
     ]
 
 
-def test_a_hash_says_of_which_revision_it_is() -> None:
+def test_the_new_hash_columns_include_the_revision() -> None:
     answers = [("a:1", pb.HashKVResponse(header=HEADER, hash=5, hash_revision=9))]
     assert hashes(answers, with_new_columns=False).render("simple") == b"a:1, 5\n"
     assert hashes(answers, with_new_columns=True).render("simple") == b"a:1, 5, 9\n"
 
 
-def test_ids_in_hexadecimal_digits() -> None:
+def test_hexadecimal_ids() -> None:
     """A lease has sixteen of them; JSON has them where it is about members."""
     grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).render("fields", in_hex=True)
     assert grant.startswith(b'"ClusterID" : 1f\n"MemberID" : ab\n"Revision" : 9\n')

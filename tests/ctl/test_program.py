@@ -21,18 +21,18 @@ def run(*words):
     return main(list(words), lambda: None, "dualmode ctl")
 
 
-def test_a_wrong_flag_is_named(capsys):
+def test_an_unknown_flag_is_named(capsys):
     assert run("get", "a", "--frob") == 1
     assert capsys.readouterr().err.startswith("Error: unknown flag: --frob\n")
 
 
-def test_wrong_arguments_have_their_exit_code(capsys):
+def test_exit_codes_of_invalid_arguments(capsys):
     assert run("get") == 128
     assert run("get", "a", "-w", "nonsense") == 4
     assert "unsupported output format" in capsys.readouterr().err
 
 
-def test_variables_keep_the_quotes_of_their_file(capsys, monkeypatch):
+def test_quotes_around_variable_values_are_stripped(capsys, monkeypatch):
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"127.0.0.1:1"')
     assert run("get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "--debug") == 1
     told = capsys.readouterr().err
@@ -44,7 +44,7 @@ def test_variables_keep_the_quotes_of_their_file(capsys, monkeypatch):
 
 
 @pytest.mark.parametrize("timeout", ["0", "-1s", "1ns"])
-def test_a_call_without_any_time_misses_its_deadline(capsys, timeout):
+def test_a_call_with_no_time_left_exceeds_its_deadline(capsys, timeout):
     with socket.create_server(("127.0.0.1", 0)) as silent:
         endpoint = f"--endpoints=127.0.0.1:{silent.getsockname()[1]}"
         assert run("get", "a", endpoint, f"--command-timeout={timeout}") == 1
@@ -65,7 +65,7 @@ def test_help_shows_inherited_flags_and_defaults(capsys):
     assert re.search(r"--command-timeout [^(]*\(default 5s\)", text)
 
 
-def test_every_command_says_what_it_does():
+def test_every_command_has_help_text():
     def each(command):
         yield command
         for inner in getattr(command, "commands", {}).values():
@@ -85,7 +85,7 @@ def test_a_link_named_etcdctl(tmp_path):
     assert subprocess.run([link], capture_output=True, text=True, env=environment).stdout == "plain,lease\n"
 
 
-def test_top_tells_rates_and_who_is_behind():
+def test_top_shows_rates_and_replica_lag():
     def status(member, revision, index):
         header = {"member_id": member, "revision": revision}
         return pb.StatusResponse(header=header, leader=1, version="3.6.0", raftIndex=index, raftAppliedIndex=index)
@@ -100,7 +100,7 @@ def test_top_tells_rates_and_who_is_behind():
     assert lost[-1] == "no answer"
 
 
-def test_the_beginning_of_a_name_will_do(capsys):
+def test_commands_can_be_abbreviated(capsys):
     assert run("compact") == 128
     assert "compaction command needs 1 argument" in capsys.readouterr().err
     assert run("e") == 1  # edit, elect, endpoint
@@ -110,12 +110,12 @@ def test_the_beginning_of_a_name_will_do(capsys):
 
 
 @pytest.mark.parametrize("words", [["defrag"], ["compaction", "5", "--physical"]])
-def test_what_may_take_long_still_finds_out_that_nobody_answers(words, capsys):
+def test_long_running_commands_detect_an_unreachable_server(words, capsys):
     assert run(*words, "--endpoints=127.0.0.1:1", "--command-timeout=50ms") == 1
     assert "connection error" in capsys.readouterr().err
 
 
-def test_a_small_command_loads_little():
+def test_a_simple_command_imports_few_modules():
     """Scripts call `get` in loops, and imports dominate its cost."""
     script = (
         "import sys\nfrom dualmode.main import main\n"

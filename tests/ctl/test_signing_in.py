@@ -22,16 +22,16 @@ def url() -> Iterator[str]:
     "words",
     ["get a", "member list", "endpoint status", "endpoint hashkv", "defrag", "watch a", "lock a", "lease keep-alive 1"],
 )
-def test_a_wrong_password_has_its_exit_code(url: str, words: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_wrong_password_exits_with_status_2(url: str, words: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main([*words.split(), f"--endpoints={url}", "--user=root:wrong"], lambda: None, "dualmode ctl") == 2
     assert "etcdserver: authentication failed, invalid user ID or password" in capfd.readouterr().err
 
 
-def test_a_password_for_who_has_none(url: str, capfd: pytest.CaptureFixture[str]) -> None:
+def test_a_password_for_a_passwordless_user_exits_with_status_2(url: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["get", "a", f"--endpoints={url}", "--user=anna:any"], lambda: None, "dualmode ctl") == 2
     assert "password was given for no password user" in capfd.readouterr().err
 
 
-def test_who_may_not_do_something_has_signed_in(url: str) -> None:
+def test_permission_denied_is_not_a_login_failure(url: str) -> None:
     words = ["user", "get", "nobody", f"--endpoints={url}", "--user=root:secret"]
     assert main(words, lambda: None, "dualmode ctl") == 1

@@ -59,7 +59,7 @@ class Asked:
         return main(["snapshot", *arguments], lambda: self, "dualmode", usage_code=2)
 
 
-def test_restore_hands_over_what_the_flags_say(capsys: pytest.CaptureFixture[str]) -> None:
+def test_restore_passes_on_its_flags(capsys: pytest.CaptureFixture[str]) -> None:
     asked = Asked()
     code = asked.run(
         "restore", "s.db", "--name=b", "--initial-cluster=a=http://a:1,b=http://b:1,b=http://b:2",
@@ -84,7 +84,7 @@ def test_restore_hands_over_what_the_flags_say(capsys: pytest.CaptureFixture[str
     )
 
 
-def test_defaults_are_those_of_etcdutl() -> None:
+def test_defaults_match_etcdutl() -> None:
     asked = Asked()
     assert asked.run("restore", "s.db", "--data-dir", "d") == 0
     assert asked.plan == {
@@ -121,7 +121,7 @@ def test_import(capsys: pytest.CaptureFixture[str]) -> None:
         (["status", "s.db", "-w", "nonsense"], "unsupported output format"),
     ],
 )
-def test_arguments_that_cannot_be_followed(
+def test_invalid_arguments_are_usage_errors(
     arguments: list[str], complaint: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert Asked().run(*arguments) == 2
@@ -148,7 +148,7 @@ def test_status(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().err.startswith(f"Error: snapshot file integrity check failed: {file}: page 2: ")
 
 
-def test_status_of_a_file_whose_hash_does_not_fit(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_refuses_a_file_with_a_hash_mismatch(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     data = written({b"key": {bytes(7) + b"\x09_" + bytes(8): b"a long value"}, b"meta": {b"k": b"v"}})
     file = tmp_path / "s.db"
     file.write_bytes(data.replace(b"a long value", b"a lonG value") + hashlib.sha256(data).digest())
@@ -161,7 +161,7 @@ def test_status_of_a_file_whose_hash_does_not_fit(tmp_path: Path, capsys: pytest
 @pytest.mark.parametrize(
     ("content", "complaint"), [(None, "no such file or directory"), (b"", "file is empty"), (b"x", "invalid database")]
 )
-def test_status_of_what_is_no_database(
+def test_status_refuses_a_file_that_is_not_a_database(
     tmp_path: Path, content: bytes | None, complaint: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "s.db"
@@ -172,20 +172,20 @@ def test_status_of_what_is_no_database(
 
 
 @pytest.mark.slow
-def test_a_server_that_is_not_there(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_save_reports_an_unreachable_server(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert Asked().run("save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1") == 5, "as with etcdctl"
     assert "Error: cannot take a snapshot from http://127.0.0.1:1: " in capsys.readouterr().err
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_snapshot_is_that_of_one_member(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_save_requires_a_single_endpoint(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     words = ["snapshot", "save", str(tmp_path / "s.db"), "--endpoints=127.0.0.1:1,127.0.0.1:2"]
     assert main(words, lambda: None, "dualmode ctl") == 5
     told = "Error: snapshot must be requested to one selected node, not multiple [127.0.0.1:1 127.0.0.1:2]\n"
     assert capsys.readouterr().err == told
 
 
-def test_progress_is_told_now_and_then(capsys: pytest.CaptureFixture[str]) -> None:
+def test_progress_is_reported_periodically(capsys: pytest.CaptureFixture[str]) -> None:
     tell = Progress()
     tell("reading", None)
     tell("reading", 5)
@@ -195,12 +195,12 @@ def test_progress_is_told_now_and_then(capsys: pytest.CaptureFixture[str]) -> No
     assert capsys.readouterr().err == "reading: 6\n"
 
 
-def test_help_needs_no_tools(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_lists_the_subcommands(capsys: pytest.CaptureFixture[str]) -> None:
     assert Asked().run("--help") == 0
     assert "restore" in capsys.readouterr().out
 
 
-def test_what_etcdctl_finds_in_the_environment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_save_reads_etcdctl_environment_variables(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[tuple[Any, ...]] = []
     monkeypatch.setattr("dualmode.ctl.snapshot_save.save", lambda *what: asked.append(what) or 5)
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", '"https://10.0.0.1:2379"')

@@ -78,7 +78,7 @@ def save(server: Server, tmp_path: Path) -> Callable[..., int]:
     return lambda **options: snapshot_save.save(GlobalOptions(options), tmp_path / "s.db", server.url)
 
 
-def test_what_was_sent_is_in_the_file(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
+def test_the_file_contains_the_streamed_bytes(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
     digest = hashlib.sha256(DATA).digest()
     server.answers = [*answers(*BLOBS), pb.SnapshotResponse(blob=digest)]
     assert save() == len(DATA) + 32
@@ -106,7 +106,7 @@ def test_a_user_logs_in_first(server: Server, save: Callable[..., int]) -> None:
         [*answers(*BLOBS[1:]), pb.SnapshotResponse(blob=hashlib.sha256(DATA).digest())],
     ],
 )
-def test_what_does_not_arrive_whole_is_no_snapshot(
+def test_an_incomplete_snapshot_is_discarded(
     server: Server, save: Callable[..., int], tmp_path: Path, sent: list[Any]
 ) -> None:
     server.answers = sent
@@ -116,13 +116,13 @@ def test_what_does_not_arrive_whole_is_no_snapshot(
 
 
 @pytest.mark.slow
-def test_an_error_of_the_server_is_told(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
+def test_a_server_error_is_reported(server: Server, save: Callable[..., int], tmp_path: Path) -> None:
     server.answers, server.error = answers(*BLOBS)[:2], "went away"
     with pytest.raises(StorageError, match=r"cannot take a snapshot from http://127\.0\.0\.1:\d+: .*went away"):
         save()
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_place_that_cannot_be_written(server: Server, tmp_path: Path) -> None:
+def test_an_unwritable_path_is_reported(server: Server, tmp_path: Path) -> None:
     with pytest.raises(StorageError, match=r"could not write .*: No such file or directory"):
         snapshot_save.save(GlobalOptions({}), tmp_path / "nowhere" / "s.db", server.url)

@@ -46,7 +46,7 @@ def test_comparisons(text, target, result, operand):
         "value( 'k') = 1",
     ],
 )
-def test_what_is_no_comparison(text):
+def test_an_invalid_comparison_is_refused(text):
     with pytest.raises(CommandError):
         comparison(text)
 
@@ -68,12 +68,12 @@ def test_operations():
 
 
 @pytest.mark.parametrize("text", ["watch k", "put", "get k --frob", 'put k "x', "put k", "del k -h"])
-def test_what_is_no_operation(text):
+def test_an_invalid_operation_is_refused(text):
     with pytest.raises(CommandError):
         operation(text)
 
 
-def test_a_list_ends_with_an_empty_line():
+def test_a_section_ends_with_an_empty_line():
     lines = iter(["a\n", " b \n", "\n", "c\n"])
     assert list(read_section(lines)) == ["a", "b"]
     with pytest.raises(CommandError, match="nothing was sent"):

@@ -31,7 +31,7 @@ RANGE = etcdserverpb.RangeRequest(key=b"a", range_end=b"z")
 BY_VERSION = etcdserverpb.RangeRequest(key=b"a", range_end=b"z", sort_target=1, sort_order=2)
 
 
-def test_identity_is_overlooked() -> None:
+def test_server_identity_is_ignored() -> None:
     assert faults(RANGE, range_response(kv(b"a")), range_response(kv(b"a"))) == []
 
 
@@ -45,7 +45,7 @@ def test_identity_is_overlooked() -> None:
         (range_response(kv(b"a", lease=3)), "kvs[0].lease: 0 != 3"),
     ],
 )
-def test_every_field_counts(b: Outcome, fault: str) -> None:
+def test_every_field_is_compared(b: Outcome, fault: str) -> None:
     assert faults(RANGE, range_response(kv(b"a")), b) == [fault]
 
 
@@ -63,20 +63,20 @@ def test_chosen_lease_ids_are_mapped() -> None:
     assert faults(RANGE, a, b, {77: 89}) == ["kvs[0].lease: 89 != 88"]
 
 
-def test_ties_of_a_sort_may_stand_in_any_order() -> None:
+def test_sort_ties_may_appear_in_any_order() -> None:
     a = range_response(kv(b"c", 2), kv(b"a"), kv(b"b"))
     assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"a"))) == []
     assert faults(BY_VERSION, a, range_response(kv(b"a"), kv(b"c", 2), kv(b"b"))) != []
     assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), kv(b"b"))) != []
 
 
-def test_which_ties_a_limit_keeps_is_open() -> None:
+def test_a_limit_may_keep_any_of_the_tied_keys() -> None:
     a = range_response(kv(b"c", 2), kv(b"a"), more=True)
     assert faults(BY_VERSION, a, range_response(kv(b"c", 2), kv(b"b"), more=True)) == []
     assert faults(BY_VERSION, a, range_response(kv(b"d", 2), kv(b"a"), more=True)) != []
 
 
-def test_answers_in_a_transaction_are_compared_by_their_own_requests() -> None:
+def test_transaction_responses_are_compared_by_their_own_requests() -> None:
     request = etcdserverpb.TxnRequest(success=[etcdserverpb.RequestOp(request_range=BY_VERSION)])
 
     def answer(*kvs: Any) -> Outcome:
@@ -88,7 +88,7 @@ def test_answers_in_a_transaction_are_compared_by_their_own_requests() -> None:
     assert differences(operation, answer(kv(b"a"), kv(b"b")), answer(kv(b"a"), kv(b"b", 2)), {}) != []
 
 
-def test_histories_are_read_back_as_they_were_written() -> None:
+def test_histories_round_trip() -> None:
     draw = Draw(Random(5), World(revision=50, compacted=7))
     for _ in range(500):
         for operation in draw.operations():
@@ -101,7 +101,7 @@ def test_a_bad_history_line_is_refused(line: str) -> None:
         operation_of(line)
 
 
-def test_the_same_seed_draws_the_same_operations() -> None:
+def test_the_same_seed_generates_the_same_operations() -> None:
     first, second = (Draw(Random(3), World()) for _ in range(2))
     for _ in range(300):
         assert first.operations() == second.operations()

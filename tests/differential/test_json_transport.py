@@ -19,5 +19,5 @@ from tests.differential.json_transport import refused
         {"error": {"code": 3, "message": "no"}},
     ],
 )
-def test_errors_of_all_releases_are_the_same(answer: dict[str, Any]) -> None:
+def test_error_formats_of_all_releases_parse_alike(answer: dict[str, Any]) -> None:
     assert refused(answer) == Outcome(code=3, text="no")

@@ -29,7 +29,7 @@ OPERATIONS = 300
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_random_requests_leave_all_members_with_the_same(tmp_path: Path, seed: int) -> None:
+def test_random_requests_leave_all_members_in_the_same_state(tmp_path: Path, seed: int) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new(members_of("etcd", etcds=1, ours=2), FLAGS)
         report = MixedRun(cluster, seed).draw(lambda report: len(report.history) >= OPERATIONS)
@@ -100,13 +100,13 @@ EVERYBODY = {"e1", "e2", "d1"}
 
 
 @pytest.mark.parametrize(("revision", "why"), [(10_000, "future revision"), (-5, "compacted")])
-def test_a_transaction_that_reads_at_an_odd_revision(mixed: Mixed, revision: int, why: str) -> None:
+def test_a_transaction_that_reads_an_unavailable_revision_writes_nothing(mixed: Mixed, revision: int, why: str) -> None:
     read = pb.RequestOp(request_range=pb.RangeRequest(key=b"odd", revision=revision))
     assert why in mixed.txn("d1", in_txn(put(b"odd"), read))
     assert mixed.holders(b"odd") == NOBODY
 
 
-def test_a_nested_put_while_there_is_no_space(mixed: Mixed) -> None:
+def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: Mixed) -> None:
     client = mixed.clients["d1"]
     ask(client, "Alarm", action=1, memberID=7, alarm=1)
     try:
@@ -119,7 +119,7 @@ def test_a_nested_put_while_there_is_no_space(mixed: Mixed) -> None:
 
 
 @pytest.mark.parametrize("kinds", [(1, 2), (2, 1)])
-def test_two_types_of_alarms_of_which_one_has_ended(mixed: Mixed, kinds: tuple[int, int]) -> None:
+def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: Mixed, kinds: tuple[int, int]) -> None:
     """This release takes everything again then, though the other one is still raised."""
     client = mixed.clients["d1"]
     for kind in kinds:
@@ -134,7 +134,7 @@ def test_two_types_of_alarms_of_which_one_has_ended(mixed: Mixed, kinds: tuple[i
         ask(client, "Alarm", action=2, memberID=7, alarm=kinds[1])
 
 
-def test_a_permission_for_no_key(mixed: Mixed) -> None:
+def test_members_agree_on_a_permission_with_an_empty_range(mixed: Mixed) -> None:
     """This release keeps it, which later ones refuse: the revision of users and roles has to be the same everywhere."""
     ask(mixed.clients["d1"], "RoleAdd", name="r")
     upside_down = authpb.Permission(key=b"b", range_end=b"a")
@@ -144,7 +144,7 @@ def test_a_permission_for_no_key(mixed: Mixed) -> None:
     eventually(lambda: len({str(buckets(one, "")) for one in mixed.clients.values()}) == 1, "equal roles")
 
 
-def test_a_nested_put_of_a_user_without_rights(mixed: Mixed) -> None:
+def test_members_agree_on_a_nested_put_without_permission(mixed: Mixed) -> None:
     client = mixed.clients["d1"]
     for name in ("root", "guest"):
         ask(client, "UserAdd", name=name, password="pw")

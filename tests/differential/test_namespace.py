@@ -38,7 +38,7 @@ def foreign(client: Client) -> list[tuple[bytes, bytes, int]]:
         ("dualmode", JsonTransport, True, 35),
     ],
 )
-def test_a_namespace_answers_as_a_server_of_ones_own(
+def test_a_namespace_responds_like_a_separate_server(
     etcd: Server,
     behind: str,
     way: type[GrpcTransport] | type[JsonTransport],

@@ -6,7 +6,7 @@ from tests.differential.odd_bytes import OddBytes
 from tests.differential.operations import Draw, World
 
 
-def test_they_are_read_as_the_message_they_are_of() -> None:
+def test_unusual_encodings_decode_to_the_original_message() -> None:
     draw, odd = Draw(Random(1), World()), OddBytes(Random(2), 20)
     changed = 0
     for _ in range(300):

@@ -31,24 +31,24 @@ def assert_no_difference(
     assert len(report.history) >= operations
 
 
-def test_etcd_equals_itself(etcd: Server, other_etcd: Server) -> None:
+def test_etcd_matches_itself(etcd: Server, other_etcd: Server) -> None:
     assert_no_difference(etcd, other_etcd, seed=1)
 
 
-def test_etcd_3_4_answers_as_3_5(etcd: Server, debian_etcd: Server) -> None:
+def test_etcd_3_4_matches_3_5(etcd: Server, debian_etcd: Server) -> None:
     assert_no_difference(debian_etcd, etcd, seed=2)
 
 
 # Odd seeds compare hashes of the whole store, even ones attach leases whose ids the servers chose.
 @pytest.mark.parametrize("seed", [11, 12, 13, 14])
-def test_dualmode_answers_as_etcd(etcd: Server, dualmode: Server, seed: int) -> None:
+def test_dualmode_matches_etcd(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed)
 
 
-def test_etcd_equals_itself_in_json(etcd: Server, other_etcd: Server) -> None:
+def test_etcd_matches_itself_over_json(etcd: Server, other_etcd: Server) -> None:
     assert_no_difference(etcd, other_etcd, 3, JsonTransport)
 
 
 @pytest.mark.parametrize("seed", [21, 22])
-def test_dualmode_answers_as_etcd_in_json(etcd: Server, dualmode: Server, seed: int) -> None:
+def test_dualmode_matches_etcd_over_json(etcd: Server, dualmode: Server, seed: int) -> None:
     assert_no_difference(etcd, dualmode, seed, JsonTransport)

@@ -20,14 +20,14 @@ CONF = Path(__file__).parents[2] / "conf"
 OF_BACKUPS = re.findall(r"^(\w+) ", metrics_text(BackupResult("", 1, 1, 1), 1), re.MULTILINE)
 
 
-def test_alerts_are_about_metrics_that_there_are() -> None:
+def test_alerts_use_existing_metrics() -> None:
     rules = yaml.safe_load((CONF / "alerts.yml").read_text())["groups"][0]["rules"]
     asked = {name for rule in rules for name in re.findall(r"\b(?:dualmode|etcd)_\w+", rule["expr"])}
     assert asked
     assert {name.removesuffix("_bucket") for name in asked} <= {*FAMILIES, *OF_BACKUPS}
 
 
-def test_the_dashboard_shows_metrics_that_there_are() -> None:
+def test_the_dashboard_uses_existing_metrics() -> None:
     known = {*FAMILIES, *OF_BACKUPS}
     dashboard = json.loads((CONF / "grafana-dashboard.json").read_text())
     shown = {
@@ -42,7 +42,7 @@ def test_the_dashboard_shows_metrics_that_there_are() -> None:
 
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize("unit", sorted(CONF.glob("*.service")), ids=lambda path: path.name)
-def test_units_are_right_and_hardened(unit: Path, tmp_path: Path) -> None:
+def test_systemd_units_are_valid_and_hardened(unit: Path, tmp_path: Path) -> None:
     """The program is not installed where tests run, so another one stands in its place."""
     copy = tmp_path / unit.name
     copy.write_text(unit.read_text().replace("/usr/local/bin/dualmode", "/bin/true"))

@@ -54,7 +54,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.slow
-def test_the_client_alone(installed: Path) -> None:
+def test_the_client_package_works_standalone(installed: Path) -> None:
     with dualmode.Member() as member:
         program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{USES}"
         command = [sys.executable, "-I", "-S", "-c", program, member.url]

@@ -22,7 +22,7 @@ def turn_users_on(cluster: dualmode.Cluster, **options: str) -> None:
 
 
 @pytest.mark.parametrize("options", [{}, {"auto_tls": True}], ids=["plain", "tls"])
-def test_it_knows_its_leader_and_starts_again_where_users_are_on(options: Any) -> None:
+def test_leader_lookup_and_restart_work_with_authentication_enabled(options: Any) -> None:
     with dualmode.Cluster(**options) as cluster:
         turn_users_on(cluster)
         lost = cluster.leader
@@ -34,7 +34,7 @@ def test_it_knows_its_leader_and_starts_again_where_users_are_on(options: Any) -
         assert len(cluster.followers) == 2
 
 
-def test_a_certificate_that_names_a_stranger_does_not_hide_the_leader(tmp_path: Path) -> None:
+def test_leader_lookup_works_with_a_certificate_for_an_unknown_user(tmp_path: Path) -> None:
     authority = trustme.CA()
     issued = authority.issue_cert("etcd.example.org", common_name="stranger")
     issued.private_key_pem.write_to_path(tmp_path / "key.pem")
@@ -50,7 +50,7 @@ def test_a_certificate_that_names_a_stranger_does_not_hide_the_leader(tmp_path: 
         assert len(cluster.followers) == 2
 
 
-def test_who_is_kept_away_is_not_waited_for() -> None:
+def test_start_does_not_wait_for_isolated_or_frozen_members() -> None:
     with dualmode.Cluster() as cluster:
         leader = cluster.leader
         cut_off, other = cluster.followers
@@ -71,7 +71,7 @@ def test_who_is_kept_away_is_not_waited_for() -> None:
             assert etcd.count("a") == 1
 
 
-def test_nobody_leads_without_a_majority() -> None:
+def test_leader_lookup_times_out_without_quorum() -> None:
     with dualmode.Cluster() as cluster:
         for follower in cluster.followers:
             follower.kill()
@@ -79,7 +79,7 @@ def test_nobody_leads_without_a_majority() -> None:
             _ = cluster.leader
 
 
-def test_one_that_cannot_serve_alone_says_who_is_missing() -> None:
+def test_a_start_without_quorum_names_the_missing_members() -> None:
     with dualmode.Cluster() as cluster:
         for member in cluster.members:
             member.kill()
@@ -92,7 +92,7 @@ def test_one_that_cannot_serve_alone_says_who_is_missing() -> None:
             lost.start()
 
 
-def test_a_cluster_says_why_one_of_it_has_not_started() -> None:
+def test_a_cluster_reports_why_a_member_did_not_start() -> None:
     with dualmode.Cluster(2) as cluster:
         for member in cluster.members:
             member.kill()
@@ -101,7 +101,7 @@ def test_a_cluster_says_why_one_of_it_has_not_started() -> None:
             cluster.start()
 
 
-def test_a_cluster_cuts_off_nobody_else() -> None:
+def test_isolating_a_member_of_another_cluster_is_refused() -> None:
     cluster, stranger = dualmode.Cluster(1), dualmode.Member(name="m1")
     with pytest.raises(ValueError, match=r"'m1' .* is not a member of <dualmode"):
         cluster.cut_off(stranger)

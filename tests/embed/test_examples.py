@@ -27,13 +27,13 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory / "site"
 
 
-def test_programs(installed: Path, tmp_path: Path) -> None:
+def test_example_programs_run(installed: Path, tmp_path: Path) -> None:
     programs, _ = write_examples(tmp_path)
     assert len(programs) > 10
     _run(["-c", RUNNER, str(installed), *map(str, programs)], installed, tmp_path)
 
 
-def test_tests(installed: Path, tmp_path: Path) -> None:
+def test_example_tests_pass(installed: Path, tmp_path: Path) -> None:
     _, tests = write_examples(tmp_path)
     assert len(tests) == 2
     said = _run(["-m", "pytest", "-q", "-p", "no:cacheprovider", *map(str, tests)], installed, tmp_path)

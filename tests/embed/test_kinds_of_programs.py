@@ -40,7 +40,7 @@ held = [open("/dev/null") for _ in range(1100)]
 
 
 @pytest.mark.parametrize("before", [WITHOUT_PIDFD, A_THOUSAND_FILES], ids=["without pidfd", "a thousand files"])
-def test_what_a_python_may_lack(before: str, tmp_path: Path) -> None:
+def test_embedding_works_without_optional_python_features(before: str, tmp_path: Path) -> None:
     assert run_program(before + USES, tmp_path) == ["used"]
 
 
@@ -62,12 +62,12 @@ print("ended")
 
 
 @pytest.mark.parametrize("flags", [["-O"], ["-OO"], ["-W", "error", "-X", "dev"]], ids=" ".join)
-def test_pythons_flags(flags: list[str], tmp_path: Path) -> None:
+def test_embedding_works_with_interpreter_flags(flags: list[str], tmp_path: Path) -> None:
     assert run_program(USES.replace("assert ", "_ = "), tmp_path, *flags) == ["used"]
 
 
 @pytest.mark.parametrize("end", ["sys.exit()", "os._exit(0)", "raise KeyboardInterrupt"])
-def test_a_forked_child_ends_nothing_of_its_parent(end: str, tmp_path: Path) -> None:
+def test_a_forked_child_does_not_close_its_parents_resources(end: str, tmp_path: Path) -> None:
     program = f"""
 import os, sys
 import dualmode
@@ -90,7 +90,7 @@ with dualmode.Cluster(1) as cluster, dualmode.Member() as member, member.client(
     assert run_program(program, tmp_path) == ["all there"]
 
 
-def test_a_forked_child_may_not_stop_a_member(tmp_path: Path) -> None:
+def test_a_forked_child_cannot_stop_a_member(tmp_path: Path) -> None:
     program = """
 import os
 import dualmode
@@ -108,7 +108,7 @@ with dualmode.Member() as member:
     assert run_program(program, tmp_path) == ["run() has started"]
 
 
-def test_workers_of_a_pool_share_what_the_program_has(tmp_path: Path) -> None:
+def test_pool_workers_share_the_resources_of_the_program(tmp_path: Path) -> None:
     program = """
 import multiprocessing
 import dualmode
@@ -128,7 +128,7 @@ with dualmode.Member() as member, member.client() as etcd:
     assert run_program(program, tmp_path) == ["done"]
 
 
-def test_a_tiny_disk_and_nothing_else_to_write_on(tmp_path: Path) -> None:
+def test_a_read_only_system_with_a_tiny_temporary_directory(tmp_path: Path) -> None:
     """All is read-only but 8 MiB for temporary files."""
     (tmp_path / "program.py").write_text(USES)
     (tmp_path / "disk").mkdir()

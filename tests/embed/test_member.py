@@ -30,7 +30,7 @@ sys.stdin.read()
 """
 
 
-def test_the_life_of_a_member(tmp_path: Path) -> None:
+def test_member_life_cycle(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd:
         etcd.put("hello", "world")
         member.stop()
@@ -46,7 +46,7 @@ def test_the_life_of_a_member(tmp_path: Path) -> None:
     assert (tmp_path / "data" / "member").is_dir()
 
 
-def test_clients_neither_hold_up_a_stop_nor_are_lost_by_it(tmp_path: Path) -> None:
+def test_clients_do_not_delay_a_stop_and_survive_a_restart(tmp_path: Path) -> None:
     with dualmode.Member(data_dir=tmp_path / "data") as member, member.client() as etcd, etcd.watch("a") as events:
         etcd.put("a", "1")
         assert any(etcd._inner.cluster.link._idle.values())
@@ -57,7 +57,7 @@ def test_clients_neither_hold_up_a_stop_nor_are_lost_by_it(tmp_path: Path) -> No
         assert [event.text for event in (events.next(30), events.next(30)) if event is not None] == ["1", "2"]
 
 
-def test_a_temporary_member_leaves_nothing() -> None:
+def test_a_temporary_member_leaves_no_files() -> None:
     member = dualmode.Member()
     directory = member._plan.directory
     with member:
@@ -80,7 +80,7 @@ def test_a_closed_member_stays_closed_and_leaves_other_files_alone(tmp_path: Pat
     assert {file.read_text() for file in tmp_path.iterdir()} == {"ours"}
 
 
-def test_options_are_those_of_the_table() -> None:
+def test_options_match_the_options_table() -> None:
     assert Path(sys.modules[dualmode.Member.__module__].__file__ or "").with_name("options.py").read_text() == source()
     options = {"pre_vote": False, "raft_read_timeout": 1.5, "cors": ["a", "b"], "initial_cluster": {"m": "http://h:1"}}
     assert flags_of(options) == [
@@ -93,13 +93,13 @@ def test_options_are_those_of_the_table() -> None:
         dualmode.Member(nonsense=1)  # type: ignore[call-arg]
 
 
-def test_a_member_that_cannot_start_says_why() -> None:
+def test_a_failed_start_reports_the_cause() -> None:
     with pytest.raises(dualmode.StartError, match="--quota-backend-bytes"):
         dualmode.Member(quota_backend_bytes="much").start()  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("signal_before", [signal.SIGCONT, signal.SIGSTOP, signal.SIGKILL])
-def test_a_killed_program_leaves_nothing(signal_before: int, tmp_path: Path) -> None:
+def test_a_killed_program_leaves_nothing_behind(signal_before: int, tmp_path: Path) -> None:
     (tmp_path / "trio.py").write_text("raise ImportError('what the program does not import its members do not either')")
     program = subprocess.Popen(
         [sys.executable, "-P", "-c", PROGRAM], cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -139,7 +139,7 @@ def test_a_cluster_without_members_is_refused(size: int) -> None:
         dualmode.Cluster(size)
 
 
-def test_a_full_member_says_so_until_it_is_disarmed() -> None:
+def test_a_full_member_keeps_its_alarm_until_disarmed() -> None:
     with dualmode.Member(quota_backend_bytes=1024 * 1024) as member, member.client() as etcd:
         for number in range(5):
             etcd.put(f"{number}", b"x" * 200_000)
@@ -152,7 +152,7 @@ def test_a_full_member_says_so_until_it_is_disarmed() -> None:
         assert etcd.alarms() == []
 
 
-def test_a_port_belongs_to_one_member() -> None:
+def test_a_port_in_use_by_another_member_is_refused() -> None:
     with dualmode.Member(listen_client_urls="http://127.0.0.1:0") as member, member.client() as etcd:
         etcd.put("a", "b")  # at the port that was drawn for it
         with pytest.raises(dualmode.StartError, match="address is already in use"):
@@ -163,7 +163,7 @@ def test_a_port_belongs_to_one_member() -> None:
 
 
 @pytest.mark.slow
-def test_an_interrupted_start_is_no_answer_to_the_next() -> None:
+def test_an_interrupted_start_does_not_affect_the_next_one() -> None:
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
 
@@ -185,7 +185,7 @@ def test_an_interrupted_start_is_no_answer_to_the_next() -> None:
             etcd.put("a", "b")
 
 
-def test_a_python_that_cannot_run_members_says_why(tmp_path: Path) -> None:
+def test_an_unsupported_python_reports_the_cause(tmp_path: Path) -> None:
     (tmp_path / "structlog.py").write_text("raise ImportError('not for this Python')")
     environment = {**os.environ, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}"}
     command = [sys.executable, "-c", "import dualmode; dualmode.Member().start()"]
@@ -193,7 +193,7 @@ def test_a_python_that_cannot_run_members_says_why(tmp_path: Path) -> None:
     assert done.stderr.splitlines()[-1].endswith("this Python cannot run members: ImportError: not for this Python")
 
 
-def test_a_member_is_known_by_what_its_configuration_file_says(tmp_path: Path) -> None:
+def test_name_and_url_come_from_the_configuration_file(tmp_path: Path) -> None:
     ports = [Port() for _ in range(2)]
     clients, peers = ports[0].url("https"), ports[1].url()
     (tmp_path / "member.yml").write_text(
@@ -216,21 +216,21 @@ client-transport-security:
         port.release()
 
 
-def test_threads_that_start_one_member_get_one() -> None:
+def test_concurrent_starts_launch_one_process() -> None:
     with dualmode.Member() as member, ThreadPoolExecutor(4) as threads:
         for _ in range(3):
             member.kill()
             assert set(threads.map(lambda _: member.start().pid, range(4))) == {member.pid}
 
 
-def test_a_closed_member_has_its_log_still() -> None:
+def test_the_log_is_available_after_close() -> None:
     member = dualmode.Member(log_level="info")
     with member:
         pass
     assert "ready to serve client requests" in member.log()
 
 
-def test_what_another_process_is_given_is_where_they_are() -> None:
+def test_passing_a_member_or_cluster_to_another_process_is_refused() -> None:
     cluster = dualmode.Cluster(1)
     with pytest.raises(TypeError, match="pass its endpoints"):
         pickle.dumps(cluster)

@@ -125,7 +125,7 @@ def test_a_project_on_flask_and_gunicorn(python: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_suite_with_xdist_and_tests_on_a_loop(python: str, tmp_path: Path) -> None:
+def test_a_suite_with_xdist_and_async_tests(python: str, tmp_path: Path) -> None:
     command = [python, "-m", "pytest", "-q", "-n", "2", "-p", "no:cacheprovider", "-c", str(tmp_path / "none.ini"), "."]
     (tmp_path / "none.ini").write_text("[pytest]\n")
     done = subprocess.run(command, cwd=EXAMPLES / "pytest_suite", capture_output=True, text=True, timeout=300)
@@ -133,7 +133,7 @@ def test_a_suite_with_xdist_and_tests_on_a_loop(python: str, tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-def test_mypy_has_nothing_against_them(python: str, tmp_path: Path) -> None:
+def test_the_projects_pass_mypy(python: str, tmp_path: Path) -> None:
     """Nor against the examples of the manual."""
     files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))
     options = ["--strict", "--python-executable", python, "--cache-dir", str(ROOT / "build" / "mypy-examples")]

@@ -13,7 +13,7 @@ from dualmode.embed import relays as relays_module
 from dualmode.embed.relays import Relays
 
 
-def test_relays_that_carry_something_close_in_silence(caplog: pytest.LogCaptureFixture) -> None:
+def test_active_relays_close_without_logging(caplog: pytest.LogCaptureFixture) -> None:
     relays = Relays(dict)
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = int(relays.open("m1", server.getsockname()[1]).rpartition(":")[2])
@@ -27,7 +27,7 @@ def test_relays_that_carry_something_close_in_silence(caplog: pytest.LogCaptureF
     assert [record.message for record in caplog.records] == []
 
 
-def test_whom_a_connection_comes_from_is_asked_only_while_somebody_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_connections_origin_is_looked_up_only_during_a_partition(monkeypatch: pytest.MonkeyPatch) -> None:
     asked: list[str] = []
     real = relays_module.connection_owners
 

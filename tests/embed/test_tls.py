@@ -16,7 +16,7 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
 
 
 @pytest.mark.slow
-def test_a_member_with_files_for_tls_lets_nobody_in_without_a_certificate(certificates: Certificates) -> None:
+def test_a_member_with_tls_files_requires_a_client_certificate(certificates: Certificates) -> None:
     files = {"cert_file": certificates.server_certificate, "key_file": certificates.server_key}
     with dualmode.Member(**files, trusted_ca_file=certificates.authority, client_cert_auth=True) as member:
         assert member.url.startswith("https://")
@@ -33,7 +33,7 @@ def test_a_member_with_files_for_tls_lets_nobody_in_without_a_certificate(certif
 
 
 @pytest.mark.slow
-def test_a_cluster_that_signs_its_own_certificates() -> None:
+def test_a_cluster_with_self_signed_certificates() -> None:
     cluster = dualmode.Cluster(2, auto_tls=True, peer_auto_tls=True)
     with pytest.raises(RuntimeError, match="start the cluster first"):
         cluster.client()
@@ -61,12 +61,12 @@ def test_a_cluster_that_signs_its_own_certificates() -> None:
         ({"peer_auto_tls": True, "listen_peer_urls": ["http://127.0.0.1:1"]}, "has no URL with https"),
     ],
 )
-def test_what_would_do_nothing_is_refused(options, said: str) -> None:
+def test_tls_options_without_effect_are_refused(options, said: str) -> None:
     with pytest.raises(dualmode.StartError, match=said):
         dualmode.Member(**options)
 
 
-def test_a_cluster_refuses_what_it_chooses_itself(tmp_path: Path) -> None:
+def test_a_cluster_refuses_options_that_it_sets_itself(tmp_path: Path) -> None:
     with pytest.raises(TypeError, match="itself: data_dir, initial_cluster"):
         dualmode.Cluster(initial_cluster="a=http://127.0.0.1:1", data_dir=tmp_path)
     with pytest.raises(TypeError, match="itself: listen_client_urls"):  # all three on one port

@@ -93,7 +93,7 @@ def leads_alone(name: str, work: Path) -> bool:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ALONE)
-def test_a_member_alone_has_everything(name: str, tmp_path: Path) -> None:
+def test_a_single_member_keeps_all_its_data(name: str, tmp_path: Path) -> None:
     expected = recorded(name)
     with opened(name, tmp_path) as asker:
         if expected["users"]:
@@ -108,7 +108,7 @@ def test_a_member_alone_has_everything(name: str, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["format1/of-three", "format2/of-three", "format3/of-three"])
-def test_one_of_three_members_has_everything(name: str, tmp_path: Path) -> None:
+def test_one_of_three_members_keeps_all_its_data(name: str, tmp_path: Path) -> None:
     expected = recorded(name)
     assert not leads_alone(name, tmp_path / "alone")
     with opened(name, tmp_path / "forced", "--force-new-cluster") as asker:
@@ -148,12 +148,12 @@ def all_rows(directory: Path) -> list[tuple[bytes, bytes]]:
 
 
 @pytest.mark.slow
-def test_a_log_snapshot_without_a_record_in_the_log_does_not_keep_a_member_from_starting(tmp_path: Path) -> None:
+def test_a_member_starts_with_a_log_snapshot_that_has_no_wal_record(tmp_path: Path) -> None:
     expected = recorded("format1/damaged-no-record")
     with opened("format1/damaged-no-record", tmp_path) as asker:
         assert as_recorded(all_facts(asker, past(expected))) == expected
 
 
 @pytest.mark.slow
-def test_a_member_whose_log_snapshot_has_forgotten_the_others_does_not_lead_alone(tmp_path: Path) -> None:
+def test_a_member_whose_log_snapshot_lacks_its_peers_does_not_elect_itself(tmp_path: Path) -> None:
     assert not leads_alone("format1/damaged-no-members", tmp_path)

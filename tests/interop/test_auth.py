@@ -132,7 +132,7 @@ def permission(kind: int, key: bytes, range_end: bytes = b"") -> Any:
     return authpb.Permission(permType=kind, key=key, range_end=range_end)
 
 
-def test_management(sides: Sides) -> None:
+def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
     """Every call about users and roles, in an order in which each of their errors comes up, with and without login."""
     no_password = authpb.UserAddOptions(no_password=True)
     steps: list[tuple[str, dict[str, Any]]] = [
@@ -291,7 +291,7 @@ def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, An
 
 
 @LATER_THAN_3_5_1
-def test_permissions(sides: Sides) -> None:
+def test_permission_checks_match_etcd(sides: Sides) -> None:
     """All users with all intervals, operation by operation; and a watch of each."""
     settle(sides)
     for user in ("", "root", *USERS):
@@ -312,7 +312,7 @@ def nested(operation: Any) -> dict[str, Any]:
 
 
 @LATER_THAN_3_5_1
-def test_what_was_open_in_3_5_1_and_is_closed(sides: Sides) -> None:
+def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
     """etcd's advisories of 2026 (and what changed before), as etcd answers since; 3.5.1 lets most of these through."""
     settle(sides)
     for side in sides.both():
@@ -358,13 +358,13 @@ def test_what_was_open_in_3_5_1_and_is_closed(sides: Sides) -> None:
 
 
 @LATER_THAN_3_5_1
-def test_permissions_that_mean_nothing_are_refused(sides: Sides) -> None:
+def test_meaningless_permissions_are_refused(sides: Sides) -> None:
     for one in (permission(READ, b""), permission(READ, b"", b"\0"), permission(READ, b"b", b"a")):
         outcome = sides.ours.outcome("", "RoleGrantPermission", name="r", perm=one)
         assert outcome == "INVALID_ARGUMENT etcdserver: invalid auth management"
 
 
-def test_what_ends_a_token(sides: Sides) -> None:
+def test_token_invalidation_matches_etcd(sides: Sides) -> None:
     settle(sides)
     sides.same("both", "Range", key=b"b")
     for side in sides.both():
@@ -380,7 +380,7 @@ def test_what_ends_a_token(sides: Sides) -> None:
     assert sides.same("both", "Range", key=b"c").startswith("header")
 
 
-def test_etcdctl_with_users(sides: Sides) -> None:
+def test_etcdctl_output_matches_etcd_with_authentication(sides: Sides) -> None:
     """The commands people type, as etcdctl prints them."""
     etcd, tested = (side.server for side in sides.both())
     pair = server_group_of(ETCDCTL, etcd=etcd, tested=tested)
@@ -442,7 +442,7 @@ def test_etcdctl_with_users(sides: Sides) -> None:
 # --- JWT -----------------------------------------------------------------------------------------------------------
 
 
-def test_tokens_of_etcd_are_good_with_us_and_ours_with_etcd(tmp_path: Path) -> None:
+def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None:
     """Both have the key, so each believes what the other has signed."""
     key = rsa.generate_private_key(65537, 2048)
     pem, public = tmp_path / "key.pem", tmp_path / "pub.pem"
@@ -480,7 +480,7 @@ def test_tokens_of_etcd_are_good_with_us_and_ours_with_etcd(tmp_path: Path) -> N
 
 @LATER_THAN_3_5_1
 @pytest.mark.skipif(IS_PROXY, reason="a certificate ends at a proxy; test_proxy_identity.py has what becomes of it")
-def test_a_certificate_is_a_login(tmp_path: Path) -> None:
+def test_a_client_certificate_authenticates_a_user(tmp_path: Path) -> None:
     """Over gRPC as in etcd; over JSON too, which etcd refuses, since its gateway comes with its own certificate."""
     tls = make_certificates(tmp_path / "tls")
     with ExitStack() as stack:
@@ -533,7 +533,7 @@ def post(
 
 
 @LATER_THAN_3_5_1
-def test_over_json(sides: Sides) -> None:
+def test_authentication_over_json(sides: Sides) -> None:
     """The paths, and the token in Authorization: bare as in etcd 3.5.1, with Bearer as in later ones."""
     settle(sides)
     server = sides.ours.server
@@ -552,7 +552,7 @@ def test_over_json(sides: Sides) -> None:
     assert (status, found["enabled"]) == (200, True)
 
 
-def test_users_outlive_a_restart_and_tokens_do_not(sides: Sides) -> None:
+def test_users_survive_a_restart_and_tokens_do_not(sides: Sides) -> None:
     settle(sides)
     for side in sides.both():
         side.server.stop()

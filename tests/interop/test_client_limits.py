@@ -95,7 +95,9 @@ def count(ask: Ask, codes: Counter[int], pause_seconds: float = 0.0) -> None:
 
 @pytest.mark.parametrize("way", [over_grpc, over_json], ids=["grpc", "json"])
 @pytest.mark.parametrize("through", ["member", "proxy"])
-def test_each_gets_their_share(request: pytest.FixtureRequest, way: Callable[..., Ask], through: str) -> None:
+def test_each_client_gets_its_own_allowance(
+    request: pytest.FixtureRequest, way: Callable[..., Ask], through: str
+) -> None:
     server: Server = request.getfixturevalue(through)
     greedy, modest = Counter[int](), Counter[int]()
     threads = [threading.Thread(target=count, args=(way(server, "greedy"), greedy)) for _ in range(2)]
@@ -124,7 +126,7 @@ def statuses(server: Server, address: str, requests: int) -> Counter[int]:
     return found
 
 
-def test_a_proxy_tells_its_clients_apart_and_members_trust_it(tmp_path: Path) -> None:
+def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Path) -> None:
     """Where nobody logs in. The member would count them all as one."""
     flags = ("--max-requests-per-second=5",)
     with (
@@ -140,7 +142,7 @@ def test_a_proxy_tells_its_clients_apart_and_members_trust_it(tmp_path: Path) ->
         page.close()
 
 
-def test_pages_hear_of_limits_too(tmp_path: Path) -> None:
+def test_cross_origin_and_websocket_clients_see_rate_limit_errors(tmp_path: Path) -> None:
     """Those of other sites, which see no answer without CORS headers, and those that open WebSockets."""
     with start_dualmode(tmp_path, flags=("--max-bytes-per-second=1", "--cors=http://page")) as member:
         headers = {"origin": "http://page"}

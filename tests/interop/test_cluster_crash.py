@@ -7,7 +7,7 @@ import pytest
 from tests.interop import cluster_crash
 
 
-def test_what_is_lost_is_seen() -> None:
+def test_lost_writes_are_detected() -> None:
     cluster = cluster_crash.Crashes.__new__(cluster_crash.Crashes)
     ledger = cluster_crash.Ledger(b"0/", kept={1: 5}, unsure={2})
     with pytest.raises(AssertionError, match="acknowledged and lost"):

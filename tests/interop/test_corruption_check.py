@@ -13,7 +13,7 @@ from tests.interop.secure_cluster import secure_cluster
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
 
-def test_a_follower_that_cannot_read_its_store_exits_and_is_named(tmp_path: Path) -> None:
+def test_a_follower_that_cannot_read_its_store_exits_and_is_reported(tmp_path: Path) -> None:
     with secure_cluster(tmp_path, lambda name: [] if name == "proxy" else ["--corrupt-check-time=1s"]) as cluster:
         leader, follower = cluster.nodes["leader"], cluster.nodes["follower"]
         at_follower, values = cluster.connect(follower).log_in("root", "r"), random.Random(0)

@@ -26,7 +26,7 @@ def test_nothing_acknowledged_is_lost_in_a_crash(server: Server) -> None:
     assert crash_rounds(server, rounds=4, seed=1) > 50
 
 
-def test_the_check_sees_what_is_lost_and_what_is_torn(tested: Server) -> None:
+def test_the_check_detects_lost_and_partial_writes(tested: Server) -> None:
     with connect(tested) as client:
         lost = Ledger("lost", log={1: 5})
         with pytest.raises(AssertionError, match="acknowledged puts are lost"):

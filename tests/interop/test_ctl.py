@@ -105,13 +105,13 @@ ANSWERS = {
 
 @pytest.mark.parametrize("form", ["simple", "json", "fields", "table"])
 @pytest.mark.parametrize("kind", ANSWERS)
-def test_answers_in_each_form(both: ServerGroup, kind: str, form: str) -> None:
+def test_output_matches_etcdctl_in_each_format(both: ServerGroup, kind: str, form: str) -> None:
     for command in ANSWERS[kind]:
         expected, tested = both.run(f"{command} -w {form}", "q\n")
         assert tested == expected, command
 
 
-def test_protobuf(both: ServerGroup, ours: InProcess) -> None:
+def test_protobuf_output_matches_etcdctl(both: ServerGroup, ours: InProcess) -> None:
     """Of one server: the ids within are its own."""
     theirs = Side(ETCDCTL, ours.server, ours.client, ids=ours.ids)
     for command in ("put a 1", "role add r", "role grant-permission r read a", "lease grant 100", "user add u:p"):
@@ -129,7 +129,7 @@ def test_protobuf(both: ServerGroup, ours: InProcess) -> None:
         assert ours.run(f"{command} -w protobuf") == theirs.begin(f"{command} -w protobuf")(), command
 
 
-def test_a_lock_and_what_runs_under_it(both: ServerGroup) -> None:
+def test_lock_runs_a_command_and_releases_the_lock(both: ServerGroup) -> None:
     command = "lock l -- sh -c 'test $ETCD_LOCK_REV -gt 1 && echo held && exit 3'"
     expected, tested = (side.finish(side.start(command), None) for side in both.sides)
     assert tested == expected
@@ -138,7 +138,7 @@ def test_a_lock_and_what_runs_under_it(both: ServerGroup) -> None:
         assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_an_elected_one_gives_way_when_it_ends(both: ServerGroup) -> None:
+def test_elect_resigns_on_exit(both: ServerGroup) -> None:
     told = []
     for side in both.sides:
         leader = side.start("elect e me")
@@ -150,7 +150,9 @@ def test_an_elected_one_gives_way_when_it_ends(both: ServerGroup) -> None:
     assert told[0] == told[1] == ["e/<lease>\n", "me\n"]
 
 
-def test_an_edited_value(both: ServerGroup, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_edit_writes_the_value_or_keeps_the_draft_on_conflict(
+    both: ServerGroup, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
     """It is written; and where the key has changed meanwhile the text stays in a file."""
     ours.client.Put(key=b"a.txt", value=b"old")
     monkeypatch.setenv("EDITOR", "sh -c 'printf new > $0'")
@@ -170,7 +172,7 @@ def test_an_edited_value(both: ServerGroup, ours: InProcess, monkeypatch: pytest
     kept.unlink()
 
 
-def test_a_mirror(both: ServerGroup) -> None:
+def test_make_mirror_copies_existing_and_new_keys(both: ServerGroup) -> None:
     """From one server to the other: what is there, and what comes."""
     source, target = both.sides[1], both.sides[0]
     source.client.Put(key=b"k1", value=b"1")
@@ -185,7 +187,7 @@ def test_a_mirror(both: ServerGroup) -> None:
         mirror.communicate()
 
 
-def test_a_mirror_of_more_than_one_request_takes(both: ServerGroup) -> None:
+def test_make_mirror_copies_more_than_fits_in_one_request(both: ServerGroup) -> None:
     """Also from revision 1 on, which is no longer in the history."""
     source, target = both.sides[1], both.sides[0]
     values = {b"large/%02d" % number: bytes([number]) * 200_000 for number in range(16)}

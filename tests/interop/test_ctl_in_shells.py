@@ -27,7 +27,7 @@ from tests.interop.test_etcdctl_every_command import until
 pytestmark = pytest.mark.interop
 
 
-def test_an_interrupt_ends_the_loop_around_a_command(member: dualmode.Member, shell: Shell) -> None:
+def test_an_interrupt_stops_the_enclosing_shell_loop(member: dualmode.Member, shell: Shell) -> None:
     """bash goes on with its loop when a command ends by ^C with an exit code of its own."""
     loop = shell.start('for key in a b; do etcdctl watch "$key" || true; echo "after $key"; done')
     with member.client() as etcd:
@@ -40,7 +40,7 @@ def test_an_interrupt_ends_the_loop_around_a_command(member: dualmode.Member, sh
     assert "after" not in out
 
 
-def test_a_reader_that_has_enough_ends_a_command_by_its_signal(member: dualmode.Member, shell: Shell) -> None:
+def test_a_closed_pipe_terminates_a_command_with_sigpipe(member: dualmode.Member, shell: Shell) -> None:
     with member.client() as etcd:
         etcd.put("large", "x" * 1_000_000)
     for buffered in ("", "1"):
@@ -58,7 +58,7 @@ def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -
     assert shell.run("etcdctl put b <&- 2>/dev/null || echo $?") == "128\n"
 
 
-def test_certificates_may_come_through_pipes(server_pool: ServerPool, shell: Shell) -> None:
+def test_certificates_can_be_read_from_pipes(server_pool: ServerPool, shell: Shell) -> None:
     """As from `<(kubectl get secret ...)`: a pipe can be read only once."""
     server = server_pool.tested(tls=True)
     files = server_pool.certificates()
@@ -69,7 +69,7 @@ def test_certificates_may_come_through_pipes(server_pool: ServerPool, shell: She
     assert shell.run(f"etcdctl {flags} put piped 1; etcdctl {flags} get piped") == "OK\npiped\n1\n"
 
 
-def test_a_password_comes_from_the_standard_input(member: dualmode.Member, shell: Shell) -> None:
+def test_a_password_is_read_from_standard_input(member: dualmode.Member, shell: Shell) -> None:
     """Without the end of its line; and a command before the pipe that failed makes no account that is open to all."""
     with dualmode.Member() as other:
         shell.environment["ETCDCTL_ENDPOINTS"] = other.url
@@ -87,7 +87,7 @@ def test_a_password_comes_from_the_standard_input(member: dualmode.Member, shell
         assert refused == "Error: no password on standard input\n128\n"
 
 
-def test_a_command_that_fails_ends_its_watch(member: dualmode.Member, shell: Shell) -> None:
+def test_watch_exits_when_its_command_fails(member: dualmode.Member, shell: Shell) -> None:
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     assert shell.run(f"etcdctl watch a --rev={revision} -- sh -c 'exit 7' || echo $?") == "PUT\na\n1\n1\n"
@@ -102,7 +102,7 @@ def interactive_watch(shell: Shell, lines: str) -> Any:
     return watch
 
 
-def test_a_line_of_an_interactive_watch_has_its_command(member: dualmode.Member, shell: Shell) -> None:
+def test_an_interactive_watch_line_can_specify_a_command(member: dualmode.Member, shell: Shell) -> None:
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     watch = interactive_watch(shell, f"watch a --rev={revision} -- sh -c 'echo $ETCD_WATCH_VALUE'\n")
@@ -111,7 +111,7 @@ def test_a_line_of_an_interactive_watch_has_its_command(member: dualmode.Member,
     assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 3
 
 
-def test_an_interactive_watch_that_is_refused_ends_no_other(member: dualmode.Member, shell: Shell) -> None:
+def test_a_refused_interactive_watch_does_not_cancel_the_others(member: dualmode.Member, shell: Shell) -> None:
     watch = interactive_watch(shell, "watch b a\nwatch a\n")
     assert watch.stdout.readline().startswith("watch was canceled (")
     with member.client() as etcd:
@@ -121,7 +121,7 @@ def test_an_interactive_watch_that_is_refused_ends_no_other(member: dualmode.Mem
     assert watch.wait(SCRIPT_TIMEOUT_SECONDS) == 3
 
 
-def test_an_interactive_watch_ends_with_a_command_that_fails(member: dualmode.Member, shell: Shell) -> None:
+def test_an_interactive_watch_exits_when_its_command_fails(member: dualmode.Member, shell: Shell) -> None:
     """Though there may be more to read from the standard input."""
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
@@ -130,7 +130,7 @@ def test_an_interactive_watch_ends_with_a_command_that_fails(member: dualmode.Me
     assert watch.stdout.read().endswith("Error: the command false exited with status 1\n")
 
 
-def test_a_watch_of_what_is_gone_says_what_there_is(member: dualmode.Member, shell: Shell) -> None:
+def test_a_compacted_watch_prints_the_compact_revision(member: dualmode.Member, shell: Shell) -> None:
     with member.client() as etcd:
         etcd.put("a", "1")
         revision = etcd.put("a", "2").revision
@@ -140,13 +140,13 @@ def test_a_watch_of_what_is_gone_says_what_there_is(member: dualmode.Member, she
     assert told.endswith("}\n5\n")
 
 
-def test_what_is_given_and_cannot_be_heeded_is_refused(member: dualmode.Member, shell: Shell) -> None:
+def test_unsupported_settings_are_refused(member: dualmode.Member, shell: Shell) -> None:
     for given in ("etcdctl --cacert /none get a", "etcdctl --cert /none get a", "ETCDCTL_KEY=/none etcdctl get a"):
         assert shell.run(f"{given} 2>/dev/null || echo $?") == "128\n", given
     assert shell.run("ETCDCTL_API=2 etcdctl get a 2>&1 || echo $?").startswith("Error: unsupported API version: 2")
 
 
-def test_a_user_may_have_a_colon_in_the_name(shell: Shell) -> None:
+def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
     """Where the password is given apart."""
     with dualmode.Member() as other:
         shell.environment["ETCDCTL_ENDPOINTS"] = other.url
@@ -180,7 +180,7 @@ def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, she
     assert second.communicate(timeout=SCRIPT_TIMEOUT_SECONDS)[0] == "second\n"
 
 
-def test_a_killed_holder_takes_its_command_along(shell: Shell) -> None:
+def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
     """Nobody would renew the lock."""
     holder = shell.start("exec etcdctl lock door -- sh -c 'trap \"echo told; exit\" TERM; echo begun; sleep 60 & wait'")
     assert holder.stdout is not None
@@ -190,7 +190,7 @@ def test_a_killed_holder_takes_its_command_along(shell: Shell) -> None:
     holder.wait()
 
 
-def test_an_editor_that_ends_the_last_line_changes_nothing(member: dualmode.Member, shell: Shell) -> None:
+def test_edit_ignores_a_trailing_newline_added_by_the_editor(member: dualmode.Member, shell: Shell) -> None:
     """vi and nano do so; a program that reads a port number may not take the new line."""
     with member.client() as etcd:
         etcd.put("port", "8080")
@@ -253,7 +253,7 @@ def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None
         ("--cacert back", ["file"]),
     ],
 )
-def test_bash_completes(shell: Shell, typed: str, offered: list[str]) -> None:
+def test_bash_completion(shell: Shell, typed: str, offered: list[str]) -> None:
     """It takes `:` and `=` for words of their own. The script is called as bash calls it."""
     words = re.sub("([=:])", r" \1 ", typed)
     script = f"""

@@ -19,7 +19,7 @@ def run(shell: Shell) -> Callable[[str], str]:
     return shell.run
 
 
-def test_history_is_compacted_up_to_now(member: dualmode.Member, run: Callable[[str], str]) -> None:
+def test_a_script_compacts_to_the_current_revision(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """A nightly job: the revision is cut out of the JSON of a status, by a pattern and not by a parser."""
     with member.client() as etcd:
         for number in range(5):
@@ -36,7 +36,7 @@ def test_history_is_compacted_up_to_now(member: dualmode.Member, run: Callable[[
     assert told.startswith(f"compacted revision {now}\nFinished defragmenting etcd member[")
 
 
-def test_leftovers_are_cleared_away(member: dualmode.Member, run: Callable[[str], str]) -> None:
+def test_a_script_deletes_leftover_keys(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """Names of keys go through a pipe, with the empty lines that stand for their values."""
     with member.client() as etcd:
         for name in ("jobs/1/done", "jobs/2/running", "jobs/3/done"):
@@ -45,7 +45,7 @@ def test_leftovers_are_cleared_away(member: dualmode.Member, run: Callable[[str]
         assert [kv.key.decode() for kv in etcd.get_prefix("jobs/")] == ["jobs/2/running"]
 
 
-def test_a_node_is_exchanged_for_another(run: Callable[[str], str]) -> None:
+def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
     """What `member add` prints is read by the shell that starts the new one; ids come from the first column."""
     told = run(
         """
@@ -62,7 +62,7 @@ def test_a_node_is_exchanged_for_another(run: Callable[[str], str]) -> None:
     assert len(json.loads(listing)["members"]) == 1
 
 
-def test_a_backup_job_with_a_file_of_variables(member: dualmode.Member, run: Callable[[str], str]) -> None:
+def test_a_backup_script_with_an_environment_file(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """The variables are in a file that is sourced; old backups go by their age."""
     told = run(
         f"""
@@ -78,7 +78,7 @@ def test_a_backup_job_with_a_file_of_variables(member: dualmode.Member, run: Cal
     assert told.splitlines()[-1].strip() == "1"
 
 
-def test_what_came_with_etcdctl_3_6(member: dualmode.Member, capsys: pytest.CaptureFixture[str]) -> None:
+def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.CaptureFixture[str]) -> None:
     def ctl(*words: str) -> tuple[int, str]:
         code = main(["ctl", "--endpoints", member.url, *words], {})
         told = capsys.readouterr()
@@ -95,7 +95,7 @@ def test_what_came_with_etcdctl_3_6(member: dualmode.Member, capsys: pytest.Capt
     assert ctl("get", "revisions/", "--prefix", f"--max-create-rev={later - 1}") == (0, "revisions/a\n1\n")
 
 
-def test_what_came_with_etcdutl_3_6(member: dualmode.Member, run: Callable[[str], str]) -> None:
+def test_commands_added_in_etcdutl_3_6(member: dualmode.Member, run: Callable[[str], str]) -> None:
     """The hash of a backup is that of the member it is from; a data dir of ours fits all releases."""
     told = run(
         """

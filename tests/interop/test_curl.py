@@ -94,7 +94,7 @@ def comparable(body: Any) -> Any:
     }
 
 
-def test_calls_answer_as_etcd(servers: tuple[Server, Server], way: str) -> None:
+def test_responses_match_etcd(servers: tuple[Server, Server], way: str) -> None:
     etcd, tested = servers
     faults = []
     for path, body in CALLS:
@@ -108,7 +108,7 @@ def test_calls_answer_as_etcd(servers: tuple[Server, Server], way: str) -> None:
         pytest.fail("\n".join(faults), pytrace=False)
 
 
-def test_base64_of_urls_is_taken_too(servers: tuple[Server, Server], way: str) -> None:
+def test_url_safe_base64_is_accepted(servers: tuple[Server, Server], way: str) -> None:
     """As the gateway of 3.6 does; the one of 3.5 refuses it."""
     if not IS_DUALMODE:
         pytest.skip("came with the gateway of etcd 3.6")

@@ -48,7 +48,7 @@ def first_speech(program: tuple[str, ...], words: list[str]) -> str:
 
 @pytest.mark.parametrize("command", ["get a", "snapshot save {file}"])
 @pytest.mark.parametrize("flags", FLAGS.values(), ids=FLAGS)
-def test_with_the_same_flags_it_is_the_same(flags: tuple[str, ...], command: str, tmp_path: Path) -> None:
+def test_tls_selection_matches_etcdctl(flags: tuple[str, ...], command: str, tmp_path: Path) -> None:
     tls = make_certificates(tmp_path / "certificates")
     words = [word.format(file=tmp_path / "saved.db", tls=tls) for word in (*command.split(), *flags)]
     assert first_speech((*DUALMODE, "ctl"), words) == first_speech((str(ETCDCTL),), words)

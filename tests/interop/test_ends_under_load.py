@@ -59,7 +59,7 @@ class Writers:
                 self.refused_seconds.append(time.monotonic() - began)
 
 
-def test_a_removed_member_and_a_leader_end_in_order_while_clients_write(tmp_path: Path) -> None:
+def test_a_removed_member_and_a_leader_shut_down_gracefully_under_load(tmp_path: Path) -> None:
     with Cluster(tmp_path, flags=("--strict-reconfig-check=false",)) as cluster:
         cluster.start_new(dict.fromkeys(("one", "two", "three"), "dualmode"))
         leader = cluster.wait_for_leader()

@@ -51,7 +51,9 @@ def is_same(output: Output, expected: Output, is_of_ours: bool) -> bool:
         ("lease keep-alive {lease0}", ("put a 1",), 1),
     ],
 )
-def test_commands_that_go_on(server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int) -> None:
+def test_streaming_commands_print_the_same(
+    server_group: ServerGroup, command: str, steps: tuple[str, ...], lines: int
+) -> None:
     if "progress-notify" in command and server_group.is_older:
         pytest.skip("--progress-notify came with etcdctl 3.5")
     if "lease" in command:

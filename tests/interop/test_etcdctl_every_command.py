@@ -60,7 +60,7 @@ def commands_of(program: Path) -> list[str]:
 
 
 @pytest.mark.parametrize("program", [ETCDCTL, DEBIAN_ETCDCTL], ids=["3.5.1", "3.4"])
-def test_no_command_is_left_out(program: Path) -> None:
+def test_every_command_is_covered(program: Path) -> None:
     if not program.exists():
         pytest.skip(f"no {program}: Debian's etcd-client is not installed")
     here = Path(__file__).parent
@@ -97,7 +97,7 @@ def test_no_command_is_left_out(program: Path) -> None:
         "snapshot status",
     ],
 )
-def test_commands_that_are_done_at_once(both: ServerGroup, command: str) -> None:
+def test_one_shot_commands_match_etcd(both: ServerGroup, command: str) -> None:
     if IS_MULTI_MEMBER and "--cluster" in command:
         pytest.skip("it lists every member, and here are three")
     etcd, tested = both.run(command)
@@ -140,7 +140,7 @@ def _ids_out(text: str) -> str:
     return "".join(str(sorted(part.strip('"').split(","))) if part.startswith('"') else part for part in parts)
 
 
-def test_a_lock_is_held_until_the_command_is_told_to_go(both: ServerGroup) -> None:
+def test_a_lock_is_held_until_the_command_is_signalled(both: ServerGroup) -> None:
     """Prints the key; a second one waits for it."""
     for side in both.sides:
         first = side.start("lock l")
@@ -156,7 +156,7 @@ def test_a_lock_is_held_until_the_command_is_told_to_go(both: ServerGroup) -> No
         assert not side.client.Range(key=b"l/", range_end=b"l0").kvs
 
 
-def test_an_election(both: ServerGroup) -> None:
+def test_elect(both: ServerGroup) -> None:
     """One campaigns, one listens."""
     outputs = []
     for side in both.sides:
@@ -173,7 +173,7 @@ def test_an_election(both: ServerGroup) -> None:
     assert outputs[1] == outputs[0] == ["e/<lease>\n", "me\n"] * 2
 
 
-def test_a_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
+def test_make_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
     """Keys that are there, and those that come, appear on another server with another prefix in place of theirs."""
     target = server_pool.etcd(purpose="mirrors")
     few = {b"k1": b"1", b"k2": b"2"}

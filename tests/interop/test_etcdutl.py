@@ -94,7 +94,7 @@ def answer(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
     return code, out, sorted({line for line in error.splitlines() if line.startswith("Error: ")})
 
 
-def test_every_command_answers_the_same(
+def test_every_command_matches_etcdutl(
     folders: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     found = []

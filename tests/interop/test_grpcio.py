@@ -58,7 +58,7 @@ def test_health_service(clients: tuple[Client, Client]) -> None:
     assert status_of(lambda: check(tested, "nothing")) == expected
 
 
-def test_health_watch_tells_the_state_at_once(clients: tuple[Client, Client]) -> None:
+def test_health_watch_sends_the_state_immediately(clients: tuple[Client, Client]) -> None:
     _, tested = clients
     watch = tested.channel.unary_stream("/grpc.health.v1.Health/Watch")
     call = watch(healthpb.HealthCheckRequest().SerializeToString(), timeout=20.0)
@@ -146,7 +146,7 @@ def test_a_cancelled_watch_leaves_the_connection_working(clients: tuple[Client, 
         tested.Put(key=b"a", value=b"1")
 
 
-def test_hundreds_of_calls_at_once_on_one_connection(clients: tuple[Client, Client]) -> None:
+def test_hundreds_of_concurrent_calls_on_one_connection(clients: tuple[Client, Client]) -> None:
     _, tested = clients
     requests = [etcdserverpb.PutRequest(key=b"k%03d" % number, value=b"v" * number) for number in range(500)]
     futures = [tested.begin("Put", request) for request in requests]
@@ -176,7 +176,7 @@ def test_many_watch_streams_on_one_connection(clients: tuple[Client, Client]) ->
         feed.close()
 
 
-def test_a_large_answer_comes_whole(clients: tuple[Client, Client]) -> None:
+def test_a_large_response_arrives_complete(clients: tuple[Client, Client]) -> None:
     """More than every flow-control window at its default size."""
     _, tested = clients
     for number in range(8):
@@ -186,7 +186,7 @@ def test_a_large_answer_comes_whole(clients: tuple[Client, Client]) -> None:
     assert sum(len(kv.value) for kv in found.kvs) == 8_000_000
 
 
-def test_metadata_of_etcds_clients_is_taken(clients: tuple[Client, Client]) -> None:
+def test_etcd_client_metadata_is_accepted(clients: tuple[Client, Client]) -> None:
     _, tested = clients
     metadata = (("hasleader", "true"), ("client-api-version", "3.5"), ("x-own", "1"), ("bytes-bin", b"\0\xff"))
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()
@@ -194,13 +194,13 @@ def test_metadata_of_etcds_clients_is_taken(clients: tuple[Client, Client]) -> N
 
 
 @ONLY_OURS
-def test_compressed_requests_are_taken(member: Client) -> None:
+def test_compressed_requests_are_accepted(member: Client) -> None:
     request = etcdserverpb.PutRequest(key=b"zip", value=b"x" * 10_000).SerializeToString()
     raw(member, "/etcdserverpb.KV/Put", request, compression=grpc.Compression.Gzip)
     assert member.Range(key=b"zip").kvs[0].value == b"x" * 10_000
 
 
-def test_keep_alive_answers_every_request_in_order(clients: tuple[Client, Client]) -> None:
+def test_keep_alive_responds_to_every_request_in_order(clients: tuple[Client, Client]) -> None:
     for client in clients:
         client.LeaseGrant(ID=5, TTL=500)
         requests = [etcdserverpb.LeaseKeepAliveRequest(ID=lease) for lease in (5, 6, 5)]
@@ -208,7 +208,7 @@ def test_keep_alive_answers_every_request_in_order(clients: tuple[Client, Client
         assert answers == [(5, 500), (6, 0), (5, 500)]
 
 
-def test_connections_come_and_go(server_pool: ServerPool) -> None:
+def test_many_short_lived_connections(server_pool: ServerPool) -> None:
     """More connections than any pool, one after another and some at once."""
     server = server_pool.tested()
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()

@@ -73,7 +73,7 @@ def keys(cluster: Cluster, name: str) -> list[str]:
     return cluster.ctl("get", "", "--prefix", "--keys-only", via=name, check=False).stdout.split()
 
 
-def test_a_member_of_the_lost_cluster_comes_back_after_the_restore(cluster: Cluster) -> None:
+def test_a_member_of_the_old_cluster_is_refused_after_a_restore(cluster: Cluster) -> None:
     cluster.ctl("put", "kept", "1")
     backup = save(cluster)
     for number in range(20):  # its log is the longer one
@@ -96,7 +96,7 @@ def test_a_member_of_the_lost_cluster_comes_back_after_the_restore(cluster: Clus
     eventually(lambda: keys(cluster, "m3") == ["kept", "since"], "m3 has what the others have")
 
 
-def test_what_the_old_cluster_has_removed_ends_no_restored_member(cluster: Cluster) -> None:
+def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: Cluster) -> None:
     """It had replaced m2, so a restored m2 has the id of one that was removed there."""
     cluster.kill("m2")
     shutil.rmtree(cluster.members["m2"].directory)
@@ -116,7 +116,7 @@ def test_what_the_old_cluster_has_removed_ends_no_restored_member(cluster: Clust
     cluster.ctl("put", "since", "1", via="m2")
 
 
-def test_a_member_is_restored_alone_while_the_others_go_on(cluster: Cluster) -> None:
+def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cluster) -> None:
     backup = save(cluster)
     cluster.ctl("put", "since", "1")
     cluster.kill("m3")
@@ -134,7 +134,7 @@ def test_a_member_is_restored_alone_while_the_others_go_on(cluster: Cluster) -> 
     assert keys(cluster, "m1") == keys(cluster, "m2") == ["since"]
 
 
-def test_members_are_restored_from_different_backups(cluster: Cluster) -> None:
+def test_members_restored_from_different_backups_do_not_mix(cluster: Cluster) -> None:
     older = save(cluster, "older")
     cluster.ctl("put", "newer", "1")
     newer = save(cluster, "newer")
@@ -151,7 +151,7 @@ def test_members_are_restored_from_different_backups(cluster: Cluster) -> None:
     assert keys(cluster, "m1") == ["newer"]
 
 
-def test_a_copy_of_a_data_dir_runs_beside_the_original(cluster: Cluster) -> None:
+def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster) -> None:
     """A machine that was cloned, or a folder that was copied to have one more member."""
     original = cluster.members["m3"]
     cluster.stop("m3")
@@ -170,7 +170,7 @@ def test_a_copy_of_a_data_dir_runs_beside_the_original(cluster: Cluster) -> None
         copy.running.kill()
 
 
-def test_an_older_copy_is_put_in_place_of_a_data_dir(cluster: Cluster) -> None:
+def test_a_rolled_back_data_dir_is_refused(cluster: Cluster) -> None:
     """A virtual machine that is set back to yesterday's snapshot."""
     name = next(one for one in cluster.members if one != cluster.wait_for_leader())
     member, copied = cluster.members[name], cluster.directory / "copy"
@@ -186,7 +186,7 @@ def test_an_older_copy_is_put_in_place_of_a_data_dir(cluster: Cluster) -> None:
     assert REPLACE in ends_saying(member, "this member has lost log entries that it had acknowledged")
 
 
-def test_a_member_that_was_removed_comes_back(cluster: Cluster) -> None:
+def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
     cluster.stop("m3")
     removed = cluster.members["m3"]
     cluster.remove("m3")
@@ -197,7 +197,7 @@ def test_a_member_that_was_removed_comes_back(cluster: Cluster) -> None:
         removed.running.kill()
 
 
-def test_a_member_comes_back_to_a_cluster_that_etcd_has_restored(cluster: Cluster) -> None:
+def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
     """Its members say nothing of their data dirs. Those that were known did."""
     backup = save(cluster)
     cluster.ctl("put", "lost", "1")
@@ -223,7 +223,7 @@ def test_a_member_comes_back_to_a_cluster_that_etcd_has_restored(cluster: Cluste
     assert keys(cluster, "m1") == ["since"]
 
 
-def test_a_lost_member_is_replaced_by_hand_as_its_log_says(cluster: Cluster) -> None:
+def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster) -> None:
     """Where users must log in it cannot do so itself."""
     for command in ("user add root:pw", "user grant-role root root", "auth enable"):
         cluster.ctl(*command.split())
@@ -243,7 +243,7 @@ def test_a_lost_member_is_replaced_by_hand_as_its_log_says(cluster: Cluster) -> 
     lost.running.wait_ready()
 
 
-def test_a_new_cluster_is_forced_once_however_long_the_flag_stays(tmp_path: Path) -> None:
+def test_force_new_cluster_applies_only_once(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode"})
         cluster.ctl("put", "kept", "1")

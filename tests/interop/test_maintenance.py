@@ -76,7 +76,7 @@ def until_full(client: Client) -> Any:
     return None
 
 
-def test_a_full_store_is_refused_emptied_and_restored(small: tuple[Server, Server]) -> None:
+def test_a_full_store_refuses_writes_and_recovers_like_etcd(small: tuple[Server, Server]) -> None:
     outcomes = []
     for server in small:
         with connect(server) as client:
@@ -114,7 +114,7 @@ def etcdctl(server: Server, *arguments: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True, timeout=20).stdout
 
 
-def test_etcdctl_shows_and_takes_back_alarms(small: tuple[Server, Server]) -> None:
+def test_etcdctl_lists_and_disarms_alarms(small: tuple[Server, Server]) -> None:
     outputs = []
     for server in small:
         with connect(server) as client:
@@ -133,7 +133,7 @@ def clients(server_pool: ServerPool) -> Iterator[tuple[Client, Client]]:
         yield etcd, tested
 
 
-def test_a_corrupt_cluster_changes_nothing(clients: tuple[Client, Client]) -> None:
+def test_a_corrupt_alarm_blocks_writes(clients: tuple[Client, Client]) -> None:
     outcomes = []
     for client in clients:
         client.Put(key=b"a", value=b"1")
@@ -160,7 +160,7 @@ def test_a_corrupt_cluster_changes_nothing(clients: tuple[Client, Client]) -> No
     assert outcomes[1] == outcomes[0]
 
 
-def test_leadership_cannot_be_handed_to_nobody(clients: tuple[Client, Client]) -> None:
+def test_moving_leadership_to_an_unknown_member_fails_like_etcd(clients: tuple[Client, Client]) -> None:
     outcomes = []
     for client in clients:
         own_id = client.Status().header.member_id
@@ -171,7 +171,7 @@ def test_leadership_cannot_be_handed_to_nobody(clients: tuple[Client, Client]) -
     assert outcomes[1] == outcomes[0]
 
 
-def test_defragmentation_and_hash_answer(clients: tuple[Client, Client]) -> None:
+def test_defragment_and_hash_respond(clients: tuple[Client, Client]) -> None:
     for client in clients:
         client.Put(key=b"a", value=b"1")
         assert not call(client, "Defragment").HasField("header")

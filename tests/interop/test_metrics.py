@@ -53,7 +53,7 @@ def values(lines: list[str], name: str) -> list[float]:
     return [float(line.rpartition(" ")[2]) for line in lines if line.startswith((name + " ", name + "{"))]
 
 
-def test_what_dashboards_and_alerts_ask_for_is_there(server_pool: ServerPool) -> None:
+def test_metrics_used_by_dashboards_and_alerts_are_exported(server_pool: ServerPool) -> None:
     for server in (server_pool.etcd(), server_pool.tested()):
         with connect(server) as client:
             for number in range(20):
@@ -67,7 +67,7 @@ def test_what_dashboards_and_alerts_ask_for_is_there(server_pool: ServerPool) ->
         assert sum(float(line.rpartition(" ")[2]) for line in puts if 'grpc_code="OK"' in line) >= 20
 
 
-def test_lines_look_as_etcds_do(server_pool: ServerPool) -> None:
+def test_line_format_matches_etcd(server_pool: ServerPool) -> None:
     """Scripts search for them as text: labels in the same order, the cluster's version in the same form."""
     lines = []
     for server in (server_pool.etcd(), server_pool.tested()):
@@ -84,7 +84,7 @@ def test_lines_look_as_etcds_do(server_pool: ServerPool) -> None:
     assert theirs == ours
 
 
-def test_bounds_of_histograms_are_etcds(server_pool: ServerPool) -> None:
+def test_histogram_buckets_match_etcd(server_pool: ServerPool) -> None:
     """Of all that both have: a dashboard that adds up buckets of mixed members needs the same ones."""
 
     def bounds(server: Server) -> dict[str, list[float]]:

@@ -41,7 +41,7 @@ def ask(cluster: Cluster, method: str, request: Any) -> Any:
         client.close()
 
 
-def test_a_new_cluster_goes_up_to_the_newest_version(tmp_path: Path) -> None:
+def test_a_new_cluster_reaches_the_newest_version(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"m1": "dualmode", "m2": "dualmode", "m3": "dualmode"}, NEWEST)
         eventually(lambda: cluster_versions(cluster) == {"3.7.0"}, "the cluster is of 3.7")
@@ -49,7 +49,7 @@ def test_a_new_cluster_goes_up_to_the_newest_version(tmp_path: Path) -> None:
         assert (status.version, status.storageVersion) == ("3.7.1", "3.7.0")
 
 
-def test_a_data_dir_of_the_newest_etcd_is_taken_over_joined_and_lowered(tmp_path: Path) -> None:
+def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_path: Path) -> None:
     """The data dir is made as etcd 3.7's source has it."""
     with Cluster(tmp_path) as cluster:
         old = cluster.prepare("old", "dualmode", NEWEST)

@@ -30,7 +30,7 @@ def works(cluster: Cluster) -> None:
     cluster.wait_until_equal()
 
 
-def test_members_with_certificates_of_one_authority(tmp_path: Path) -> None:
+def test_members_with_certificates_from_one_ca(tmp_path: Path) -> None:
     flags = mutual(make_certificates(tmp_path / "certs"), "--peer-cert-allowed-cn=member")
     with Cluster(tmp_path, flags, is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode", "e1": "etcd"})
@@ -53,7 +53,7 @@ def test_automatic_tls(tmp_path: Path) -> None:
         ("--peer-cert-allowed-hostname=other.example", "has none of the allowed hostnames"),
     ],
 )
-def test_a_name_that_is_not_allowed_is_not_heard(tmp_path: Path, rule: str, refusal: str) -> None:
+def test_a_peer_with_a_disallowed_name_is_rejected(tmp_path: Path, rule: str, refusal: str) -> None:
     """The third member answers nobody with that name. It still calls the others itself, and so hears who leads."""
     certificates = make_certificates(tmp_path / "certs")
     with Cluster(tmp_path, mutual(certificates), is_peer_tls=True) as cluster:

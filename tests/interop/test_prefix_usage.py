@@ -34,7 +34,7 @@ def told(cluster: dualmode.Cluster) -> list[dict[str, tuple[int, int]]]:
 
 
 @pytest.mark.parametrize("seed", [1])
-def test_all_members_know_the_same(seed: int) -> None:
+def test_all_members_report_the_same_usage(seed: int) -> None:
     dice, refused = random.Random(seed), 0
     limits = {"max_prefix_keys": {"a/": MAX_KEYS}, "max_prefix_bytes": {"b/": MAX_BYTES}}
     with dualmode.Cluster(**limits, snapshot_count=40, snapshot_catchup_entries=5) as cluster:  # type: ignore[arg-type]

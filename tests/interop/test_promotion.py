@@ -9,7 +9,7 @@ from tests.interop.clusters.cluster import Cluster
 pytestmark = pytest.mark.interop
 
 
-def test_by_way_of_ours_while_an_etcd_leads_and_users_log_in(tmp_path: Path) -> None:
+def test_promotion_through_dualmode_with_an_etcd_leader_and_authentication(tmp_path: Path) -> None:
     """This etcd, 3.5.1, does not hear on its peer port who asks."""
     with Cluster(tmp_path, ("--bcrypt-cost=4",)) as cluster:
         cluster.start_new({"e1": "etcd", "d1": "dualmode"})

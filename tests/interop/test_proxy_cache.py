@@ -43,7 +43,7 @@ def counted(proxy: Server, name: str) -> int:
     return int(found[1])
 
 
-def test_reads_are_served_from_what_is_kept_until_it_changes(member: Server, proxy: Server) -> None:
+def test_reads_are_served_from_the_cache_until_the_key_changes(member: Server, proxy: Server) -> None:
     with Client(member.target) as direct, Client(proxy.target) as client:
         direct.Put(key=b"a", value=b"1")
         for _ in range(3):
@@ -60,7 +60,7 @@ def test_reads_are_served_from_what_is_kept_until_it_changes(member: Server, pro
         eventually(lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 0, "the change is heard")
 
 
-def test_what_is_kept_goes_with_the_endpoint(member: Server, proxy: Server) -> None:
+def test_losing_the_endpoint_clears_the_cache(member: Server, proxy: Server) -> None:
     with Client(member.target) as direct, Client(proxy.target) as client:
         direct.Put(key=b"a", value=b"1")
         assert client.Range(key=b"a", serializable=True).kvs[0].value == b"1"
@@ -72,7 +72,7 @@ def test_what_is_kept_goes_with_the_endpoint(member: Server, proxy: Server) -> N
         assert raised.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-def test_nobody_is_given_the_answer_of_another(member: Server, proxy: Server) -> None:
+def test_cached_responses_are_not_shared_between_users(member: Server, proxy: Server) -> None:
     side = Side(member)
     side.ask("", "Put", key=b"a", value=b"secret")
     for name in ("root", "alice", "bob"):

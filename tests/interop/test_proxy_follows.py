@@ -44,7 +44,7 @@ def puts(client: Client, key: str) -> bool:
     return True
 
 
-def test_members_are_replaced_under_a_proxy(tmp_path: Path) -> None:
+def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd", "e1": "etcd", "d0": "dualmode"})
         cluster.wait_for_leader()
@@ -76,7 +76,7 @@ def logs_in(client: Client) -> bool:
 
 
 @pytest.mark.parametrize("has_own_user", [True, False])
-def test_members_that_know_users_are_followed(tmp_path: Path, has_own_user: bool) -> None:
+def test_a_proxy_follows_members_with_authentication_enabled(tmp_path: Path, has_own_user: bool) -> None:
     """By a user of the proxy's own without any role, or with what a client may ask that logs in."""
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"d0": "dualmode", "d1": "dualmode", "d2": "dualmode"})
@@ -95,7 +95,7 @@ def test_members_that_know_users_are_followed(tmp_path: Path, has_own_user: bool
             client.close()
 
 
-def test_an_endpoint_that_is_frozen_is_left(tmp_path: Path) -> None:
+def test_a_proxy_fails_over_from_a_frozen_endpoint(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd", "e1": "etcd", "e2": "etcd"})
         cluster.wait_for_leader()
@@ -131,7 +131,7 @@ def test_a_read_only_proxy(tmp_path: Path) -> None:
         assert cluster.ctl("get", "a", "--print-value-only").stdout.strip() == "1"
 
 
-def test_a_proxy_that_stops_ends_watches_and_waits_for_none(tmp_path: Path) -> None:
+def test_a_stopping_proxy_cancels_watches_without_waiting(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd"})
         with Proxy(tmp_path, f"--endpoints={cluster.endpoints()}") as proxy:
@@ -154,7 +154,7 @@ def test_a_proxy_that_stops_ends_watches_and_waits_for_none(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
-def test_faults_behind_a_proxy(tmp_path: Path, program: str) -> None:
+def test_injected_faults_behind_a_proxy(tmp_path: Path, program: str) -> None:
     """One round; `python -m tests.interop.proxy_faults` runs more."""
     counted = proxy_faults.run(tmp_path, program, 1)
     assert counted["acknowledged"] > 100

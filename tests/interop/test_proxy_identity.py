@@ -91,7 +91,9 @@ def post(server: Server, path: str, body: Any) -> tuple[int, Any]:
     return response.status, answer
 
 
-def test_a_certificate_is_a_user_over_every_way(tmp_path: Path, member: Server, tls: Certificates) -> None:
+def test_a_certificate_identifies_a_user_over_every_transport(
+    tmp_path: Path, member: Server, tls: Certificates
+) -> None:
     with start(tmp_path, member, tls, f"{CN}:p w\n") as proxy, Client(proxy.target, tls) as client:
         assert client.Put(key=b"a1", value=b"v").header.revision == 2
         assert refused(client.Put, key=b"b1") == (grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
@@ -112,7 +114,7 @@ def watchers_at(member: Server) -> int:
     return int(float(line))
 
 
-def test_equal_watches_of_a_user_are_one_however_often_they_have_logged_in(tmp_path: Path, member: Server) -> None:
+def test_identical_watches_of_a_user_are_coalesced_across_logins(tmp_path: Path, member: Server) -> None:
     create = etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a1"))
     with start_proxy(tmp_path, member.url) as proxy, Client(proxy.target) as client, ExitStack() as stack:
         watches = []
@@ -132,7 +134,7 @@ def test_equal_watches_of_a_user_are_one_however_often_they_have_logged_in(tmp_p
         writer.close()
 
 
-def test_a_proxy_with_a_user_of_its_own_announces_itself(tmp_path: Path, member: Server) -> None:
+def test_a_proxy_with_its_own_user_registers_itself(tmp_path: Path, member: Server) -> None:
     """As far as that user may write."""
     for name, prefix, is_announced in (("may", "a", True), ("may-not", "b", False)):
         announced = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
@@ -141,7 +143,9 @@ def test_a_proxy_with_a_user_of_its_own_announces_itself(tmp_path: Path, member:
             eventually(lambda proxy=proxy, told=told: told in proxy.process.log_tail(), told)
 
 
-def test_a_member_that_forgets_its_tokens_is_asked_again(tmp_path: Path, member: Server, tls: Certificates) -> None:
+def test_the_proxy_logs_in_again_when_a_member_loses_its_tokens(
+    tmp_path: Path, member: Server, tls: Certificates
+) -> None:
     with start(tmp_path, member, tls, f"{CN}:p w\n") as proxy, Client(proxy.target, tls) as client:
         client.Put(key=b"a1", value=b"v")
         member.stop()
@@ -151,7 +155,9 @@ def test_a_member_that_forgets_its_tokens_is_asked_again(tmp_path: Path, member:
         assert client.Range(key=b"a1").kvs[0].value == b"w"
 
 
-def test_who_is_not_in_the_file(tmp_path: Path, member: Server, tls: Certificates) -> None:
+def test_an_unlisted_certificate_user_is_refused_or_anonymous(
+    tmp_path: Path, member: Server, tls: Certificates
+) -> None:
     with start(tmp_path, member, tls, "somebody:else\n") as proxy, Client(proxy.target, tls) as client:
         code, text = refused(client.Range, key=b"a1")
         assert (code, CN in text) == (grpc.StatusCode.PERMISSION_DENIED, True)
@@ -162,7 +168,9 @@ def test_who_is_not_in_the_file(tmp_path: Path, member: Server, tls: Certificate
         assert refused(client.Range, key=b"a1") == (grpc.StatusCode.INVALID_ARGUMENT, "etcdserver: user name is empty")
 
 
-def test_a_wrong_password_is_told_and_a_new_file_is_taken(tmp_path: Path, member: Server, tls: Certificates) -> None:
+def test_a_wrong_password_is_reported_and_the_file_is_reloaded(
+    tmp_path: Path, member: Server, tls: Certificates
+) -> None:
     with start(tmp_path, member, tls, f"{CN}:wrong\n") as proxy, Client(proxy.target, tls) as client:
         code, text = refused(client.Range, key=b"a1")
         assert code is grpc.StatusCode.PERMISSION_DENIED
@@ -171,7 +179,7 @@ def test_a_wrong_password_is_told_and_a_new_file_is_taken(tmp_path: Path, member
         assert refusals_until_done(lambda: client.Range(key=b"a1")) <= {grpc.StatusCode.PERMISSION_DENIED}
 
 
-def test_a_certificate_of_the_proxy_that_names_a_user_is_refused(tmp_path: Path, tls: Certificates) -> None:
+def test_a_proxy_certificate_that_names_a_user_is_refused(tmp_path: Path, tls: Certificates) -> None:
     flags = (f"--cert={tls.client_certificate}", f"--key={tls.client_key}", f"--cacert={tls.authority}")
     with pytest.raises(ServerFailedError) as raised:
         start_proxy(tmp_path, "https://127.0.0.1:1", flags=flags)

@@ -23,7 +23,7 @@ def lock(client: Client, name: bytes) -> grpc.Future:
     )
 
 
-def test_many_waiting_clients_leave_without_failing_the_call_of_another(tmp_path: Path) -> None:
+def test_mass_cancellation_does_not_fail_another_clients_call(tmp_path: Path) -> None:
     with (
         start_dualmode(tmp_path, flags=("--unsafe-no-fsync",)) as member,
         start_proxy(tmp_path, member.url) as proxy,

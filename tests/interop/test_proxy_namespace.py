@@ -138,7 +138,7 @@ COMMANDS = [
 ]
 
 
-def test_commands_print_what_they_print_with_etcds_own(way: Way, etcds_own: Way) -> None:
+def test_command_output_matches_etcds_proxy(way: Way, etcds_own: Way) -> None:
     begin(etcds_own)
     for command in COMMANDS:
         assert way.ctl(*command) == etcds_own.ctl(*command), command
@@ -181,7 +181,7 @@ def test_the_keys_of_a_lease(way: Way) -> None:
     assert way.ctl("get", "mine") == ""
 
 
-def test_a_role_shows_its_permissions_within(way: Way) -> None:
+def test_a_role_shows_only_permissions_within_the_namespace(way: Way) -> None:
     way.ctl("role", "add", "mixed")
     ctl(way.member, "role", "grant-permission", "mixed", "readwrite", "z")
     way.ctl("role", "grant-permission", "mixed", "readwrite", "", "--prefix")
@@ -201,7 +201,7 @@ def test_a_snapshot_is_refused(way: Way, tmp_path: Path) -> None:
     assert "a snapshot contains all keys" in way.ctl("snapshot", "save", str(tmp_path / "s"))
 
 
-def test_what_has_no_keys_is_the_members(way: Way) -> None:
+def test_calls_without_keys_pass_through_to_the_member(way: Way) -> None:
     assert way.ctl("member", "list") == ctl(way.member, "member", "list")
     assert "is healthy" in way.ctl("endpoint", "health")
     assert way.ctl("user", "add", "u", "--no-password") == "User u created\n"
@@ -372,7 +372,7 @@ def test_a_read_only_namespace(way: Way, tmp_path: Path) -> None:
     assert way.ctl("get", "a") == "a\n1\n"
 
 
-def test_users_have_their_rights(tmp_path: Path) -> None:
+def test_user_permissions_apply(tmp_path: Path) -> None:
     """A token goes along, over gRPC and JSON."""
     with (
         start_etcd(tmp_path) as member,

@@ -59,7 +59,7 @@ def etcd(tmp_path: Path) -> Iterator[Server]:
         yield server
 
 
-def test_proxies_of_both_kinds_see_each_other(tmp_path: Path, etcd: Server) -> None:
+def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) -> None:
     with Proxy("etcd", tmp_path, etcd.target, *announcing()) as theirs:
         with (
             Proxy("dualmode", tmp_path, etcd.target, *announcing()) as ours,
@@ -101,7 +101,7 @@ def test_proxies_of_both_kinds_see_each_other(tmp_path: Path, etcd: Server) -> N
         eventually(lambda: ours.named() == {(HOST, ours.target)}, "the end of the lease of etcd's proxy")
 
 
-def test_an_announcement_outlives_what_happens_to_the_member(tmp_path: Path, etcd: Server) -> None:
+def test_a_registration_survives_member_failures(tmp_path: Path, etcd: Server) -> None:
     with Proxy("dualmode", tmp_path, etcd.target, *announcing(2)) as proxy:
         eventually(lambda: proxy.target in written(etcd), "the announcement")
         _, lease = written(etcd)[proxy.target]
@@ -118,19 +118,19 @@ def test_an_announcement_outlives_what_happens_to_the_member(tmp_path: Path, etc
 
 
 @pytest.mark.parametrize("program", ["etcd", "dualmode"])
-def test_an_address_alone_is_the_member(tmp_path: Path, etcd: Server, program: str) -> None:
+def test_with_only_an_advertised_url_the_proxy_lists_itself(tmp_path: Path, etcd: Server, program: str) -> None:
     with Proxy(program, tmp_path, etcd.target, "--advertise-client-url=OWN") as proxy:
         assert proxy.named() == {(HOST, proxy.target)}
     assert written(etcd) == {}
 
 
-def test_without_an_address_the_members_are_told(tmp_path: Path, etcd: Server) -> None:
+def test_without_an_advertised_url_the_real_members_are_listed(tmp_path: Path, etcd: Server) -> None:
     with Proxy("dualmode", tmp_path, etcd.target) as proxy:
         assert proxy.named() == {("etcd", etcd.url)}
         assert proxy.members().HasField("header")
 
 
-def test_the_members_are_found_though_the_proxies_are_named(tmp_path: Path, etcd: Server) -> None:
+def test_a_registered_proxy_still_discovers_the_real_members(tmp_path: Path, etcd: Server) -> None:
     flags = (*announcing(), "--endpoints-auto-sync-interval=100ms")
     with Proxy("dualmode", tmp_path, etcd.target, *flags) as proxy:
         file = tmp_path / proxy.target / "proxy" / "cluster"

@@ -38,7 +38,7 @@ def comes_back(server: Server, proxy: Client) -> None:
     eventually(answers, "an answer after the restart")
 
 
-def test_a_member_that_advertises_the_address_of_another_cluster(tmp_path: Path) -> None:
+def test_an_advertised_address_of_another_cluster_is_not_used(tmp_path: Path) -> None:
     """`http://localhost:2379`, say, which is somebody else on the machine of the proxy."""
     with start_etcd(tmp_path, name="other") as other:
         elsewhere = f"--advertise-client-urls={other.url.replace('127.0.0.1', 'localhost')}"
@@ -103,7 +103,7 @@ def test_a_proxy_behind_a_proxy_stays_in_its_namespace(tmp_path: Path) -> None:
         direct.close()
 
 
-def test_a_proxy_that_is_started_before_its_members_verifies_them_too(tmp_path: Path) -> None:
+def test_a_proxy_started_before_its_members_still_verifies_them(tmp_path: Path) -> None:
     """Nobody knows then that they will serve clients over https."""
     theirs, others = make_certificates(tmp_path / "theirs"), make_certificates(tmp_path / "others")
     client_url, peer_url = f"https://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"

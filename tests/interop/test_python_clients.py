@@ -12,7 +12,7 @@ pytestmark = pytest.mark.interop
 
 
 @pytest.mark.parametrize("client", CLIENTS, ids=lambda client: client.name)
-def test_everything_a_client_offers(client: PythonClient, tmp_path: Path) -> None:
+def test_every_client_feature_works(client: PythonClient, tmp_path: Path) -> None:
     try:
         python = make_environment(client, tmp_path / "environment")
     except CannotInstallError as error:

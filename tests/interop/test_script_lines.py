@@ -74,7 +74,7 @@ def said(side: Side, shell: Shell, lines: list[str]) -> list[str]:
 
 
 @pytest.mark.parametrize("situation", situations())
-def test_lines_do_the_same(both_stores: ServerGroup, tmp_path: Path, situation: str) -> None:
+def test_shell_commands_behave_the_same(both_stores: ServerGroup, tmp_path: Path, situation: str) -> None:
     both_stores.reset()
     lines = situations()[situation]
     theirs, ours = (said(side, shell_of(side, tmp_path / side.name), lines) for side in both_stores.sides)
@@ -83,7 +83,7 @@ def test_lines_do_the_same(both_stores: ServerGroup, tmp_path: Path, situation: 
         pytest.fail(difference, pytrace=False)
 
 
-def test_there_are_a_hundred() -> None:
+def test_at_least_100_commands_are_compared() -> None:
     """Each calls one of the programs."""
     lines = [line for lines in situations().values() for line in lines]
     assert len([line for line in lines if re.search(r"\betcd(?:ctl|utl) ", line)]) >= 100

@@ -135,7 +135,7 @@ def assert_status_is_the_same(file: Path) -> None:
         assert without_version(form, run(*DUALMODE, *arguments)) == run(ETCDUTL, *arguments)
 
 
-def test_from_us_to_etcd_and_back(tmp_path: Path, stack: ExitStack) -> None:
+def test_from_dualmode_to_etcd_and_back(tmp_path: Path, stack: ExitStack) -> None:
     ours = stack.enter_context(start_dualmode(tmp_path, name=NAME))
     with closing(connect(ours)) as client:
         fill(client)
@@ -156,7 +156,7 @@ def test_from_us_to_etcd_and_back(tmp_path: Path, stack: ExitStack) -> None:
     assert seen(again) == after
 
 
-def test_from_etcd_to_us_and_back(tmp_path: Path, stack: ExitStack) -> None:
+def test_from_etcd_to_dualmode_and_back(tmp_path: Path, stack: ExitStack) -> None:
     etcd = stack.enter_context(start_etcd(tmp_path, name=NAME))
     with closing(connect(etcd)) as client:
         fill(client)
@@ -175,7 +175,7 @@ def test_from_etcd_to_us_and_back(tmp_path: Path, stack: ExitStack) -> None:
     assert run(ETCDCTL, f"--endpoints={back.url}", "role", "list") == "reader\n"
 
 
-def test_users_and_that_they_must_log_in_come_along(tmp_path: Path, stack: ExitStack) -> None:
+def test_users_and_the_authentication_setting_are_preserved(tmp_path: Path, stack: ExitStack) -> None:
     etcd = stack.enter_context(start_etcd(tmp_path, name=NAME))
     asking = [ETCDCTL, f"--endpoints={etcd.url}"]
     root = ["--user", "root:secret"]
@@ -217,7 +217,7 @@ def test_a_bumped_revision_is_the_same_for_etcd(tmp_path: Path, stack: ExitStack
 
 
 @pytest.mark.parametrize("page_size", pages.PAGE_SIZES[1:])
-def test_etcd_reads_our_files_of_any_page_size(tmp_path: Path, page_size: int) -> None:
+def test_etcd_reads_dualmode_files_of_any_page_size(tmp_path: Path, page_size: int) -> None:
     """bbolt takes the system's page size for new files, so files of other machines are made by our writer."""
     file = io.BytesIO()
     writer = Writer(file, page_size, with_freelist=page_size % 4096 == 0)
@@ -237,7 +237,7 @@ def test_etcd_reads_our_files_of_any_page_size(tmp_path: Path, page_size: int) -
 
 @pytest.mark.parametrize("program", [ETCD, DEBIAN_ETCD], ids=["3.5", "3.4"])
 @pytest.mark.parametrize("has_written_back", [True, False])
-def test_we_go_on_where_a_killed_etcd_was(
+def test_the_data_dir_of_a_killed_etcd_is_imported_completely(
     tmp_path: Path, stack: ExitStack, has_written_back: bool, program: Path
 ) -> None:
     """Its database lags behind its log, by everything when it was never written back; there are log snapshots too."""
@@ -262,7 +262,7 @@ def test_we_go_on_where_a_killed_etcd_was(
         assert one.Range(key=b"x").header.cluster_id == other.Range(key=b"x").header.cluster_id
 
 
-def test_a_running_etcd_is_not_taken_over(tmp_path: Path, stack: ExitStack) -> None:
+def test_the_data_dir_of_a_running_etcd_is_not_imported(tmp_path: Path, stack: ExitStack) -> None:
     etcd = stack.enter_context(start_etcd(tmp_path, name=NAME))
     done = subprocess.run(
         [*DUALMODE, "snapshot", "import", str(etcd.data_directory), str(tmp_path / "new")],
@@ -277,7 +277,7 @@ def test_a_running_etcd_is_not_taken_over(tmp_path: Path, stack: ExitStack) -> N
     assert not (tmp_path / "new").exists()
 
 
-def test_both_tools_refuse_the_same(tmp_path: Path) -> None:
+def test_both_tools_refuse_the_same_input(tmp_path: Path) -> None:
     """In the same words, as far as their messages say the same thing."""
     no_file = tmp_path / "nothing.db"
     text = tmp_path / "text.db"

@@ -99,7 +99,9 @@ def test_snapshots_are_equal_bucket_by_bucket(snapshots: dict[tuple[str, str], P
 
 
 @pytest.mark.parametrize("tool", [ETCDUTL, DEBIAN_ETCDCTL], ids=["3.5", "3.4"])
-def test_a_restore_keeps_what_etcds_keeps(snapshots: dict[tuple[str, str], Path], tmp_path: Path, tool: Path) -> None:
+def test_a_restore_preserves_the_same_data_as_etcds(
+    snapshots: dict[tuple[str, str], Path], tmp_path: Path, tool: Path
+) -> None:
     if not tool.exists():
         pytest.skip(f"no {tool}: Debian's etcd-client is not installed")
     file = snapshots["etcd", "populated"]

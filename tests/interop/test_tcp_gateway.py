@@ -46,7 +46,7 @@ def said(target: str, *arguments: str) -> str:
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_a_member_is_lost_and_comes_back(tmp_path: Path, program: str) -> None:
+def test_the_gateway_fails_over_and_reuses_a_recovered_member(tmp_path: Path, program: str) -> None:
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd", "e1": "dualmode", "e2": "etcd"})
         cluster.wait_for_leader()
@@ -92,7 +92,7 @@ def test_tls_passes_through(tmp_path: Path, certificates: Certificates, program:
             assert ctl(gateway.target, "--command-timeout=1s", "get", "a").returncode != 0
 
 
-def test_it_keeps_nothing_and_stops_in_order_with_clients_connected(tmp_path: Path) -> None:
+def test_the_gateway_writes_no_files_and_stops_gracefully_with_clients_connected(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as server:
         directory = tmp_path / "empty"
         directory.mkdir()
@@ -132,7 +132,7 @@ def test_it_keeps_nothing_and_stops_in_order_with_clients_connected(tmp_path: Pa
         (["--endpoints=http://:1"], 1, "URL must name a host"),
     ],
 )
-def test_what_it_does_not_start_with(tmp_path: Path, flags: list[str], code: int, told: str) -> None:
+def test_invalid_options_prevent_startup(tmp_path: Path, flags: list[str], code: int, told: str) -> None:
     done = subprocess.run(
         [*PROGRAMS["dualmode"], *flags],
         capture_output=True,
@@ -146,7 +146,7 @@ def test_what_it_does_not_start_with(tmp_path: Path, flags: list[str], code: int
     assert told in done.stderr
 
 
-def test_a_watch_is_cut_when_it_stops(tmp_path: Path) -> None:
+def test_stopping_the_gateway_disconnects_a_watch(tmp_path: Path) -> None:
     with start_etcd(tmp_path) as server, Gateway("dualmode", tmp_path, f"--endpoints={server.url}") as gateway:
         said(gateway.target, "put", "a", "1")
         watcher = subprocess.Popen(

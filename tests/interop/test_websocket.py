@@ -67,7 +67,7 @@ def watch_with_puts(server: Server) -> list[Any]:
     return told
 
 
-def test_a_watch(servers: tuple[Server, Server]) -> None:
+def test_a_watch_matches_etcd(servers: tuple[Server, Server]) -> None:
     theirs, ours = (watch_with_puts(server) for server in servers)
     assert ours == theirs
     assert len(ours) == 7
@@ -86,7 +86,7 @@ def test_leases_are_kept_alive_one_message_each(servers: tuple[Server, Server]) 
 
 
 @pytest.mark.parametrize("path", ["/v3/watch?method=GET", "/v3/watch", "/v3/nothing"])
-def test_who_may_open_one(servers: tuple[Server, Server], path: str) -> None:
+def test_the_handshake_accepts_any_origin_and_gateway_path(servers: tuple[Server, Server], path: str) -> None:
     headers = ("Origin", "http://a-page")
     for server in servers:
         with WebSocketClient(server.target, path, headers, subprotocols=("Bearer", "token")) as socket:
@@ -96,14 +96,14 @@ def test_who_may_open_one(servers: tuple[Server, Server], path: str) -> None:
                 assert socket.next_text() is None
 
 
-def test_other_pages_are_no_sockets(servers: tuple[Server, Server]) -> None:
+def test_other_endpoints_are_not_upgraded(servers: tuple[Server, Server]) -> None:
     for server in servers:
         with WebSocketClient(server.target, "/health") as socket:
             assert socket.status == 200
 
 
 @pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 takes the word Bearer for a part of the token")
-def test_a_user_says_who_they_are_by_a_subprotocol(tmp_path: Path) -> None:
+def test_a_user_authenticates_with_a_subprotocol(tmp_path: Path) -> None:
     with start_tested(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.target) as client:
         for name, role in (("root", "root"), ("reader", "r")):
             ask(client, "UserAdd", name=name, password="p")
@@ -126,7 +126,7 @@ def test_a_user_says_who_they_are_by_a_subprotocol(tmp_path: Path) -> None:
             assert "user name is empty" in socket.next_json()["result"]["cancel_reason"]
 
 
-def test_a_server_that_stops_ends_its_sockets(tmp_path: Path) -> None:
+def test_a_stopping_server_closes_its_websockets(tmp_path: Path) -> None:
     with start_tested(tmp_path) as server:
         socket = WebSocketClient(server.target, "/v3/watch")
         socket.ask({"create_request": {"key": encoded(b"a")}})

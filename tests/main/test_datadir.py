@@ -69,7 +69,7 @@ def test_refuses(listing: Listing, fault: str) -> None:
         identify(listing)
 
 
-def test_a_mode_asked_for_by_name() -> None:
+def test_a_data_dir_of_the_other_mode_is_refused() -> None:
     check_mode(_listing(), Mode.PROXY)
     check_mode(_listing("proxy"), Mode.PROXY)
     with pytest.raises(StartError, match="d is the data dir of a member and cannot be used by a proxy"):
@@ -78,15 +78,15 @@ def test_a_mode_asked_for_by_name() -> None:
         check_mode(_listing("proxy"), Mode.MEMBER)
 
 
-def test_what_is_not_ours_is_named() -> None:
+def test_unexpected_files_are_listed() -> None:
     assert unexpected(_listing("member fixtures lost+found notes.txt a")) == ["a", "notes.txt"]
 
 
-def test_nothing_there(tmp_path: Path) -> None:
+def test_a_missing_directory_has_an_empty_listing(tmp_path: Path) -> None:
     assert read_listing(tmp_path / "new") == Listing(str(tmp_path / "new"))
 
 
-def test_claiming_a_member(tmp_path: Path) -> None:
+def test_claiming_a_directory_for_a_member(tmp_path: Path) -> None:
     directory = claim(tmp_path / "new", Mode.MEMBER)
     assert directory == tmp_path / "new" / "member"
     assert directory.stat().st_mode & 0o777 == directory.parent.stat().st_mode & 0o777 == 0o700
@@ -99,12 +99,12 @@ def test_claiming_a_member(tmp_path: Path) -> None:
     assert identify(read_listing(tmp_path / "new")) is Mode.MEMBER
 
 
-def test_claiming_a_proxy(tmp_path: Path) -> None:
+def test_claiming_a_directory_for_a_proxy(tmp_path: Path) -> None:
     assert os.listdir(claim(tmp_path, Mode.PROXY)) == []
     assert identify(read_listing(tmp_path)) is Mode.PROXY
 
 
-def test_what_etcd_left(tmp_path: Path) -> None:
+def test_an_etcd_data_dir_is_refused(tmp_path: Path) -> None:
     for directory in ("wal", "snap"):
         (tmp_path / "member" / directory).mkdir(parents=True)
     (tmp_path / "member" / "snap" / "db").touch()
@@ -112,7 +112,7 @@ def test_what_etcd_left(tmp_path: Path) -> None:
         identify(read_listing(tmp_path))
 
 
-def test_a_log_elsewhere(tmp_path: Path) -> None:
+def test_a_separate_wal_dir_is_detected(tmp_path: Path) -> None:
     (tmp_path / "wal").mkdir()
     (tmp_path / "wal" / "0000000000000000-0000000000000000.wal").touch()
     (tmp_path / "d" / "member").mkdir(parents=True)
@@ -120,13 +120,13 @@ def test_a_log_elsewhere(tmp_path: Path) -> None:
     assert not read_listing(tmp_path / "d").has_log
 
 
-def test_a_log_within_the_data_dir_is_ours(tmp_path: Path) -> None:
+def test_a_wal_dir_within_the_data_dir_is_expected(tmp_path: Path) -> None:
     (tmp_path / "wal").mkdir()
     assert unexpected(read_listing(tmp_path, tmp_path / "wal")) == []
     assert unexpected(read_listing(tmp_path)) == ["wal"]
 
 
-def test_a_place_for_the_log_that_is_empty_is_a_new_data_dir(tmp_path: Path) -> None:
+def test_a_data_dir_with_only_an_empty_wal_dir_counts_as_new(tmp_path: Path) -> None:
     (tmp_path / "member" / "wal").mkdir(parents=True)
     assert identify(read_listing(tmp_path)) is Mode.MEMBER
     (tmp_path / "member" / "store").touch()
@@ -134,14 +134,16 @@ def test_a_place_for_the_log_that_is_empty_is_a_new_data_dir(tmp_path: Path) -> 
         identify(read_listing(tmp_path))
 
 
-def test_the_way_over_from_etcd_names_the_log(tmp_path: Path) -> None:
+def test_the_import_hint_includes_the_wal_dir(tmp_path: Path) -> None:
     (tmp_path / "member" / "snap").mkdir(parents=True)
     (tmp_path / "member" / "snap" / "db").touch()
     with pytest.raises(StartError, match=f"snapshot import --wal-dir /log {tmp_path} NEW-DATA-DIR"):
         identify(read_listing(tmp_path, Path("/log")))
 
 
-def test_data_in_a_directory_that_kept_the_quotes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_in_a_directory_with_quotes_in_its_name_is_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     check_name('"data"', Path("data"))
     (tmp_path / '"data"').mkdir()
@@ -152,7 +154,7 @@ def test_data_in_a_directory_that_kept_the_quotes(tmp_path: Path, monkeypatch: p
     check_name('"data"', Path("data"))
 
 
-def test_places_that_are_no_directories(tmp_path: Path) -> None:
+def test_paths_that_are_not_directories_are_refused(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(StartError, match=r"error listing data dir .*Not a directory"):
         read_listing(tmp_path / "file")
@@ -163,7 +165,7 @@ def test_places_that_are_no_directories(tmp_path: Path) -> None:
         read_listing(tmp_path / "d")
 
 
-def test_a_place_that_may_not_be_written(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unwritable_data_dir_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "access", lambda path, mode: False)  # tests may run as root, who may write anywhere
     with pytest.raises(StartError, match=r"cannot write to the data dir .*Permission denied"):
         claim(tmp_path, Mode.MEMBER)

@@ -56,7 +56,7 @@ def _run(start: Callable[[Ready], Awaitable[None]], notify: str = "") -> tuple[i
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_closes_in_order(number: signal.Signals) -> None:
+def test_a_signal_triggers_a_graceful_shutdown(number: signal.Signals) -> None:
     closed = []
 
     async def start(ready: Ready) -> None:
@@ -77,7 +77,7 @@ def test_a_signal_closes_in_order(number: signal.Signals) -> None:
     assert signal.getsignal(number) == before
 
 
-def test_a_mode_that_stops_by_itself() -> None:
+def test_a_mode_that_returns_exits_with_status_0() -> None:
     async def start(ready: Ready) -> None:
         ready()
 
@@ -102,7 +102,7 @@ def test_an_error_is_one_line(error: Exception, line: str) -> None:
     assert lines == [{"event": line, "log_level": "critical"}]
 
 
-def test_a_fault_of_ours_has_its_traceback() -> None:
+def test_an_internal_error_is_logged_with_its_traceback() -> None:
     async def start(ready: Ready) -> None:
         raise ZeroDivisionError
 
@@ -111,7 +111,7 @@ def test_a_fault_of_ours_has_its_traceback() -> None:
     assert isinstance(line["exc_info"], ZeroDivisionError)
 
 
-def test_the_first_error_of_several_is_told_once() -> None:
+def test_only_the_first_of_several_errors_is_logged() -> None:
     async def fail(error: Exception) -> None:
         raise error
 
@@ -133,7 +133,7 @@ def test_the_first_error_of_several_is_told_once() -> None:
     assert [line["event"] for line in lines] == ["first"]
 
 
-def test_an_error_while_closing_is_told() -> None:
+def test_an_error_during_shutdown_is_logged() -> None:
     async def start(ready: Ready) -> None:
         os.kill(os.getpid(), signal.SIGTERM)
         try:
@@ -146,7 +146,7 @@ def test_an_error_while_closing_is_told() -> None:
     assert lines[-1]["event"] == "flush failed"
 
 
-def test_systemd_hears_both_words_once(systemd: Systemd) -> None:
+def test_systemd_is_notified_once_of_ready_and_stopping(systemd: Systemd) -> None:
     heard_while_running = []
 
     async def start(ready: Ready) -> None:
@@ -161,7 +161,7 @@ def test_systemd_hears_both_words_once(systemd: Systemd) -> None:
     assert systemd.heard() == ["STOPPING=1"]
 
 
-def test_systemd_hears_of_a_mode_that_fails_before_it_is_ready(systemd: Systemd) -> None:
+def test_systemd_is_notified_of_a_failure_before_readiness(systemd: Systemd) -> None:
     async def start(ready: Ready) -> None:
         raise StartError("x")
 
@@ -169,7 +169,7 @@ def test_systemd_hears_of_a_mode_that_fails_before_it_is_ready(systemd: Systemd)
     assert systemd.heard() == ["STOPPING=1"]
 
 
-def test_a_supervisor_that_does_not_listen_is_no_reason_to_stop(tmp_path: Path) -> None:
+def test_a_failed_systemd_notification_is_not_fatal(tmp_path: Path) -> None:
     async def start(ready: Ready) -> None:
         ready()
 
@@ -178,7 +178,7 @@ def test_a_supervisor_that_does_not_listen_is_no_reason_to_stop(tmp_path: Path) 
     assert [line["state"] for line in lines] == ["READY=1", "STOPPING=1"]
 
 
-def test_a_second_signal_ends_at_once_even_when_the_loop_hangs() -> None:
+def test_a_second_signal_exits_immediately_even_when_the_loop_hangs() -> None:
     program = """
 import os, signal, time, trio
 from dualmode import lifecycle
@@ -205,7 +205,7 @@ os._exit(lifecycle.run(start, {}))
     assert b"received a second signal" in stderr
 
 
-def test_an_interrupt_before_anything_runs_is_the_callers() -> None:
+def test_an_early_keyboard_interrupt_propagates_to_the_caller() -> None:
     async def start(ready: Ready) -> None:
         raise KeyboardInterrupt
 

@@ -83,7 +83,7 @@ def test_the_first_word_is_the_command(argv: list[str], command: str, arguments:
         ("proxy", "default.etcd/member", ProxySettings),  # it has a data dir of its own
     ],
 )
-def test_the_mode(line: str, there: str, kind: type, dualmode: Dispatcher) -> None:
+def test_mode_selection(line: str, there: str, kind: type, dualmode: Dispatcher) -> None:
     if there:
         (dualmode.directory / there).mkdir(parents=True)
     assert dualmode(line) == 0
@@ -104,7 +104,7 @@ def test_the_mode(line: str, there: str, kind: type, dualmode: Dispatcher) -> No
         ("member", ["d/member/wal/0-0.wal"], "d was written by etcd"),
     ],
 )
-def test_data_dirs_that_are_refused(line: str, there: list[str], fault: str, dualmode: Dispatcher) -> None:
+def test_unusable_data_dirs_are_refused(line: str, there: list[str], fault: str, dualmode: Dispatcher) -> None:
     for path in there:
         created = dualmode.directory / path
         created.parent.mkdir(parents=True, exist_ok=True)
@@ -118,7 +118,7 @@ def test_data_dirs_that_are_refused(line: str, there: list[str], fault: str, dua
     assert sorted(dualmode.directory.rglob("*")) == before
 
 
-def test_faults_start_nothing(dualmode: Dispatcher) -> None:
+def test_configuration_errors_prevent_startup(dualmode: Dispatcher) -> None:
     assert dualmode("--nmae=a --pre-vote=x", ETCD_HEARTBEAT_INTERVAL="-1") == 2
     assert dualmode.err.splitlines() == [
         "dualmode: 3 errors in the configuration; nothing was started:",
@@ -131,7 +131,7 @@ def test_faults_start_nothing(dualmode: Dispatcher) -> None:
     assert list(dualmode.directory.iterdir()) == []
 
 
-def test_one_fault_is_not_called_faults(dualmode: Dispatcher) -> None:
+def test_a_single_error_is_reported_in_the_singular(dualmode: Dispatcher) -> None:
     assert dualmode("gateway") == 2
     assert dualmode.err.splitlines()[:2] == [
         "dualmode: 1 error in the configuration; nothing was started:",
@@ -144,13 +144,13 @@ def test_the_log_is_configured_before_anything_runs(dualmode: Dispatcher) -> Non
     assert dualmode.logs == [("debug", "console", ("stdout",))]
 
 
-def test_the_exit_code_is_the_runners(dualmode: Dispatcher) -> None:
+def test_the_exit_code_comes_from_the_runner(dualmode: Dispatcher) -> None:
     dualmode.code = 1
     assert dualmode() == 1
     assert dualmode.err == ""
 
 
-def test_an_error_that_went_to_a_file_is_pointed_at(dualmode: Dispatcher) -> None:
+def test_an_error_exit_names_the_log_file(dualmode: Dispatcher) -> None:
     dualmode.code = 1
     assert dualmode("--log-outputs=/var/log/dualmode.log") == 1
     assert dualmode.err == "dualmode: exited with an error; see /var/log/dualmode.log\n"
@@ -170,7 +170,7 @@ def test_notices_are_logged(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatc
     ]
 
 
-def test_a_start_error_of_the_log_is_one_line(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_log_setup_error_is_one_line(dualmode: Dispatcher, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise StartError("cannot open '/x'")
 
@@ -193,7 +193,7 @@ def test_a_start_error_of_the_log_is_one_line(dualmode: Dispatcher, monkeypatch:
         ("version", "dualmode Version: "),
     ],
 )
-def test_what_only_prints(line: str, word: str, dualmode: Dispatcher) -> None:
+def test_informational_commands_have_no_side_effects(line: str, word: str, dualmode: Dispatcher) -> None:
     assert dualmode(line) == 0
     assert word in dualmode.out
     assert dualmode.err == ""
@@ -201,7 +201,7 @@ def test_what_only_prints(line: str, word: str, dualmode: Dispatcher) -> None:
     assert list(dualmode.directory.iterdir()) == []
 
 
-def test_config_shows_and_starts_nothing(dualmode: Dispatcher) -> None:
+def test_config_prints_options_without_starting(dualmode: Dispatcher) -> None:
     assert dualmode("config proxy -w json --name=p --enable-v2") == 0
     rows = {row["name"]: row for row in json.loads(dualmode.out)}
     assert rows["name"]["value"] == "p"
@@ -210,24 +210,26 @@ def test_config_shows_and_starts_nothing(dualmode: Dispatcher) -> None:
     assert list(dualmode.directory.iterdir()) == []
 
 
-def test_config_follows_the_data_dir(dualmode: Dispatcher) -> None:
+def test_config_infers_the_mode_from_the_data_dir(dualmode: Dispatcher) -> None:
     (dualmode.directory / "default.etcd" / "proxy").mkdir(parents=True)
     assert dualmode("config") == 0
     assert "\nendpoints " in dualmode.out
 
 
-def test_config_tells_faults(dualmode: Dispatcher) -> None:
+def test_config_reports_errors(dualmode: Dispatcher) -> None:
     assert dualmode("config --heartbeat-interval=0") == 2
     assert "--heartbeat-interval must be >0" in dualmode.err
     assert dualmode.out == ""
 
 
-def test_certs_is_reached(dualmode: Dispatcher) -> None:
+def test_the_certs_command_is_dispatched(dualmode: Dispatcher) -> None:
     assert dualmode("certs --help") == 0
     assert "create" in dualmode.out
 
 
-def test_a_terminal_that_cannot_show_every_letter(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_characters_that_the_terminal_cannot_encode_are_escaped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     screen = io.BytesIO()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(screen, encoding="latin-1"))

@@ -82,7 +82,7 @@ def test_exit_codes(arguments: list[str], code: int, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("arguments", [["--help"], ["--nmae=x"], ["version"]])
-def test_what_starts_nothing_imports_little(arguments: list[str], tmp_path: Path) -> None:
+def test_informational_commands_import_few_modules(arguments: list[str], tmp_path: Path) -> None:
     script = (
         "import sys\nfrom dualmode.main import main\n"
         f"main({arguments!r}, {{}})\n"
@@ -105,7 +105,9 @@ def test_a_plain_member_loads_nothing_for_certificates_tokens_and_dns(tmp_path: 
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_run_ends_in_order(number: signal.Signals, child: subprocess.Popen[str], tmp_path: Path) -> None:
+def test_the_process_shuts_down_gracefully(
+    number: signal.Signals, child: subprocess.Popen[str], tmp_path: Path
+) -> None:
     assert child.stdout is not None
     assert child.stdout.readline() == "ready\n"
     child.send_signal(number)
@@ -129,7 +131,7 @@ def test_a_port_in_use_is_one_line(tmp_path: Path) -> None:
     assert url in json.loads(line)["msg"]
 
 
-def test_a_reader_that_has_gone_is_no_error_with_a_traceback(tmp_path: Path) -> None:
+def test_a_broken_pipe_prints_no_traceback(tmp_path: Path) -> None:
     child = subprocess.Popen(
         [*PROGRAM, "config"], cwd=tmp_path, env=_environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE
     )
@@ -161,7 +163,7 @@ def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
 
 
 @pytest.mark.slow
-def test_a_member_whose_own_url_is_written_in_two_ways_does_not_start(tmp_path: Path) -> None:
+def test_a_member_with_inconsistent_peer_urls_does_not_start(tmp_path: Path) -> None:
     """The others would call where nobody is."""
     anywhere = ("--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0")
     peers = ("--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2")

@@ -11,7 +11,7 @@ def test_the_collector_is_enabled_again_afterwards():
     assert gc.isenabled()
 
 
-def test_the_collector_does_not_look_at_what_was_imported() -> None:
+def test_the_collector_does_not_scan_imported_objects() -> None:
     gc.unfreeze()  # a server that was tested before in this process has frozen what there was
     with collector_paused():
         kept: list[list[int]] = [[] for _ in range(10 * gc.get_threshold()[0])]

@@ -40,7 +40,7 @@ async def use():
 
 
 @pytest.mark.parametrize(("setup", "library"), [(SCRAPE, "prometheus_client"), (CALL_TO_A_PEER, "httpx")])
-def test_the_loop_goes_on_meanwhile(setup: str, library: str) -> None:
+def test_the_event_loop_runs_during_an_import(setup: str, library: str) -> None:
     program = PROGRAM.format(setup=setup, library=library)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (0, "aside\n"), done.stderr

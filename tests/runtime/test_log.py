@@ -30,7 +30,7 @@ def test_a_line_has_zaps_fields_in_zaps_order(capsys: pytest.CaptureFixture[str]
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d{4})", line["ts"])
 
 
-def test_levels_as_zap_spells_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_level_names_match_zap(capsys: pytest.CaptureFixture[str]) -> None:
     log.configure("debug")
     logger = log.get("a")
     logger.debug("1")
@@ -41,7 +41,7 @@ def test_levels_as_zap_spells_them(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize(("level", "count"), [("debug", 4), ("info", 3), ("warn", 2), ("error", 1), ("fatal", 0)])
-def test_what_is_below_the_level_is_not_written(level: str, count: int, capsys: pytest.CaptureFixture[str]) -> None:
+def test_records_below_the_level_are_dropped(level: str, count: int, capsys: pytest.CaptureFixture[str]) -> None:
     log.configure(level)
     logger = log.get("a")
     for write in (logger.debug, logger.info, logger.warning, logger.error):
@@ -49,7 +49,7 @@ def test_what_is_below_the_level_is_not_written(level: str, count: int, capsys: 
     assert len(_lines(capsys.readouterr().err)) == count
 
 
-def test_a_logger_may_be_older_than_the_configuration(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_logger_can_be_created_before_logging_is_configured(capsys: pytest.CaptureFixture[str]) -> None:
     logger = log.get("early")
     log.configure("warn")
     logger.info("no")
@@ -57,7 +57,7 @@ def test_a_logger_may_be_older_than_the_configuration(capsys: pytest.CaptureFixt
     assert [line["msg"] for line in _lines(capsys.readouterr().err)] == ["yes"]
 
 
-def test_failures_have_their_traceback(capsys: pytest.CaptureFixture[str]) -> None:
+def test_failures_include_a_traceback(capsys: pytest.CaptureFixture[str]) -> None:
     log.configure()
     try:
         raise ValueError("why")
@@ -71,7 +71,7 @@ def test_failures_have_their_traceback(capsys: pytest.CaptureFixture[str]) -> No
         assert "test_log.py" in line["stacktrace"]
 
 
-def test_values_that_are_not_json(capsys: pytest.CaptureFixture[str]) -> None:
+def test_non_json_values_are_converted_to_text(capsys: pytest.CaptureFixture[str]) -> None:
     log.configure()
     log.get("test").info("x", key=b"\xffa", path=Path("/a"), text="\u00e9\n")
     (line,) = _lines(capsys.readouterr().err)
@@ -106,14 +106,12 @@ def test_outputs(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert json.loads(line)["msg"] == "x"
 
 
-def test_a_file_that_cannot_be_opened(tmp_path: Path) -> None:
+def test_a_log_file_that_cannot_be_opened_is_a_start_error(tmp_path: Path) -> None:
     with pytest.raises(StartError, match=r"cannot open '.*' of --log-outputs: No such file or directory"):
         log.configure(outputs=[str(tmp_path / "none" / "log")])
 
 
-def test_an_output_that_is_gone_is_no_reason_to_stop(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_broken_output_is_not_fatal(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     class Gone(io.StringIO):
         def write(self, text: str) -> int:
             raise BrokenPipeError
@@ -130,5 +128,5 @@ def test_timestamps_do_not_round_up_into_the_next_second(seconds: float, ending:
     assert text[19:23] == ending
 
 
-def test_no_frame_no_caller() -> None:
+def test_the_caller_is_empty_without_a_frame() -> None:
     assert log.caller(None) == ""

@@ -5,12 +5,12 @@ import pytest
 from dualmode.runtime.metrics import Counter, Histogram, exponential_buckets
 
 
-def test_buckets_are_etcds() -> None:
+def test_exponential_buckets_match_etcd() -> None:
     assert exponential_buckets(0.001, 2, 4) == (0.001, 0.002, 0.004, 0.008)
     assert len(exponential_buckets(0.001, 2, 14)) == 14
 
 
-def test_a_bound_belongs_to_its_own_bucket() -> None:
+def test_bucket_bounds_are_inclusive() -> None:
     histogram = Histogram([1, 2])
     for value in (0.5, 1, 1.5, 2, 3):
         histogram.observe(value)
@@ -19,7 +19,7 @@ def test_a_bound_belongs_to_its_own_bucket() -> None:
     assert histogram.total == 8
 
 
-def test_bounds_that_do_not_grow_are_our_mistake() -> None:
+def test_non_increasing_bounds_fail_an_assertion() -> None:
     with pytest.raises(AssertionError):
         Histogram([2, 1])
 

@@ -54,7 +54,7 @@ def test_every_ready_socket_is_reported_eventually():
         assert {descriptor for _ in range(3) for descriptor, _ in poll_set.poll(0, 2)} == descriptors
 
 
-def test_the_number_of_a_closed_socket_can_be_registered_again():
+def test_the_descriptor_of_a_closed_socket_can_be_registered_again():
     with closing(platform.new_poll_set()) as poll_set:
         for _ in range(2):
             near, far = socket.socketpair()

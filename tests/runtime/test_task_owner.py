@@ -7,7 +7,7 @@ import trio
 from dualmode.runtime.task_owner import TaskOwner
 
 
-async def test_who_asks_at_the_end_gets_no_task_and_no_error() -> None:
+async def test_starting_a_task_during_shutdown_returns_false() -> None:
     owner, asked, done = TaskOwner(), 0, 0
 
     async def count() -> None:

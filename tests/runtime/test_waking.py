@@ -10,7 +10,7 @@ import dualmode
 from dualmode.runtime.waking import Signal, WakeUp
 
 
-async def test_everybody_who_waits_is_woken_each_time(nursery: trio.Nursery) -> None:
+async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
     signal, woken = Signal(), []
 
     async def look(name: str) -> None:
@@ -32,7 +32,7 @@ async def test_everybody_who_waits_is_woken_each_time(nursery: trio.Nursery) -> 
     assert sorted(woken) == [("a", 0), ("a", 1), ("b", 0), ("b", 1)]
 
 
-async def test_who_gives_up_is_forgotten() -> None:
+async def test_a_cancelled_waiter_is_removed() -> None:
     signal = Signal()
     with trio.move_on_after(0):
         await signal.wait()
@@ -42,7 +42,7 @@ async def test_who_gives_up_is_forgotten() -> None:
     assert scope.cancelled_caught
 
 
-async def test_what_is_set_while_the_task_is_at_work_is_remembered() -> None:
+async def test_a_wakeup_while_the_task_is_busy_is_not_lost() -> None:
     wake = WakeUp()
     wake.set()
     wake.set()
@@ -56,7 +56,7 @@ async def test_what_is_set_while_the_task_is_at_work_is_remembered() -> None:
         await wake.wait()
 
 
-async def test_a_task_that_waits_is_woken_once(nursery: trio.Nursery) -> None:
+async def test_a_waiting_task_is_woken_once(nursery: trio.Nursery) -> None:
     wake, woken = WakeUp(), []
 
     async def work() -> None:
@@ -76,7 +76,7 @@ async def test_a_task_that_waits_is_woken_once(nursery: trio.Nursery) -> None:
     nursery.cancel_scope.cancel()
 
 
-def test_nobody_makes_events_anew() -> None:
+def test_no_module_replaces_an_event_to_reset_it() -> None:
     """An event that is replaced takes along what was set in between, and whoever else waits for it."""
     faults = []
     for path in Path(dualmode.__file__).parent.rglob("*.py"):

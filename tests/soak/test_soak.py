@@ -16,7 +16,7 @@ MINUTES = 10
 ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 
-def test_leases_and_watches_leave_nothing_behind(tmp_path: Path) -> None:
+def test_leases_and_watches_do_not_leak(tmp_path: Path) -> None:
     result = run_with_rests(tmp_path, ROUNDS, MINUTES, seed=7)
     assert result.operations > 20_000
     assert result.event_bytes > 10_000_000
@@ -32,5 +32,5 @@ def test_leases_and_watches_leave_nothing_behind(tmp_path: Path) -> None:
     ("values", "expected"),
     [([1, 9, 9, 9, 9, 9, 9, 9], 0.0), ([1, 10, 10, 10, 10, 10, 11, 11], 0.1), ([5, 10, 10, 5], -0.5)],
 )
-def test_growth_is_of_what_comes_after_the_warm_up(values: list[float], expected: float) -> None:
+def test_growth_excludes_the_warm_up(values: list[float], expected: float) -> None:
     assert growth(values) == pytest.approx(expected)

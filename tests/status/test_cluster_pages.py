@@ -21,7 +21,7 @@ from tests.interop.servers import start_dualmode
 pytestmark = pytest.mark.slow
 
 
-def test_a_row_says_what_is_known_of_a_member() -> None:
+def test_each_row_reports_the_known_state_of_a_member() -> None:
     """Of those of etcd, which tell nothing, the leader knows how far their log is."""
     names = ("ours", "etcd", "gone", "new")
     members = [Member(number, (), name, is_learner=name == "new") for number, name in enumerate(names, 10)]
@@ -48,7 +48,7 @@ def look(cluster: Cluster, page: str = "members") -> dict[str, Any]:
 
 
 @pytest.mark.interop
-def test_members_of_both_kinds_and_what_their_clients_watch(cluster: Cluster) -> None:
+def test_a_mixed_cluster_lists_its_members_and_watches(cluster: Cluster) -> None:
     found = look(cluster)
     assert [one["fault"] for one in found.values()] == ["", "", ""]
     assert {name for name, one in found.items() if "size_bytes" in one} == {"m1", "m2"}
@@ -59,7 +59,7 @@ def test_members_of_both_kinds_and_what_their_clients_watch(cluster: Cluster) ->
 
 
 @pytest.mark.interop
-def test_who_hangs_is_told_of_within_three_seconds(cluster: Cluster) -> None:
+def test_a_hung_member_is_reported_promptly(cluster: Cluster) -> None:
     member = cluster.members["m2"]
     member.signal(signal.SIGSTOP)
     began = time.monotonic()
@@ -71,7 +71,7 @@ def test_who_hangs_is_told_of_within_three_seconds(cluster: Cluster) -> None:
         member.signal(signal.SIGCONT)
 
 
-def test_with_users_the_pages_are_for_them(tmp_path: Path) -> None:
+def test_the_endpoints_require_a_user_when_authentication_is_enabled(tmp_path: Path) -> None:
     with start_dualmode(tmp_path, flags=("--bcrypt-cost=4",)) as server, Client(server.url) as client:
         for name in ("root", "reader"):
             client.users.add(name, "p")

@@ -87,7 +87,7 @@ async def ask(facts: FakeFacts, path: str, query: str = "") -> HttpResponse:
         ("/livez/serializable_read", "exclude=serializable_read", "ok\n"),
     ],
 )
-async def test_checks_that_are_good(path: str, query: str, body: str) -> None:
+async def test_passing_checks_return_200(path: str, query: str, body: str) -> None:
     answer = await ask(FakeFacts(), path, query)
     assert (answer.status, answer.body.decode()) == (200, body)
     assert (b"x-content-type-options", b"nosniff") in answer.head.pairs
@@ -115,13 +115,13 @@ async def test_checks_that_are_good(path: str, query: str, body: str) -> None:
         ),
     ],
 )
-async def test_checks_that_fail(changes: dict[str, Any], path: str, body: str) -> None:
+async def test_failing_checks_return_503(changes: dict[str, Any], path: str, body: str) -> None:
     answer = await ask(facts_with(**changes), path)
     assert (answer.status, answer.body.decode()) == (503, body)
 
 
 @pytest.mark.parametrize("changes", [{"alarms": ["NOSPACE"]}, {"has_leader": False, "is_learner": True}])
-async def test_what_does_not_matter_to_liveness(changes: dict[str, Any]) -> None:
+async def test_liveness_ignores_unrelated_failures(changes: dict[str, Any]) -> None:
     assert (await ask(facts_with(**changes), "/livez")).status == 200
 
 
@@ -141,5 +141,5 @@ async def test_results_are_counted() -> None:
     assert checks.totals["readyz", "non_learner", "error"] == 0
 
 
-def test_a_query_of_too_many_fields_is_none() -> None:
+def test_a_query_with_too_many_fields_is_ignored() -> None:
     assert query_of(grpc_head(b"/health?" + b"&".join(b"exclude=x" for _ in range(1000)))) == {}

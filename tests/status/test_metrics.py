@@ -29,7 +29,7 @@ def samples(text: str) -> dict[tuple[str, tuple[tuple[str, str], ...]], float]:
     }
 
 
-def test_a_counter_and_its_text() -> None:
+def test_a_counter_is_rendered() -> None:
     family = Family("etcd_mvcc_put_total", "counter", "Puts.")
     assert render(family, 3).splitlines() == [
         "# HELP etcd_mvcc_put_total Puts.",
@@ -38,13 +38,13 @@ def test_a_counter_and_its_text() -> None:
     ]
 
 
-def test_a_counter_without_total() -> None:
+def test_a_counter_without_a_total_suffix_keeps_its_name() -> None:
     assert "# TYPE etcd_server_health_success counter\netcd_server_health_success 1\n" in render(
         FAMILIES["etcd_server_health_success"], 1
     )
 
 
-def test_a_histogram() -> None:
+def test_a_histogram_is_rendered() -> None:
     histogram = Histogram([0.001, 0.5])
     for value in (0.0001, 0.25, 7):
         histogram.observe(value)
@@ -59,7 +59,7 @@ def test_a_histogram() -> None:
     }
 
 
-def test_labels_stand_in_the_order_of_their_names() -> None:
+def test_labels_are_sorted_by_name() -> None:
     """As Go's library writes them: scripts cut the lines, though they should not."""
     family = FAMILIES["grpc_server_handled_total"]
     assert render(family, {("unary", "etcdserverpb.KV", "Put", "OK"): 1}).splitlines()[2] == (
@@ -72,7 +72,7 @@ LABELS = st.text(st.characters(exclude_categories=["Cs", "Cc", "Zl", "Zp"]) | st
 
 
 @given(LABELS, LABELS, st.floats() | st.integers(-(1 << 70), 1 << 70))
-def test_any_label_and_number_is_read_back(one: str, other: str, value: float) -> None:
+def test_any_label_and_number_round_trips(one: str, other: str, value: float) -> None:
     text = render(Family("a", "gauge", "A.", ("one", "other")), {(one, other): value})
     [((name, labels), number)] = samples(text).items()
     assert name == "a"
@@ -100,7 +100,7 @@ def nothing(*_: Any) -> None:
     pass
 
 
-def test_the_counters_of_methods_are_there_from_the_start() -> None:
+def test_method_counters_are_exported_from_the_start() -> None:
     table = MethodTable([Method("etcdserverpb.KV", "Put", Kind.UNARY, pb.PutRequest, pb.PutResponse, nothing)])
     page = MetricsPage()
     page.bind(rpc_bindings(table))
@@ -133,20 +133,20 @@ def test_names_are_known_and_bound_once() -> None:
         page.bind({"etcd_mvcc_putt_total": lambda: 1})
 
 
-def test_what_is_not_bound_is_not_shown() -> None:
+def test_unbound_metrics_are_not_exported() -> None:
     page = MetricsPage()
     assert page.response().body == b""
     assert page.response().content_type == "text/plain; version=0.0.4; charset=utf-8"
 
 
-async def test_the_process_is_on_the_page() -> None:
+async def test_process_metrics_are_exported() -> None:
     read = samples((await process_page().scrape({})).body.decode())
     assert read["os_fd_used", ()] > 2
     assert read["os_fd_limit", ()] >= read["os_fd_used", ()]
     assert read["process_resident_memory_bytes", ()] > 1e6
 
 
-def test_every_family_has_a_kind_and_a_help_of_one_line() -> None:
+def test_every_family_has_a_type_and_one_line_of_help() -> None:
     for name, family in FAMILIES.items():
         assert family.name == name
         assert family.kind in {"counter", "gauge", "histogram"}

@@ -35,14 +35,14 @@ async def test_version() -> None:
     assert answer.body == b'{"etcdserver":"3.6.0","etcdcluster":"3.6.0","storage":"3.6.0","dualmode":"0.1.0"}'
 
 
-async def test_version_before_the_cluster_has_one() -> None:
+async def test_version_before_the_cluster_version_is_decided() -> None:
     facts = FakeFacts()
     facts.versions = Versions("3.6.0", None, None, "0.1.0")
     said = json.loads((await get(b"/version", facts=facts)).body)
     assert (said["etcdcluster"], said["storage"]) == ("not_decided", "unknown")
 
 
-async def test_health_asks_the_server() -> None:
+async def test_health_reflects_the_server_state() -> None:
     facts = FakeFacts()
     facts.alarms = ["NOSPACE"]
     assert (await get(b"/health?exclude=NOSPACE", facts=facts)).field(b":status") == b"200"
@@ -59,13 +59,13 @@ async def test_probes(path: bytes) -> None:
 
 
 @pytest.mark.parametrize("path", [b"/version", b"/health", b"/readyz", b"/debug/vars", b"/metrics"])
-async def test_only_reading(path: bytes) -> None:
+async def test_write_methods_are_not_allowed(path: bytes) -> None:
     answer = await get(path, b"PUT")
     assert (answer.field(b":status"), answer.body) == (b"405", b"Method Not Allowed\n")
     assert (answer.field(b"allow") or b"").startswith(b"GET")
 
 
-async def test_metrics_have_the_counters_of_the_pages() -> None:
+async def test_metrics_include_the_health_check_counters() -> None:
     answer = await get(b"/metrics")
     assert b"\netcd_server_health_success 0\n" in answer.body
     assert b'etcd_server_healthcheck{name="serializable_read",type="livez"} 0' in answer.body
@@ -84,11 +84,11 @@ async def test_debug_vars() -> None:
 
 
 @pytest.mark.parametrize("path", [b"/version", b"/health"])
-async def test_a_body_changes_nothing(path: bytes) -> None:
+async def test_a_request_body_is_ignored(path: bytes) -> None:
     assert (await get(path, body=True)).field(b":status") == b"200"
 
 
-def test_metrics_listeners_serve_no_more_than_monitoring() -> None:
+def test_metrics_listeners_serve_only_monitoring_endpoints() -> None:
     routes = StatusRoutes(FakeFacts(), MetricsPage(), []).monitoring()
     assert {b"/metrics", b"/health", b"/livez", b"/readyz"} < set(routes)
     assert not {b"/version", b"/debug/vars"} & set(routes)

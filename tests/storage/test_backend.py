@@ -64,7 +64,7 @@ def test_scans_are_slices_of_the_sorted_rows(
     view.close()
 
 
-def test_a_batch_is_taken_in_order(backend: Backend) -> None:
+def test_a_batch_is_applied_in_order(backend: Backend) -> None:
     batch = backend.new_batch()
     batch.put(b"a", b"1")
     batch.put(b"b", b"1")
@@ -78,7 +78,7 @@ def test_a_batch_is_taken_in_order(backend: Backend) -> None:
     assert backend.get_many([b"a", b"c"]) == [None, b"2"]
 
 
-def test_a_view_stays_as_it_was(backend: Backend) -> None:
+def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
     before = {b"%04d" % number: b"old" for number in range(700)}
     fill(backend, before)
     view = backend.view()
@@ -100,7 +100,7 @@ def test_a_view_stays_as_it_was(backend: Backend) -> None:
         view.get(b"0500")
 
 
-def test_a_view_is_read_in_pieces(backend: Backend) -> None:
+def test_a_view_is_read_in_chunks(backend: Backend) -> None:
     """Of so many rows or bytes, and others may be asked for between them."""
     content = {b"%02d" % number: bytes(number) for number in range(20)}
     fill(backend, content)
@@ -127,7 +127,7 @@ def test_a_view_is_read_in_another_thread(backend: Backend) -> None:
         pool.submit(view.close).result()
 
 
-def test_rows_survive_a_close_and_a_flush_makes_them_survive_anything(tmp_path: Path) -> None:
+def test_rows_are_durable_after_a_close_or_a_flush(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     fill(backend, {b"a": b"1"})
     assert backend.size_bytes() > 0
@@ -141,19 +141,19 @@ def test_rows_survive_a_close_and_a_flush_makes_them_survive_anything(tmp_path: 
     reader.close()
 
 
-def test_a_store_that_is_open_elsewhere(tmp_path: Path, backend: Backend) -> None:
+def test_a_store_open_in_another_process_is_refused(tmp_path: Path, backend: Backend) -> None:
     script = f"from dualmode.storage.backend import Backend; Backend.open({str(tmp_path / 'store')!r})"
     child = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, timeout=60, check=False)
     assert "another process is using this data directory" in child.stderr
 
 
-def test_no_store_to_read(tmp_path: Path) -> None:
+def test_reading_a_missing_store_fails_without_creating_it(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="no store in"):
         Backend.open(tmp_path / "missing", read_only=True)
     assert not (tmp_path / "missing").exists()
 
 
-def test_a_place_where_no_store_can_be(tmp_path: Path) -> None:
+def test_an_unusable_store_path_is_refused(tmp_path: Path) -> None:
     (tmp_path / "file").write_bytes(b"")
     with pytest.raises(StorageError, match="cannot open the store in"):
         Backend.open(tmp_path / "file")
@@ -181,7 +181,7 @@ def damaged(directory: Path) -> Backend:
     return Backend.open(directory)
 
 
-def test_a_damaged_block_is_an_error_and_never_a_shorter_answer(tmp_path: Path) -> None:
+def test_a_damaged_block_is_an_error_and_never_a_partial_result(tmp_path: Path) -> None:
     backend = damaged(tmp_path / "store")
     low, high = b"", b"R"
     view = backend.view()
@@ -236,7 +236,7 @@ def test_no_store_is_created_over_the_table_files_of_another(tmp_path: Path) -> 
     assert sorted(os.listdir(tmp_path / "store")) == before
 
 
-def test_a_missing_blob_file_is_an_error_at_once(tmp_path: Path) -> None:
+def test_a_missing_blob_file_is_detected_immediately(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     fill(backend, {b"R1": bytes(20_000)})
     backend.close()
@@ -294,7 +294,7 @@ def test_table_files_are_copied_where_they_cannot_be_linked(backend: Backend, tm
     assert not table.paths[0].exists()
 
 
-def test_values_that_tell_their_rows_are_the_same_values(tmp_path: Path) -> None:
+def test_values_are_the_same_with_and_without_row_of(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     rows = {b"%02d" % number: b"%02d" % number for number in range(20)}
     fill(backend, rows)
@@ -305,7 +305,7 @@ def test_values_that_tell_their_rows_are_the_same_values(tmp_path: Path) -> None
     backend.close()
 
 
-def test_a_missing_file_is_an_error_at_once(tmp_path: Path) -> None:
+def test_a_missing_file_is_detected_immediately(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     fill(backend, {b"a": b"1"})
     backend.flush()
@@ -315,7 +315,7 @@ def test_a_missing_file_is_an_error_at_once(tmp_path: Path) -> None:
         Backend.open(tmp_path / "store")
 
 
-def test_a_new_store_is_still_there_after_a_power_cut(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_creating_a_store_syncs_its_parent_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced, fsync = set(), os.fsync
     monkeypatch.setattr(os, "fsync", lambda descriptor: (fsync(descriptor), synced.add(os.fstat(descriptor).st_ino)))
     Backend.open(tmp_path / "store").close()
@@ -323,5 +323,5 @@ def test_a_new_store_is_still_there_after_a_power_cut(tmp_path: Path, monkeypatc
 
 
 @pytest.mark.slow
-def test_after_a_full_disk_it_goes_on_by_itself_on_a_small_one_too(tmp_path: Path) -> None:
+def test_a_store_on_a_small_disk_recovers_automatically_from_a_full_disk(tmp_path: Path) -> None:
     run_with_own_mounts("tests.storage.on_a_small_disk", tmp_path)

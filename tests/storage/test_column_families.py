@@ -44,7 +44,7 @@ def check(store: Store) -> None:
 
 
 @pytest.mark.slow
-def test_whenever_it_is_killed_both_are_of_one_moment(tmp_path: Path) -> None:
+def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
     dice = Random(1)
     revision = 0
     for kill in range(KILLS):
@@ -66,7 +66,7 @@ def test_a_new_store_has_all_its_records_in_their_family() -> None:
     assert RECORDS_FROM == rows.REVISION
 
 
-def test_whatever_flushes_one_flushes_both(tmp_path: Path) -> None:
+def test_flushing_one_family_flushes_both(tmp_path: Path) -> None:
     """RocksDB does, whoever asks; but for the binding's own flush, which nobody calls."""
     backend = Backend.open(tmp_path / "store")
     database: Any = backend._database
@@ -93,7 +93,7 @@ def test_whatever_flushes_one_flushes_both(tmp_path: Path) -> None:
 @pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=60)
 @given(st.dictionaries(KEYS, st.binary(max_size=2)), KEYS, KEYS, st.integers(0, 5), KEYS, KEYS)
-def test_they_are_written_as_one_and_scanned_separately(
+def test_families_are_written_together_and_scanned_separately(
     tmp_path_factory: pytest.TempPathFactory,
     content: dict[bytes, bytes],
     low: bytes,

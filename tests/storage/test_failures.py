@@ -48,7 +48,7 @@ def test_an_unreadable_device_is_fatal(tmp_path: Path) -> None:
         latch.check()
 
 
-def test_the_first_corruption_is_kept_and_written_down(tmp_path: Path) -> None:
+def test_the_first_corruption_is_latched_and_written_to_the_marker(tmp_path: Path) -> None:
     latch = FailureLatch(tmp_path)
     latch.report_corruption("first")
     latch.report_corruption("second")

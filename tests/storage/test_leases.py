@@ -20,7 +20,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 @pytest.mark.parametrize("lease", [LeaseRow(1, 60), LeaseRow(7587848943239472905, 9_000_000_000, 5), LeaseRow(-2, 3)])
-def test_a_lease_has_the_bytes_of_protobuf(lease: LeaseRow) -> None:
+def test_lease_encoding_matches_protobuf(lease: LeaseRow) -> None:
     message = leasepb.Lease(ID=lease.lease_id, TTL=lease.ttl_seconds, RemainingTTL=lease.remaining_seconds)
     assert encode_lease(lease) == message.SerializeToString()
     assert decode_lease(message.SerializeToString()) == lease

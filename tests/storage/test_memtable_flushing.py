@@ -60,7 +60,7 @@ class Scene:
             self.flushing.note_written(MIB)
 
 
-def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
+def test_a_large_memtable_is_flushed_while_writes_continue() -> None:
     scene = Scene()
     scene.write(STORE_MEMTABLE_BYTES - MIB)
     assert scene.database.flushes == 0
@@ -69,7 +69,7 @@ def test_memory_is_flushed_when_it_is_large_and_writing_goes_on() -> None:
     assert scene.flushing.can_write
 
 
-def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() -> None:
+def test_writes_pause_during_a_flush_on_a_nearly_full_disk() -> None:
     scene = Scene()
     scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
     scene.write(STORE_MEMTABLE_BYTES)
@@ -79,7 +79,7 @@ def test_on_a_disk_that_somebody_could_fill_nothing_is_written_during_a_flush() 
     assert scene.flushing.can_write
 
 
-def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_room() -> None:
+def test_without_disk_space_the_memtable_grows_to_a_limit_and_is_flushed_later() -> None:
     scene = Scene()
     scene.free_bytes = 0
     scene.write(STORE_HELD_MEMTABLE_BYTES // 2)
@@ -92,7 +92,7 @@ def test_without_room_memory_grows_up_to_a_bound_and_is_flushed_when_there_is_ro
     assert scene.database.flushes == 1
 
 
-def test_after_a_flush_that_failed_writing_waits_until_rocksdb_takes_it() -> None:
+def test_after_a_failed_flush_writes_wait_for_rocksdb_to_recover() -> None:
     scene = Scene()
     scene.free_bytes = STORE_AMPLE_SPACE_BYTES - 1
     scene.write(STORE_MEMTABLE_BYTES)
@@ -105,7 +105,7 @@ def test_after_a_flush_that_failed_writing_waits_until_rocksdb_takes_it() -> Non
     assert scene.flushing.can_write
 
 
-def test_a_store_that_waits_for_room_is_asked_for_no_flush() -> None:
+def test_no_flush_is_requested_while_the_store_waits_for_disk_space() -> None:
     """Each would keep it from going on."""
     scene = Scene()
     scene.database.errors, scene.database.is_stopped = 1, True

@@ -16,7 +16,7 @@ some_entries = st.lists(
 
 
 @given(some_entries)
-def test_a_batch_is_encoded_as_each_entry_is(entries: list[Entry]) -> None:
+def test_batch_encoding_matches_single_entry_encoding(entries: list[Entry]) -> None:
     found = encode_entries(entries)
     assert found == [encode_entry(entry) for entry in entries]
     for encoded, entry in zip(found, entries, strict=True):
@@ -25,13 +25,13 @@ def test_a_batch_is_encoded_as_each_entry_is(entries: list[Entry]) -> None:
 
 
 @given(st.integers(0, 2**40), st.integers(1, 40))
-def test_a_run_of_entries_across_every_length_of_an_index(first: int, count: int) -> None:
+def test_batch_encoding_handles_every_varint_length_of_the_index(first: int, count: int) -> None:
     for start in (first, 0x4000 - count // 2, 0x20_0000 - count // 2, 0x1000_0000 - count // 2):
         entries = [Entry(term=3, index=index, data=b"x") for index in range(max(start, 0), start + count)]
         assert encode_entries(entries) == [encode_entry(entry) for entry in entries]
 
 
-def test_bytes_are_kept_until_they_are_let_go_of() -> None:
+def test_encoded_bytes_are_cached_until_released() -> None:
     entries = [Entry(term=1, index=5, data=b"data"), Entry(term=1, index=6)]
     encode_entries(entries, keeps=False)
     assert [entry.encoded for entry in entries] == [b"", b""]
@@ -42,7 +42,7 @@ def test_bytes_are_kept_until_they_are_let_go_of() -> None:
     assert [entry.encoded for entry in entries] == [b"", b""]
 
 
-def test_they_are_no_part_of_the_entry() -> None:
+def test_cached_bytes_do_not_affect_equality_or_repr() -> None:
     entry, same = Entry(term=1, index=5, data=b"data"), Entry(term=1, index=5, data=b"data")
     encode_entries([entry])
     assert entry == same

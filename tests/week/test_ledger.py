@@ -14,14 +14,14 @@ def ledger(*keys: str) -> Ledger:
     return made
 
 
-def test_a_write_that_is_not_there() -> None:
+def test_a_missing_write_is_detected() -> None:
     written = ledger("a", "b")
     written.check(written.written(), ["a", "b", "not acknowledged"])
     with pytest.raises(LostWriteError, match=r"1 of 2 acknowledged writes are missing: a \(revision 2\)"):
         written.check(written.written(), ["b"])
 
 
-def test_the_end_of_a_history() -> None:
+def test_only_the_latest_writes_may_be_lost_when_a_history_ends() -> None:
     written = ledger("a", "b", "c", "d")
     assert written.check_end_of_history(written.written(), ["a", "b"]) == 2
     assert (len(written), written.lost) == (2, 2)

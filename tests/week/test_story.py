@@ -11,7 +11,7 @@ def line(second: int, level: str, message: str, **fields: object) -> str:
     return json.dumps({"level": level, "ts": f"2026-01-01T00:00:{second:02}Z", "msg": message, **fields}) + "\n"
 
 
-def test_troubles_and_their_ends_under_what_happened() -> None:
+def test_problems_and_recoveries_are_grouped_by_event() -> None:
     m1 = line(1, "info", "published local member", local_member_id="8e9e05c52164694d") + line(
         2, "info", "of no interest"
     )

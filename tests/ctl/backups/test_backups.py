@@ -36,7 +36,7 @@ def restored_value(tmp_path):
         return etcd.get("a").text
 
 
-def test_the_newest_one_is_restored(member, tmp_path, capsys):
+def test_the_newest_backup_is_restored(member, tmp_path, capsys):
     assert backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     assert "verified" in capsys.readouterr().out
     assert backup("check", tmp_path / "b", "--max-age", "1h") == 0
@@ -47,7 +47,7 @@ def test_the_newest_one_is_restored(member, tmp_path, capsys):
     assert restored_value(tmp_path) == "1"
 
 
-def test_of_damaged_ones_the_next_that_is_whole_is_named(member, tmp_path, capsys):
+def test_a_damaged_backup_is_reported_with_the_next_intact_one(member, tmp_path, capsys):
     folder = tmp_path / "b"
     assert backup("take", folder, "--endpoints", member.url) == 0
     (good,) = list_backups(folder)
@@ -69,7 +69,7 @@ def test_of_damaged_ones_the_next_that_is_whole_is_named(member, tmp_path, capsy
     assert f"{flipped.path} is damaged (" in capsys.readouterr().err
 
 
-def test_an_encrypted_one_needs_its_key(member, tmp_path, capsys):
+def test_an_encrypted_backup_needs_its_key(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, other = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
     key, wrong = tmp_path / "key", tmp_path / "wrong"
@@ -86,7 +86,7 @@ def test_an_encrypted_one_needs_its_key(member, tmp_path, capsys):
     assert restored_value(tmp_path) == "1"
 
 
-def test_of_an_encrypted_one_the_key_is_told_from_damage(member, tmp_path, capsys):
+def test_a_wrong_key_is_distinguished_from_corruption(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     secret, other = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
     key, wrong, folder = tmp_path / "key", tmp_path / "wrong", tmp_path / "b"
@@ -109,7 +109,7 @@ def test_of_an_encrypted_one_the_key_is_told_from_damage(member, tmp_path, capsy
         assert f"The newest intact backup is {older.path}, " in capsys.readouterr().err
 
 
-def test_the_folder_sees_nothing_that_is_not_encrypted(member, tmp_path, monkeypatch):
+def test_no_plaintext_is_written_to_the_backup_directory(member, tmp_path, monkeypatch):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     whom = pyrage.x25519.Identity.generate().to_public()
     seen = []
@@ -125,7 +125,7 @@ def test_the_folder_sees_nothing_that_is_not_encrypted(member, tmp_path, monkeyp
     assert not seen[0].parent.exists()
 
 
-def test_the_one_just_taken_is_the_newest_whatever_the_clock_says(member, tmp_path, capsys):
+def test_a_new_backup_is_the_newest_despite_clock_skew(member, tmp_path, capsys):
     ahead = tmp_path / backup_name(time.time() + 120, 1, False)
     ahead.write_bytes(b"x")
     assert backup("take", tmp_path, "--keep", "24h", "--endpoints", member.url) == 0
@@ -139,7 +139,7 @@ def test_the_one_just_taken_is_the_newest_whatever_the_clock_says(member, tmp_pa
     assert "ahead of this machine's clock" in capsys.readouterr().err
 
 
-def test_a_backup_counts_though_an_older_one_cannot_go(member, tmp_path, capsys, monkeypatch):
+def test_a_backup_is_kept_even_if_pruning_fails(member, tmp_path, capsys, monkeypatch):
     def refuse(folder, rule):
         raise PermissionError(1, "Operation not permitted", str(folder / "old"))
 
@@ -155,7 +155,7 @@ def test_a_backup_counts_though_an_older_one_cannot_go(member, tmp_path, capsys,
     [(("b", "c"), ["b"], False), (("a", "b"), ["a"], False), ((), ["a"], True)],
     ids=["one that was cut off is passed over", "the first", "none has a leader"],
 )
-def test_who_was_cut_off_is_asked_last(member, tmp_path, capsys, monkeypatch, with_leader, asked, warns):
+def test_an_endpoint_without_a_leader_is_tried_last(member, tmp_path, capsys, monkeypatch, with_leader, asked, warns):
     told = []
 
     def save_from(options, path, endpoint):
@@ -169,7 +169,7 @@ def test_who_was_cut_off_is_asked_last(member, tmp_path, capsys, monkeypatch, wi
     assert ("has no leader" in capsys.readouterr().err) == warns
 
 
-def test_a_command_gets_each_one(member, tmp_path, capfd):
+def test_a_backup_is_piped_to_a_command(member, tmp_path, capfd):
     assert backup("take", "--to-command", f"tee {tmp_path / 'copy'}", "--endpoints", member.url) == 0
     assert (tmp_path / "copy").stat().st_size > 10_000
     capfd.readouterr()
@@ -178,7 +178,7 @@ def test_a_command_gets_each_one(member, tmp_path, capfd):
     assert list_backups(tmp_path / "b") == []
 
 
-def test_a_command_that_has_read_a_part_has_no_backup(member, tmp_path, capfd):
+def test_a_command_that_reads_only_part_of_the_backup_is_a_failure(member, tmp_path, capfd):
     assert backup("take", "--to-command", "head -c 100", "--endpoints", member.url) == 1
     assert "read only " in capfd.readouterr().err
     # Who opens it by its name reads all of it too.
@@ -186,12 +186,12 @@ def test_a_command_that_has_read_a_part_has_no_backup(member, tmp_path, capfd):
 
 
 @pytest.mark.parametrize("command", ["sh -c 'gzip", " "])
-def test_a_command_that_cannot_be_read_is_refused_at_once(tmp_path, capsys, command):
+def test_an_unparsable_command_is_refused_immediately(tmp_path, capsys, command):
     assert backup("take", tmp_path / "b", "--every", "1h", "--to-command", command) != 0
     assert '"--to-command"' in capsys.readouterr().err
 
 
-def test_a_damaged_one_does_not_count_and_nothing_older_goes(tmp_path):
+def test_a_damaged_backup_is_discarded_and_nothing_is_pruned(tmp_path):
     old = tmp_path / backup_name(time.time() - 1e7, 1, False)
     old.write_bytes(b"the one that there is")
     with pytest.raises(StorageError):
@@ -200,7 +200,7 @@ def test_a_damaged_one_does_not_count_and_nothing_older_goes(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == [old.name]
 
 
-def test_old_ones_go(tmp_path):
+def test_old_backups_are_pruned(tmp_path):
     for hour in range(5):
         (tmp_path / backup_name(3600.0 * hour, hour, False)).write_bytes(b"x")
     (tmp_path / "notes.txt").write_text("not a backup")
@@ -209,14 +209,14 @@ def test_old_ones_go(tmp_path):
     assert (tmp_path / "notes.txt").exists()
 
 
-def test_a_monitor_hears_of_one_that_is_too_old(tmp_path, capsys):
+def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
     assert backup("check", tmp_path) == 1
     (tmp_path / backup_name(time.time() - 7200, 1, False)).write_bytes(b"x")
     assert backup("check", tmp_path, "--max-age", "1h") == 1
     assert "2h0m" in capsys.readouterr().err
 
 
-def test_a_backup_counts_though_nobody_can_be_told(member, tmp_path, capsys, monkeypatch):
+def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path, capsys, monkeypatch):
     """One that goes on takes the next when it is due, and does not say that there was none."""
     (tmp_path / ".backup.prom").mkdir()
     assert backup("take", tmp_path, "--endpoints", member.url) == 6
@@ -235,13 +235,13 @@ def test_a_backup_counts_though_nobody_can_be_told(member, tmp_path, capsys, mon
     assert len(list_backups(tmp_path)) == 2
 
 
-def test_a_name_with_a_day_that_is_none_stops_no_backup(member, tmp_path, capsys):
+def test_a_file_name_with_an_invalid_date_does_not_prevent_a_backup(member, tmp_path, capsys):
     (tmp_path / "20261399T163700Z-r82.db").write_bytes(b"x")
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
     assert len(list_backups(tmp_path)) == 1
 
 
-def test_of_two_whose_names_were_swapped_the_older_is_not_restored_for_the_newer(member, tmp_path, capsys):
+def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
     assert backup("take", tmp_path / "b", "--endpoints", member.url) == 0
     (taken,) = list_backups(tmp_path / "b")
     taken.path.rename(tmp_path / "b" / backup_name(taken.taken_at, taken.revision + 7, False))
@@ -256,7 +256,7 @@ def test_of_two_whose_names_were_swapped_the_older_is_not_restored_for_the_newer
 
 
 @pytest.mark.parametrize("addition", [".gz", ".partial", ".age.zst"])
-def test_no_older_one_is_restored_for_the_newest_when_that_was_changed(member, tmp_path, capsys, addition):
+def test_restore_does_not_skip_a_compressed_or_incomplete_newest_backup(member, tmp_path, capsys, addition):
     assert backup("take", tmp_path, "--endpoints", member.url) == 0
     (whole,) = list_backups(tmp_path)
     whole.path.with_name(f"{whole.path.name}.sha256").write_text("a sum")
@@ -271,7 +271,7 @@ def test_no_older_one_is_restored_for_the_newest_when_that_was_changed(member, t
     assert not (tmp_path / "second").exists()
 
 
-def test_a_monitor_hears_that_an_encrypted_one_was_cut_off(member, tmp_path, capsys):
+def test_check_detects_a_truncated_encrypted_backup(member, tmp_path, capsys):
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     whom = pyrage.x25519.Identity.generate().to_public()
     assert backup("take", tmp_path, "--encrypt-for", whom, "--endpoints", member.url) == 0
@@ -287,7 +287,7 @@ def test_a_monitor_hears_that_an_encrypted_one_was_cut_off(member, tmp_path, cap
 
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_nothing_decrypted_or_half_made_is_left_by_who_is_told_to_end(member, tmp_path, number):
+def test_a_signal_leaves_no_decrypted_or_partial_files(member, tmp_path, number):
     """A monitor's timeout ends `check` so, an operator's closed terminal `restore`."""
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     key = pyrage.x25519.Identity.generate()

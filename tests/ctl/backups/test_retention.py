@@ -11,29 +11,29 @@ from dualmode.ctl.backups.retention import KeepRule, parse_rule
 HOUR, DAY = 3600, 86400
 
 
-def test_the_newest_of_each_hour_day_and_week():
+def test_the_newest_backup_of_each_hour_day_and_week_is_kept():
     times = [3 * DAY + hour * HOUR / 2 for hour in range(48 * 5)]  # two an hour for five days
     kept = KeepRule(hours=3, days=2, weeks=1).kept(times)
     newest = max(times)
     assert kept == {newest, newest - HOUR, newest - 2 * HOUR, newest - DAY}
 
 
-def test_hours_without_a_backup_take_nobody_away():
+def test_hours_without_a_backup_do_not_count():
     assert KeepRule(hours=2).kept([0, 100 * HOUR, 200 * HOUR]) == {100 * HOUR, 200 * HOUR}
 
 
-def test_without_a_rule_everything_stays():
+def test_without_a_rule_everything_is_kept():
     assert KeepRule().kept([1, 2]) == {1, 2}
 
 
 @given(st.lists(st.floats(0, 1e9), min_size=1), st.integers(0, 5), st.integers(0, 5), st.integers(0, 5))
-def test_the_newest_always_stays(times, hours, days, weeks):
+def test_the_newest_backup_is_always_kept(times, hours, days, weeks):
     kept = KeepRule(hours, days, weeks).kept(times)
     assert max(times) in kept
     assert kept <= set(times)
 
 
-def test_how_a_rule_is_written():
+def test_rule_syntax():
     assert parse_rule("24h, 7d,4w") == KeepRule(24, 7, 4)
     assert parse_rule("") == KeepRule()
     with pytest.raises(ValueError, match="7 days"):

@@ -21,7 +21,7 @@ def cluster() -> Iterator[dualmode.Cluster]:
         yield cluster
 
 
-def test_a_hung_member_a_dead_one_and_no_majority(browser: Screen, cluster: dualmode.Cluster) -> None:
+def test_a_hung_member_a_dead_member_and_lost_quorum_are_shown(browser: Screen, cluster: dualmode.Cluster) -> None:
     leader, (first, second) = cluster.leader, cluster.followers
     browser.open(leader.url)
     browser.until("#health", "healthy")
@@ -45,7 +45,7 @@ def test_a_hung_member_a_dead_one_and_no_majority(browser: Screen, cluster: dual
     assert not browser.text("#alarms")
 
 
-def test_an_alarm_says_what_to_do(browser: Screen, cluster: dualmode.Cluster) -> None:
+def test_an_alarm_shows_its_remedy(browser: Screen, cluster: dualmode.Cluster) -> None:
     member = cluster.leader
     status = httpx.post(f"{member.url}/v3/maintenance/status", json={}).json()
     alarm = {"memberID": status["header"]["member_id"], "alarm": "NOSPACE"}
@@ -57,7 +57,9 @@ def test_an_alarm_says_what_to_do(browser: Screen, cluster: dualmode.Cluster) ->
     browser.until("#health", "healthy")
 
 
-def test_a_standby_of_a_proxy_is_no_fault(browser: Screen, cluster: dualmode.Cluster, tmp_path: Path) -> None:
+def test_a_standby_proxy_endpoint_is_not_shown_as_failed(
+    browser: Screen, cluster: dualmode.Cluster, tmp_path: Path
+) -> None:
     with start_proxy(tmp_path, ",".join(cluster.endpoints)) as proxy:
         browser.open(proxy.url)
         assert "unavailable" not in browser.until("#endpoints", "in use", "standby")
@@ -76,7 +78,7 @@ def test_a_proxy_that_has_lost_all_members(browser: Screen, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("flags", [("--proxy=readonly",), ("--namespace=inner/",)])
-def test_a_proxy_that_lets_less_through(
+def test_the_page_works_through_a_restricted_proxy(
     browser: Screen, cluster: dualmode.Cluster, tmp_path: Path, flags: tuple[str, ...]
 ) -> None:
     with cluster.client() as client:
@@ -92,7 +94,7 @@ def test_a_proxy_that_lets_less_through(
             browser.until("#value pre", "w")
 
 
-def test_members_of_etcd_behind_a_proxy(browser: Screen, tmp_path: Path) -> None:
+def test_etcd_members_behind_a_proxy(browser: Screen, tmp_path: Path) -> None:
     with start_etcd(tmp_path) as etcd, start_proxy(tmp_path, etcd.url) as proxy:
         browser.open(proxy.url)
         browser.until("#health", "healthy")

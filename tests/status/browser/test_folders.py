@@ -81,7 +81,7 @@ def downloaded(screen: Screen) -> Path:
     return found
 
 
-def test_a_folder_goes_into_a_file_and_comes_back(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_folder_is_exported_and_imported(screen: Screen, member: dualmode.Member, client: Client) -> None:
     pairs = {"a/text": 'ä "quoted"\r\n'.encode(), "a/bytes": b"\x00\xff", "a/b/c": b""}
     for key, value in pairs.items():
         client.put(key, value)
@@ -106,7 +106,7 @@ def test_a_folder_goes_into_a_file_and_comes_back(screen: Screen, member: dualmo
     file.unlink()
 
 
-def test_what_etcdctl_prints_is_imported(
+def test_etcdctl_output_can_be_imported(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
     file = tmp_path / "printed.json"
@@ -119,9 +119,7 @@ def test_what_etcdctl_prints_is_imported(
     assert contents(client) == {b"a/b": b"v"}
 
 
-def test_a_folder_that_is_renamed_to_the_one_above_it_moves_once(
-    screen: Screen, member: dualmode.Member, client: Client
-) -> None:
+def test_a_folder_renamed_to_its_parent_moves_once(screen: Screen, member: dualmode.Member, client: Client) -> None:
     names = [f"{number:03}" for number in range(90)]
     client.transact(then=[Put(f"a/b/b/{name}", "v") for name in names])
     screen.open(f"{member.url}/#folder=a/b/")
@@ -141,7 +139,7 @@ def imported(screen: Screen, member: dualmode.Member, file: Path, keys: list[dic
     screen.press("Import", "dialog")
 
 
-def test_what_ends_an_import_is_told_with_how_far_it_came(
+def test_a_failed_import_reports_its_cause_and_progress(
     screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
 ) -> None:
     keys = [{"key": f"a/{number:03}", "value": "v" * (150_000 if number == 95 else 1)} for number in range(100)]
@@ -150,9 +148,7 @@ def test_what_ends_an_import_is_told_with_how_far_it_came(
     assert len(contents(client)) == 80
 
 
-def test_what_is_no_text_is_not_imported(
-    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
-) -> None:
+def test_non_text_data_is_not_imported(screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path) -> None:
     for value in ({"value": {"port": 80}}, {"value": 12345678901234567890}, {}):
         imported(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
         screen.until("dialog [role=alert]", "not in a supported format")

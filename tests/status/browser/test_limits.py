@@ -11,7 +11,7 @@ from tests.status.browser.screen import Screen, needs_browser
 pytestmark = needs_browser
 
 
-def test_a_prefix_fills_up_while_one_looks(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_prefix_usage_updates_live(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("team/a", "1")
     screen.open(member.url)
     screen.element("#limits summary").click()

@@ -14,7 +14,7 @@ from dualmode.status.browser_page import browser_page
 from tests.status.browser.screen import Screen, needs_browser
 
 
-def test_it_is_small_and_asks_nobody_else() -> None:
+def test_the_page_is_small_and_loads_no_external_resources() -> None:
     page = browser_page("member", may_write=False)
     assert len(page.body) < 150_000
     assert b"connect-src 'self'" in dict(page.more)[b"content-security-policy"]
@@ -23,7 +23,7 @@ def test_it_is_small_and_asks_nobody_else() -> None:
 
 
 @needs_browser
-def test_a_link_leads_to_a_key_and_back_to_the_one_before(
+def test_a_link_opens_a_key_and_back_returns_to_the_previous_one(
     screen: Screen, member: dualmode.Member, client: Client
 ) -> None:
     key = "a b/ä%23/\udcff#?".encode(errors="surrogateescape")
@@ -80,7 +80,7 @@ class AnotherSite(BaseHTTPRequestHandler):
 
 
 @needs_browser
-def test_another_sites_page_writes_nothing(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_cross_origin_page_cannot_write(screen: Screen, member: dualmode.Member, client: Client) -> None:
     AnotherSite.target = member.url
     # Browsers open connections ahead on which nothing comes: each has a thread.
     with ThreadingHTTPServer(("127.0.0.1", 0), AnotherSite) as site:
@@ -92,7 +92,7 @@ def test_another_sites_page_writes_nothing(screen: Screen, member: dualmode.Memb
 
 
 @needs_browser
-def test_it_only_reads_unless_it_may_write(browser: Screen) -> None:
+def test_the_page_is_read_only_unless_writing_is_allowed(browser: Screen) -> None:
     with dualmode.Member() as member, member.client() as client:
         client.put("a/b", "v")
         browser.open(f"{member.url}/#key=a/b")

@@ -64,7 +64,7 @@ def test_users_see_what_their_roles_allow(screen: Screen, member: dualmode.Membe
 
 
 @pytest.mark.usefixtures("with_users")
-def test_who_watches_what_and_who_may(screen: Screen, member: dualmode.Member) -> None:
+def test_root_sees_watchers_and_accounts(screen: Screen, member: dualmode.Member) -> None:
     sign_in(screen, member.url, "root")
     with Client(member.url, user="reader", password="p") as reader, reader.watch("open/", prefix=True):
         screen.press("open/", "#tree")

@@ -16,7 +16,9 @@ def put_many(client: Client, *keys: str) -> None:
         client.transact(then=[Put(key, "v") for key in keys[start : start + 100]])
 
 
-def test_keys_appear_by_themselves_and_stay_text(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_new_keys_appear_automatically_and_are_rendered_as_text(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
     screen.open(member.url)
     screen.until("#empty", "There are no keys yet")
     screen.until("#health", "healthy")
@@ -31,7 +33,7 @@ def test_keys_appear_by_themselves_and_stay_text(screen: Screen, member: dualmod
     screen.until("#tree", without="a/")
 
 
-def test_ten_thousand_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_large_tree_loads_only_the_visible_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
     """It asks for what it shows, and no more."""
     put_many(client, *(f"many/{number:06}" for number in range(10_000)), "z")
     screen.open(member.url)
@@ -68,7 +70,7 @@ def test_one_changed_key_costs_one_request(screen: Screen, member: dualmode.Memb
     screen.until("#tree", without="128/")
 
 
-def test_it_stays_where_its_reader_has_scrolled_it(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_the_scroll_position_is_preserved(screen: Screen, member: dualmode.Member, client: Client) -> None:
     put_many(client, *(f"k{number}" for number in range(100, 190)))
     screen.open(member.url)
     screen.press("k100", "#tree")
@@ -81,7 +83,7 @@ def test_it_stays_where_its_reader_has_scrolled_it(screen: Screen, member: dualm
     assert screen.run(f"{place} return tree.scrollTop") == before
 
 
-def test_by_keyboard(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_keyboard_navigation(screen: Screen, member: dualmode.Member, client: Client) -> None:
     """Arrows lead through the tree, one Tab to what is beside it, and a slash to the search."""
     put_many(client, *(f"f/k{number}" for number in range(100, 200)), "z")
     screen.open(member.url)
@@ -106,7 +108,7 @@ def test_by_keyboard(screen: Screen, member: dualmode.Member, client: Client) ->
     assert screen.run("return document.activeElement.name") == "text"
 
 
-def test_a_slow_answer_does_not_take_the_place_of_a_newer_choice(
+def test_a_slow_response_does_not_replace_a_newer_selection(
     screen: Screen, member: dualmode.Member, client: Client
 ) -> None:
     client.put("slow", "the first choice")

@@ -15,7 +15,9 @@ from tests.status.browser.screen import Screen, needs_browser
 pytestmark = needs_browser
 
 
-def test_json_is_laid_out_and_keeps_its_digits(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_json_is_pretty_printed_without_losing_precision(
+    screen: Screen, member: dualmode.Member, client: Client
+) -> None:
     client.put("k", '{"id":12345678901234567890,"n":1.0,"twice":1,"twice":2,"none":[],"text":"a\\"{b"}')
     screen.open(f"{member.url}/#key=k")
     shown = screen.until("#value pre", "12345678901234567890")
@@ -29,7 +31,7 @@ def test_json_is_laid_out_and_keeps_its_digits(screen: Screen, member: dualmode.
     ]
 
 
-def test_bytes_stand_beside_the_text_that_they_may_be(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_binary_values_are_shown_as_a_hex_dump(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", b"\x00\xffplain text")
     screen.open(f"{member.url}/#key=k")
     assert (
@@ -50,7 +52,7 @@ def message(*fields: tuple[int, int | str | bytes]) -> bytes:
     return encoded
 
 
-def test_objects_of_kubernetes_are_shown_as_yaml(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_kubernetes_objects_are_shown_as_yaml(screen: Screen, member: dualmode.Member, client: Client) -> None:
     made_at = message((1, 1766000000), (2, 0))
     labels = [(11, message((1, "app"), (2, "web"))), (11, message((1, "canary"), (2, "true")))]
     metadata = message((1, "web-1"), (2, ""), (3, "shop"), (8, made_at), *labels)
@@ -98,7 +100,7 @@ spec:
     assert screen.until("#value pre", "inner text") == shown
 
 
-def test_it_follows_the_key_through_a_restart(browser: Screen) -> None:
+def test_the_view_follows_the_key_across_a_restart(browser: Screen) -> None:
     with dualmode.Member(name="m1") as member:
         with member.client() as client:
             client.put("k", "old")
@@ -118,7 +120,7 @@ def test_it_follows_the_key_through_a_restart(browser: Screen) -> None:
 # --- What it was ---------------------------------------------------------------------------------------------------
 
 
-def test_an_old_version_stays_while_it_is_read_and_can_be_brought_back(
+def test_an_old_version_stays_displayed_and_can_be_restored(
     screen: Screen, member: dualmode.Member, client: Client
 ) -> None:
     for number in (1, 2, 3):
@@ -138,7 +140,7 @@ def test_an_old_version_stays_while_it_is_read_and_can_be_brought_back(
     assert client.get("k").text == "v2\nsame"
 
 
-def test_a_deleted_key_can_be_brought_back(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_deleted_key_can_be_restored(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", "first")
     for number in range(20):
         client.put("other", str(number))
@@ -153,7 +155,7 @@ def test_a_deleted_key_can_be_brought_back(screen: Screen, member: dualmode.Memb
     assert client.get("k").text == "precious"
 
 
-def test_what_is_compacted_is_said_to_be(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_compacted_history_is_labelled(screen: Screen, member: dualmode.Member, client: Client) -> None:
     for number in range(3):
         client.put("k", str(number))
     client.compact(client.status().revision)
@@ -180,7 +182,7 @@ def edit(screen: Screen, url: str) -> None:
         ("\ufeffno end", "x", "x\ufeffno end"),
     ],
 )
-def test_only_what_was_typed_changes(
+def test_editing_changes_only_the_edited_text(
     screen: Screen, member: dualmode.Member, client: Client, value: str, typed: str, expected: str
 ) -> None:
     client.put("k", value.encode())
@@ -193,7 +195,7 @@ def test_only_what_was_typed_changes(
     assert client.get("k").value == expected.encode()
 
 
-def test_what_was_typed_outlives_a_conflict(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_draft_survives_a_conflict(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", "old")
     edit(screen, member.url)
     screen.fill("textarea", "ten minutes of typing")
@@ -208,7 +210,7 @@ def test_what_was_typed_outlives_a_conflict(screen: Screen, member: dualmode.Mem
     assert client.get("k").text == "ten minutes of typing"
 
 
-def test_what_was_typed_outlives_a_look_at_what_was(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_a_draft_survives_viewing_the_history(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("k", "first")
     client.put("k", "second")
     edit(screen, member.url)
@@ -220,7 +222,7 @@ def test_what_was_typed_outlives_a_look_at_what_was(screen: Screen, member: dual
     screen.press("Cancel")
 
 
-def test_a_store_that_has_gone_back_is_read_anew_and_not_written_over(browser: Screen) -> None:
+def test_a_rolled_back_store_is_reloaded_and_not_overwritten(browser: Screen) -> None:
     """As when a backup was restored: its revisions come again, with other values."""
     url = f"http://127.0.0.1:{free_port()}"
     options = {"name": "m1", "status_page_writes": True, "listen_client_urls": url}
@@ -241,7 +243,7 @@ def test_a_store_that_has_gone_back_is_read_anew_and_not_written_over(browser: S
         browser.until("#value pre", "theirs")
 
 
-def test_what_was_typed_outlives_a_refusal_and_a_look_elsewhere(
+def test_a_draft_survives_a_rejected_write_and_navigation(
     screen: Screen, member: dualmode.Member, client: Client
 ) -> None:
     client.put("k", "old")
@@ -260,7 +262,7 @@ def test_what_was_typed_outlives_a_refusal_and_a_look_elsewhere(
     assert not screen.driver.find_elements(By.CSS_SELECTOR, "textarea")
 
 
-def test_a_member_that_hangs_keeps_nobody_waiting(browser: Screen) -> None:
+def test_a_hung_member_does_not_block_the_editor(browser: Screen) -> None:
     with dualmode.Member(name="m1", status_page_writes=True) as member:
         with member.client() as client:
             client.put("k", "old")
@@ -281,9 +283,7 @@ def test_a_member_that_hangs_keeps_nobody_waiting(browser: Screen) -> None:
 # --- Leases and single keys -----------------------------------------------------------------------------------------
 
 
-def test_how_long_a_lease_lasts_and_which_keys_go_with_it(
-    screen: Screen, member: dualmode.Member, client: Client
-) -> None:
+def test_a_lease_shows_its_ttl_and_attached_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
     with client.lease(600) as lease:
         client.put("a", "v", lease=lease)
         client.put("b", "v", lease=lease)
@@ -294,7 +294,7 @@ def test_how_long_a_lease_lasts_and_which_keys_go_with_it(
         screen.until("#value h3", "b")
 
 
-def test_keys_are_made_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
+def test_keys_are_created_copied_renamed_and_deleted(screen: Screen, member: dualmode.Member, client: Client) -> None:
     client.put("taken", "theirs")
     screen.open(member.url)
     screen.press("New key")

@@ -77,7 +77,7 @@ def fill(store: Store) -> None:
     store.end_pass(12, 3)
 
 
-def test_a_store_comes_back_row_by_row(store: Store, tmp_path: Path) -> None:
+def test_dump_and_load_preserve_every_row(store: Store, tmp_path: Path) -> None:
     fill(store)
     copy = loaded(dumped(store), tmp_path / "copy")
     assert contents(copy) == contents(store)
@@ -85,7 +85,7 @@ def test_a_store_comes_back_row_by_row(store: Store, tmp_path: Path) -> None:
     copy.backend.close()
 
 
-def test_a_compaction_goes_on_where_it_was(store: Store, tmp_path: Path) -> None:
+def test_an_unfinished_compaction_resumes_after_a_load(store: Store, tmp_path: Path) -> None:
     fill(store)
     store.begin_pass()
     store.compact(30)
@@ -111,7 +111,7 @@ OPERATIONS = st.lists(
 @pytest.mark.slow
 @given(OPERATIONS)
 @settings(max_examples=40, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
-def test_any_history_comes_back(
+def test_any_history_round_trips(
     tmp_path_factory: pytest.TempPathFactory, operations: list[tuple[str, bytes, int]]
 ) -> None:
     directory = tmp_path_factory.mktemp("stores")
@@ -140,7 +140,7 @@ def test_any_history_comes_back(
     copy.backend.close()
 
 
-def test_the_buckets_are_those_of_etcd_3_5(store: Store) -> None:
+def test_the_buckets_match_etcd_3_5(store: Store) -> None:
     fill(store)
     tree = checked(dumped(store))
     assert sorted(tree) == [
@@ -172,7 +172,7 @@ def test_the_buckets_are_those_of_etcd_3_5(store: Store) -> None:
         (None, (3, 5), None, None),
     ],
 )
-def test_which_release_a_file_names(
+def test_a_dump_records_the_cluster_and_storage_versions(
     store: Store,
     version: bytes | None,
     readable_by: tuple[int, int] | None,
@@ -228,12 +228,12 @@ def test_an_empty_store_has_revision_one(tmp_path: Path) -> None:
     store.backend.close()
 
 
-def test_nothing_was_ever_applied(store: Store) -> None:
+def test_a_store_without_applied_entries_is_refused(store: Store) -> None:
     with pytest.raises(StorageError, match="no entry was ever applied"):
         dumped(store)
 
 
-def test_keys_of_leases_that_are_gone_are_told_of(tmp_path: Path) -> None:
+def test_missing_leases_of_attached_keys_are_reported(tmp_path: Path) -> None:
     record = b"\x0a\x01k\x10\x02\x18\x02\x20\x01\x30\x05"
     backend = Backend.open(tmp_path / "store")
     found = load(BboltFile(written({b"key": {rows.revision_row(2, 0)[1:]: record}})), backend)

@@ -56,7 +56,7 @@ def count(tree: Tree) -> int:
 @pytest.mark.slow
 @given(st.data())
 @settings(max_examples=200, deadline=None)
-def test_any_bytes_in_place_of_some_end_in_a_tree_or_a_storage_error(data: st.DataObject) -> None:
+def test_overwritten_bytes_yield_a_tree_or_a_storage_error(data: st.DataObject) -> None:
     file = bytearray(written(TREE, PAGE))
     for _ in range(data.draw(st.integers(1, 4))):
         start = data.draw(st.integers(2 * PAGE, len(file) - 1))
@@ -65,7 +65,7 @@ def test_any_bytes_in_place_of_some_end_in_a_tree_or_a_storage_error(data: st.Da
     outcome(bytes(file))
 
 
-def test_a_file_cut_anywhere_is_refused() -> None:
+def test_a_file_truncated_anywhere_is_refused() -> None:
     data = written(TREE, PAGE)
     for size in range(0, len(data), 7):
         with pytest.raises(StorageError, match=r"invalid database|is truncated"):
@@ -73,7 +73,7 @@ def test_a_file_cut_anywhere_is_refused() -> None:
 
 
 @pytest.mark.parametrize("page_size", pages.PAGE_SIZES)
-def test_the_second_meta_page_serves_when_the_first_is_damaged(page_size: int) -> None:
+def test_the_second_meta_page_is_used_when_the_first_is_damaged(page_size: int) -> None:
     data = bytearray(written(TREE, page_size))
     data[20] ^= 1
     assert checked(bytes(data)) == TREE
@@ -91,7 +91,7 @@ def page_of(data: bytes, flags: int) -> int:
     raise AssertionError("no such page")
 
 
-def test_a_branch_that_leads_back_to_itself_is_found_out() -> None:
+def test_a_branch_cycle_is_detected() -> None:
     data = bytearray(written(TREE, PAGE))
     branch = page_of(bytes(data), pages.BRANCH)
     struct.pack_into("<Q", data, branch * PAGE + 16 + 8, branch)
@@ -99,7 +99,7 @@ def test_a_branch_that_leads_back_to_itself_is_found_out() -> None:
         checked(bytes(data))
 
 
-def test_two_buckets_that_share_a_page_are_found_out() -> None:
+def test_a_page_shared_by_two_buckets_is_detected() -> None:
     data = bytearray(written({b"a": {b"k": b"v" * 300}, b"b": {b"k": b"v" * 300}}, PAGE))
     assert outcome(bytes(data)) != ""
     root = BboltFile(bytes(data)).meta.root
@@ -128,14 +128,14 @@ def test_two_buckets_that_share_a_page_are_found_out() -> None:
         (36, struct.pack("<II", 16 * 5, 1), "out of order|invalid offset"),
     ],
 )
-def test_each_field_of_a_leaf_is_held_against_its_bounds(offset: int, replacement: bytes, complaint: str) -> None:
+def test_each_leaf_field_is_bounds_checked(offset: int, replacement: bytes, complaint: str) -> None:
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(5)}}, PAGE))
     data[2 * PAGE + offset : 2 * PAGE + offset + len(replacement)] = replacement
     with pytest.raises(StorageError, match=f"page 2: .*({complaint})"):
         checked(bytes(data))
 
 
-def test_children_must_keep_to_the_keys_that_their_branch_promises() -> None:
+def test_child_keys_must_be_within_the_range_of_their_branch() -> None:
     data = bytearray(written({b"key": {b"%03d" % n: b"v" * 40 for n in range(30)}}, PAGE))
     second_leaf = data.find(b"v%03d" % 0, 0)
     assert second_leaf < 0
@@ -145,7 +145,7 @@ def test_children_must_keep_to_the_keys_that_their_branch_promises() -> None:
         checked(bytes(data))
 
 
-def test_pages_that_no_tree_reaches_are_free_only_without_a_freelist() -> None:
+def test_unreachable_pages_count_as_free_only_without_a_freelist() -> None:
     for with_freelist in (False, True):
         data = bytearray(written(TREE, PAGE, with_freelist))
         meta = BboltFile(bytes(data)).meta
@@ -167,7 +167,7 @@ def freelist(data: bytes, ids: list[int], count: int | None = None) -> bytes:
     return bytes(changed)
 
 
-def test_the_freelist_is_held_against_the_tree() -> None:
+def test_the_freelist_is_checked_against_the_tree() -> None:
     data = written(TREE, PAGE, with_freelist=True)
     for ids, complaint in (
         ([3], "page 3: multiple references"),
@@ -188,7 +188,7 @@ def test_the_freelist_is_held_against_the_tree() -> None:
         checked(freelist(longer, [meta.high_water, meta.high_water]))
 
 
-def test_buckets_nested_without_end_are_refused() -> None:
+def test_excessively_nested_buckets_are_refused() -> None:
     tree: Tree = {}
     for _ in range(70):
         tree = {b"b": tree}
@@ -196,14 +196,14 @@ def test_buckets_nested_without_end_are_refused() -> None:
         checked(written(tree))
 
 
-def test_what_is_not_a_bbolt_file_is_named(tmp_path: Path) -> None:
+def test_a_non_bbolt_file_is_reported_as_such(tmp_path: Path) -> None:
     with pytest.raises(StorageError, match="invalid database: page 0: not a bbolt file"):
         BboltFile(b"no database at all" * 1000)
     with pytest.raises(StorageError, match="invalid database: page 0: the file ends"):
         BboltFile(b"")
 
 
-def test_a_bucket_that_is_not_there_has_no_items() -> None:
+def test_a_missing_bucket_has_no_items() -> None:
     data = written(TREE, PAGE)
     assert list(BboltFile(data).items(b"nothing")) == []
     assert list(BboltFile(data).items(b"nested", b"inner")) == [(b"a", b"b")]
@@ -239,7 +239,7 @@ def file_of(*bodies: bytes) -> bytes:
     return b"".join((*metas, *bodies, top))
 
 
-def test_pages_made_by_hand() -> None:
+def test_manually_built_pages_are_read() -> None:
     leaves = [leaf_page(3, [(b"a", b"1"), (b"b", b"2")]), leaf_page(4, [(b"c", b"3")])]
     assert checked(file_of(branch_page(2, [(b"a", 3), (b"c", 4)]), *leaves)) == {
         b"b": {b"a": b"1", b"b": b"2", b"c": b"3"}
@@ -269,7 +269,7 @@ def test_pages_made_by_hand() -> None:
         ),
     ],
 )
-def test_trees_that_bbolt_would_not_make(bodies: list[bytes], complaint: str) -> None:
+def test_malformed_trees_are_refused(bodies: list[bytes], complaint: str) -> None:
     with pytest.raises(StorageError, match=complaint):
         checked(file_of(*bodies))
 
@@ -287,7 +287,7 @@ def test_trees_that_bbolt_would_not_make(bodies: list[bytes], complaint: str) ->
         (bytes(16) + pages.PAGE_HEADER.pack(0, pages.LEAF, 0, 0) + b"x", "an inline bucket has 1 trailing bytes"),
     ],
 )
-def test_bucket_values_that_bbolt_would_not_make(value: bytes, complaint: str) -> None:
+def test_malformed_bucket_values_are_refused(value: bytes, complaint: str) -> None:
     top = leaf_page(2, [(b"b", value)], pages.IS_BUCKET)
     metas = [pages.Meta(PAGE, 2, pages.NO_FREELIST, 3, 2 - number).encode(number) for number in (0, 1)]
     with pytest.raises(StorageError, match=f"page 2: {complaint}"):
@@ -300,7 +300,7 @@ def test_the_top_level_holds_buckets_only() -> None:
         checked(b"".join((*metas, leaf_page(2, [(b"k", b"v")]))))
 
 
-def test_a_meta_page_of_another_format_or_page_size() -> None:
+def test_a_meta_page_with_an_unsupported_format_or_page_size_is_refused() -> None:
     data = bytearray(written({}))
     for offset, number, complaint in ((4, 3, "bbolt format 3, this program reads 2"), (8, 1000, "page size of 1000")):
         changed = bytearray(data)

@@ -47,7 +47,7 @@ def filled(directory: Path, file: Path, runs: list[RunTables]) -> Store:
 
 
 @pytest.mark.parametrize("max_records", [1, 10, 100, 10_000])
-def test_runs_of_any_length(tmp_path: Path, max_records: int) -> None:
+def test_any_run_length_restores_the_same_store(tmp_path: Path, max_records: int) -> None:
     store = lived_in(tmp_path / "store", Random(max_records))
     file, folder = tmp_path / "snapshot", tmp_path / "copy"
     file.write_bytes(dumped(store))
@@ -64,7 +64,9 @@ def test_runs_of_any_length(tmp_path: Path, max_records: int) -> None:
 
 
 @pytest.mark.parametrize("cores", [1, 3])
-def test_as_many_processes_as_there_are_cores(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cores: int) -> None:
+def test_any_number_of_cores_restores_the_same_store(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cores: int
+) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: set(range(cores)))
     store = lived_in(tmp_path / "store", Random(1))
     file, folder = tmp_path / "snapshot", tmp_path / "copy"
@@ -82,7 +84,7 @@ def test_as_many_processes_as_there_are_cores(tmp_path: Path, monkeypatch: pytes
     store.backend.close()
 
 
-def test_what_is_wrong_in_another_process_is_told_here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_process_error_is_raised_in_the_parent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1})
     records = {rows.revision_row(main, 0)[1:]: keyvalue.encode(b"k", 2, main, 1, b"v" * 99, 0) for main in range(2, 99)}
     records[rows.revision_row(98, 0)[1:]] = keyvalue.encode(b"k", 2, 5, 1, b"", 0)
@@ -92,7 +94,7 @@ def test_what_is_wrong_in_another_process_is_told_here(tmp_path: Path, monkeypat
         write_in_parallel(mapped, tmp_path, records_for_process=10)
 
 
-def test_a_process_that_is_killed_is_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_killed_worker_process_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.sched_getaffinity", lambda _: {0, 1})
     monkeypatch.setattr(record_tables, "_write_run", lambda *_: os.kill(os.getpid(), signal.SIGKILL))
     store = lived_in(tmp_path / "store", Random(1))

@@ -25,7 +25,7 @@ def dumped(store: Store) -> BboltFile:
     return BboltFile(file.getvalue())
 
 
-def test_at_every_revision_and_compaction(tmp_path: Path) -> None:
+def test_the_file_hash_matches_the_store_at_every_revision_and_compaction(tmp_path: Path) -> None:
     draw = random.Random(5)
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)

@@ -27,7 +27,7 @@ BUCKETS = st.recursive(
 @pytest.mark.slow
 @given(st.dictionaries(KEYS, BUCKETS, max_size=8), st.sampled_from(pages.PAGE_SIZES[:5]), st.booleans())
 @settings(max_examples=60, deadline=None)
-def test_what_is_written_is_read(tree: Tree, page_size: int, with_freelist: bool) -> None:
+def test_any_tree_round_trips(tree: Tree, page_size: int, with_freelist: bool) -> None:
     assert checked(written(tree, page_size, with_freelist)) == tree
 
 
@@ -47,7 +47,7 @@ SIZES = st.integers(0, 200) | st.integers(900, 1200) | st.integers(0, 20_000) | 
 @pytest.mark.slow
 @given(st.lists(st.tuples(SIZES, st.integers(1, 400)), max_size=6))
 @settings(max_examples=100, deadline=None)
-def test_no_bucket_takes_more_pages_than_is_said_beforehand(sizes: list[tuple[int, int]]) -> None:
+def test_the_page_estimate_is_a_tight_upper_bound(sizes: list[tuple[int, int]]) -> None:
     """Nor many more than its items fill."""
     file = Counting()
     writer = Writer(file)
@@ -71,7 +71,7 @@ class Counting:
     def seek(self, offset: int) -> None: ...
 
 
-def test_more_than_fits_into_a_file_of_a_given_size() -> None:
+def test_an_undersized_file_reports_how_many_pages_are_missing() -> None:
     tree: Tree = {b"key": {b"%03d" % number: bytes(5000) for number in range(30)}}
     needed = next(count for count in range(40, 100) if not missing(tree, count))
     assert missing(tree, 30) == needed - 30
@@ -100,7 +100,7 @@ def branch_counts(data: bytes) -> list[int]:
 
 
 @pytest.mark.parametrize("count", [0, 1, 2, 3, 17, 29, 30, 31, 32, 33, 100, 700, 5000])
-def test_every_branch_has_two_children_at_least(count: int) -> None:
+def test_every_branch_has_at_least_two_children(count: int) -> None:
     """bbolt panics when the only child of a branch loses its last key."""
     tree: Tree = {b"key": {struct.pack(">Q", number): b"x" * 13 for number in range(count)}}
     data = written(tree, 512)
@@ -116,7 +116,7 @@ def test_long_keys_still_leave_two_children_in_each_branch() -> None:
     assert len(branch_counts(data)) > 10
 
 
-def test_a_small_bucket_stands_in_its_parent_and_an_empty_top_level_is_one_leaf() -> None:
+def test_a_small_bucket_is_inlined_and_an_empty_top_level_is_one_leaf() -> None:
     assert BboltFile(written({b"a": {}, b"b": {b"k": b"v" * 900}})).meta.high_water == 3
     assert BboltFile(written({b"a": {}, b"b": {b"k": b"v" * 1000}})).meta.high_water == 4
     assert checked(written({})) == {}
@@ -127,7 +127,7 @@ def test_a_freelist_takes_a_page() -> None:
     assert (meta.freelist, meta.root, meta.high_water) == (2, 3, 4)
 
 
-def test_both_meta_pages_tell_of_the_same_tree() -> None:
+def test_both_meta_pages_describe_the_same_tree() -> None:
     data = written({b"a": {b"k": b"v"}})
     first, second = pages.decode_meta(data[:128], 0), pages.decode_meta(data[4096:4224], 1)
     assert (first.root, first.high_water) == (second.root, second.high_water)
@@ -138,7 +138,7 @@ def test_both_meta_pages_tell_of_the_same_tree() -> None:
 @pytest.mark.parametrize(
     "items", [[(b"b", b""), (b"a", b"")], [(b"a", b""), (b"a", b"")], [(b"", b"")], [(b"k" * (MAX_KEY_BYTES + 1), b"")]]
 )
-def test_keys_out_of_order_and_out_of_bounds_are_our_fault(items: list[tuple[bytes, bytes]]) -> None:
+def test_unordered_or_out_of_bounds_keys_fail_an_assertion(items: list[tuple[bytes, bytes]]) -> None:
     bucket = Writer(io.BytesIO()).bucket(b"b")
     for item in items[:-1]:
         bucket.put(*item)

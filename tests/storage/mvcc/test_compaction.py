@@ -55,7 +55,7 @@ def check(store: Store, model: Model) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("range_rows", [2, 4, 1000])
 @pytest.mark.parametrize("memory_bytes", [0, 2_000, 1_000_000])
-def test_what_is_left_is_what_it_should_be(tmp_path: Path, range_rows: int, memory_bytes: int) -> None:
+def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, memory_bytes: int) -> None:
     bounds = CompactionBounds(range_rows=range_rows, memory_bytes=memory_bytes, ranges_in_memory=3)
     dice = random.Random(range_rows * 7 + memory_bytes)
     backend = Backend.open(tmp_path / "store")
@@ -93,7 +93,7 @@ def ten_large_versions(directory: Path, **bounds: int) -> Store:
     return store
 
 
-def test_large_records_make_a_step_short(tmp_path: Path) -> None:
+def test_a_step_is_limited_by_record_bytes(tmp_path: Path) -> None:
     store = ten_large_versions(tmp_path, step_bytes=2500)
     steps = 1
     while not store.compaction_step(100):
@@ -103,7 +103,7 @@ def test_large_records_make_a_step_short(tmp_path: Path) -> None:
     store.backend.close()
 
 
-def test_few_large_records_are_gathered(tmp_path: Path) -> None:
+def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
     store = ten_large_versions(tmp_path, gathered_bytes=2500)
     assert not store.compaction_step(2)
     assert store.state.record_count == 10
@@ -112,7 +112,7 @@ def test_few_large_records_are_gathered(tmp_path: Path) -> None:
     store.backend.close()
 
 
-def test_what_neighbouring_steps_remove_goes_as_one_range(tmp_path: Path) -> None:
+def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     rows_of_a_step = COMPACTION_RANGE_ROWS

@@ -16,7 +16,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def test_a_deletion_at_the_overtaken_revision_goes_too(store: Store) -> None:
+def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None:
     store.begin_pass()
     store.put(b"a", b"")
     store.delete_range(b"a")

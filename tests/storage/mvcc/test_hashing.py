@@ -35,12 +35,12 @@ def compact(store: Store, revision: int) -> None:
 
 
 @pytest.mark.parametrize(("revision", "expected"), [(0, 1125682900), (5, 1125682900), (3, 1827592406), (2, 2587454935)])
-def test_numbers_of_etcd_before_compaction(store: Store, revision: int, expected: int) -> None:
+def test_hashes_match_etcd_before_compaction(store: Store, revision: int, expected: int) -> None:
     write_history(store)
     assert store.hash_by_revision(revision) == (expected, -1, 5)
 
 
-def test_numbers_of_etcd_after_compactions_do_not_depend_on_how_far_they_have_come(store: Store) -> None:
+def test_hashes_match_etcd_regardless_of_compaction_progress(store: Store) -> None:
     write_history(store)
     compact(store, 4)
     assert store.hash_by_revision(5) == (1468967122, 4, 5)
@@ -52,7 +52,7 @@ def test_numbers_of_etcd_after_compactions_do_not_depend_on_how_far_they_have_co
     assert store.hash_by_revision(5) == (3184071396, 5, 5)
 
 
-def test_with_no_key_alive_nothing_is_left_out(store: Store) -> None:
+def test_no_record_is_skipped_when_no_key_is_live(store: Store) -> None:
     store.begin_pass()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -69,7 +69,7 @@ def test_with_no_key_alive_nothing_is_left_out(store: Store) -> None:
 
 
 @pytest.mark.parametrize(("put", "expected", "later"), [(b"a", 4190683044, 908239837), (b"b", 560573473, 1461755999)])
-def test_a_key_that_is_put_again_where_it_was_deleted_does_not_count_as_alive(
+def test_a_key_deleted_and_put_in_one_revision_does_not_count_as_live(
     store: Store, put: bytes, expected: int, later: int
 ) -> None:
     """Numbers of etcd 3.5.30; those before 3.5.16 count it."""
@@ -90,7 +90,7 @@ def test_a_key_that_is_put_again_where_it_was_deleted_does_not_count_as_alive(
     assert store.hash_by_revision(5).hash == later
 
 
-def test_revisions_that_have_no_hash(store: Store) -> None:
+def test_compacted_and_future_revisions_have_no_hash(store: Store) -> None:
     write_history(store)
     compact(store, 4)
     with pytest.raises(RpcError) as raised:

@@ -12,7 +12,7 @@ STEPS = st.lists(st.tuples(st.sampled_from(["remember", "forget", "get"]), ROWS,
 
 @pytest.mark.slow
 @given(STEPS)
-def test_it_gives_the_last_thing_remembered_or_nothing(steps: list[tuple[str, bytes, int]]) -> None:
+def test_get_returns_the_latest_value_or_none(steps: list[tuple[str, bytes, int]]) -> None:
     cache = HeadCache(2 * (ENTRY_OVERHEAD_BYTES + 400))
     truth: dict[bytes, bytes | None] = {}
     for number, (step, row, size) in enumerate(steps):
@@ -26,7 +26,7 @@ def test_it_gives_the_last_thing_remembered_or_nothing(steps: list[tuple[str, by
             assert cache.get(row) in (None, truth.get(row))
 
 
-def test_what_is_used_stays_and_what_is_not_goes() -> None:
+def test_unused_entries_are_evicted_and_used_ones_kept() -> None:
     cache = HeadCache(20 * (ENTRY_OVERHEAD_BYTES + 100))
     cache.remember(b"hot", b"1")
     for number in range(1000):
@@ -36,7 +36,7 @@ def test_what_is_used_stays_and_what_is_not_goes() -> None:
     assert len(cache._recent) + len(cache._old) <= 30
 
 
-def test_what_is_written_again_and_again_takes_its_room_once() -> None:
+def test_a_repeatedly_written_entry_is_charged_once() -> None:
     cache = HeadCache(40 * (ENTRY_OVERHEAD_BYTES + 100))
     for number in range(1000):
         cache.remember(b"%02d" % (number % 20), bytes(80 + number % 7))
@@ -44,7 +44,7 @@ def test_what_is_written_again_and_again_takes_its_room_once() -> None:
     assert not cache._old
 
 
-def test_what_is_larger_than_a_generation_is_not_kept_and_forgets_the_older_one() -> None:
+def test_an_oversized_value_is_not_cached_and_evicts_its_predecessor() -> None:
     cache = HeadCache(1000)
     cache.remember(b"a", b"old")
     cache.remember(b"a", bytes(5000))

@@ -23,7 +23,7 @@ def protobuf(key: bytes, create: int, mod: int, version: int, value: bytes, leas
 
 
 @given(st.one_of(st.just(b""), KEYS), INT64, INT64, INT64, VALUES, INT64)
-def test_encode_gives_the_bytes_of_protobuf_and_fields_reads_them(
+def test_encode_matches_protobuf_and_fields_decodes_it(
     key: bytes, create: int, mod: int, version: int, value: bytes, lease: int
 ) -> None:
     encoded = keyvalue.encode(key, create, mod, version, value, lease)
@@ -41,7 +41,7 @@ def all_or_fault(record: bytes) -> object:
 
 @pytest.mark.slow
 @given(st.one_of(st.just(b""), KEYS), REVISIONS, REVISIONS, VALUES, INT64, st.integers(0, 400), st.binary(max_size=2))
-def test_what_a_restore_asks_for_is_what_all_fields_say(
+def test_key_revision_and_lease_agrees_with_a_full_decode(
     key: bytes, create: int, mod: int, value: bytes, lease: int, cut: int, tail: bytes
 ) -> None:
     """Also of records that end too early, or go on."""
@@ -55,13 +55,13 @@ def test_what_a_restore_asks_for_is_what_all_fields_say(
 
 
 @given(KEYS, REVISIONS, VALUES, INT64)
-def test_a_first_version(key: bytes, revision: int, value: bytes, lease: int) -> None:
+def test_a_first_version_matches_protobuf(key: bytes, revision: int, value: bytes, lease: int) -> None:
     first = keyvalue.encode_first(key, varint(revision), value, lease)
     assert first == protobuf(key, revision, revision, 1, value, lease)
 
 
 @given(KEYS, REVISIONS, REVISIONS, st.integers(1, (1 << 63) - 2), VALUES, INT64, REVISIONS, VALUES, INT64)
-def test_a_next_version_keeps_the_creation_and_tells_the_old_lease(
+def test_a_next_version_keeps_the_create_revision_and_returns_the_old_lease(
     key: bytes,
     create: int,
     mod: int,
@@ -100,7 +100,7 @@ def test_tombstones(key: bytes, revision: int) -> None:
 
 
 @given(KEYS, REVISIONS, VALUES, st.data())
-def test_cut_records_are_refused_or_end_at_a_field(
+def test_truncated_records_are_refused_or_end_at_a_field_boundary(
     key: bytes, revision: int, value: bytes, data: st.DataObject
 ) -> None:
     encoded = protobuf(key, revision, revision, 1, value, 7)
@@ -123,7 +123,7 @@ def test_cut_records_are_refused_or_end_at_a_field(
         (b"\x10" + b"\xff" * 11, "invalid number"),
     ],
 )
-def test_what_is_no_key_value_is_refused(record: bytes, complaint: str) -> None:
+def test_a_malformed_key_value_is_refused(record: bytes, complaint: str) -> None:
     with pytest.raises(StorageError, match=complaint):
         keyvalue.fields(record)
 

@@ -45,7 +45,7 @@ def everything(store: Store) -> tuple[object, ...]:
 @pytest.mark.parametrize(
     ("key", "range_end"), [(b"k", b"l"), (b"\x00", b"\x00"), (b"k\x00", b"k\x00\xff"), (b"x", b"y"), (b"k01", b"\x00")]
 )
-def test_it_leaves_what_a_deletion_in_one_go_leaves(
+def test_an_incremental_deletion_equals_a_direct_one(
     tmp_path: Path, key: bytes, range_end: bytes, is_full: bool
 ) -> None:
     one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
@@ -83,7 +83,7 @@ def test_it_leaves_what_a_deletion_in_one_go_leaves(
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_the_keys_of_a_lease_go_too(tmp_path: Path, is_full: bool) -> None:
+def test_leased_keys_are_deleted_too(tmp_path: Path, is_full: bool) -> None:
     one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
     keys = one.leases.keys_of(7)
     one.begin_pass()
@@ -105,7 +105,7 @@ def test_the_keys_of_a_lease_go_too(tmp_path: Path, is_full: bool) -> None:
     assert other.leases.keys_of(7) == []
 
 
-def test_after_a_crash_in_the_middle_it_is_done_again(tmp_path: Path) -> None:
+def test_a_deletion_is_redone_after_a_crash(tmp_path: Path) -> None:
     store = filled(tmp_path / "store")
     before = everything(store)
     store.prepare_deletion(b"k", b"l").step(20)

@@ -37,7 +37,7 @@ def values(store: Store, revision: int = 0) -> list[bytes]:
     return [keyvalue.value_of(kv) for kv in store.select(b"a", b"z", revision)]
 
 
-def test_a_head_is_small_and_what_is_read_is_whole(backend: Backend) -> None:
+def test_the_head_row_is_small_and_reads_return_the_full_value(backend: Backend) -> None:
     store = write(backend, (b"a", b"1"), (b"b", LARGE), (b"c", b"3"), (b"b", LARGE + b"2"))
     assert len(backend.get(b"Kb") or b"") < 100
     assert keyvalue.value_of(store.get(b"b") or b"") == LARGE + b"2"
@@ -47,7 +47,7 @@ def test_a_head_is_small_and_what_is_read_is_whole(backend: Backend) -> None:
     assert write(backend, (b"b", b"small")).get(b"b") == backend.get(b"Kb")
 
 
-def test_a_record_that_is_missing_is_damage_and_is_said_to_be(backend: Backend) -> None:
+def test_a_missing_record_is_reported(backend: Backend) -> None:
     write(backend, (b"a", LARGE))
     batch = backend.new_batch()
     batch.delete(rows.revision_row(2, 0))
@@ -56,7 +56,7 @@ def test_a_record_that_is_missing_is_damage_and_is_said_to_be(backend: Backend) 
         Store(backend).get(b"a")
 
 
-def test_only_what_is_large_is_referred_to() -> None:
+def test_only_large_records_are_stored_by_reference() -> None:
     kv = keyvalue.encode_first(b"key", b"\x07", LARGE, 0)
     assert large_records.head_of(kv[: LARGE_RECORD_BYTES - 1], 7, 2, b"key") == kv[: LARGE_RECORD_BYTES - 1]
     reference = large_records.head_of(kv, 7, 2, b"key")

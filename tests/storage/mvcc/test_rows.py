@@ -59,7 +59,7 @@ def test_an_attachment_prefix_ends_before_the_next_lease(lease: int, key: bytes)
     assert lease == -1 or prefix_end(prefix) <= following
 
 
-def test_the_state_row() -> None:
+def test_the_state_row_round_trips_and_unknown_formats_are_refused() -> None:
     state = rows.State(7, 2, 9, -1, 3, 1, -1, 1000, 4)
     assert rows.State.decode(state.encode()) == state
     for earlier in (b"\x01", b"\x02"):

@@ -32,7 +32,7 @@ def test_an_empty_store(store: Store) -> None:
     assert store.get(b"a") is None
 
 
-def test_a_pass_without_writes_moves_the_applied_index_only(store: Store) -> None:
+def test_an_apply_batch_without_writes_only_advances_the_applied_index(store: Store) -> None:
     store.begin_pass()
     assert store.delete_range(b"a", b"z") == []
     store.begin_transaction()
@@ -61,7 +61,7 @@ def test_a_transaction_is_one_revision_and_its_reads_see_its_writes(store: Store
     assert repr(commits[1]).startswith("Commit(3, [Change(PUT b'b'")
 
 
-def test_a_limit_above_all_numbers_is_none(store: Store) -> None:
+def test_a_huge_limit_means_no_limit(store: Store) -> None:
     """Clients say "all" with the largest number there is, and whoever wants to know of more asks for one more."""
     store.begin_pass()
     store.put(b"a", b"0")
@@ -89,7 +89,7 @@ def test_the_same_key_twice_in_one_transaction(store: Store) -> None:
     assert [change.is_delete for change in commit.changes] == [True, False]
 
 
-def test_what_watchers_are_told_was_before_is_the_same_at_once_and_later(store: Store) -> None:
+def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) -> None:
     """The record before the whole transaction; none for a put of a key that the transaction created (again)."""
     store.begin_pass()
     store.put(b"a", b"0")
@@ -107,7 +107,7 @@ def test_what_watchers_are_told_was_before_is_the_same_at_once_and_later(store: 
     assert told == [[b"0", b"0", None, None, None, None]] * 2
 
 
-def test_writes_outside_a_pass_and_passes_that_are_not_closed_are_our_own_faults(store: Store) -> None:
+def test_writes_outside_an_apply_batch_and_unclosed_batches_fail_an_assertion(store: Store) -> None:
     for call in (
         lambda: store.put(b"a", b""),
         lambda: store.delete_range(b"a"),
@@ -126,7 +126,7 @@ def test_writes_outside_a_pass_and_passes_that_are_not_closed_are_our_own_faults
             call()
 
 
-def test_buckets_are_kept_apart_and_in_order(store: Store) -> None:
+def test_buckets_are_separate_and_sorted(store: Store) -> None:
     store.begin_pass()
     store.bucket_put(b"auth", b"authEnabled", b"\x01")
     store.bucket_put(b"authUsers", b"root", b"r")
@@ -152,7 +152,7 @@ def test_a_large_key_and_value(store: Store) -> None:
     assert store.leases.keys_of(7) == []
 
 
-def test_history_of_a_key_with_many_versions_is_left_by_a_seek(store: Store) -> None:
+def test_a_historical_read_seeks_past_a_key_with_many_versions(store: Store) -> None:
     for _ in range(10):
         store.begin_pass()
         for _ in range(10):
@@ -168,7 +168,7 @@ def test_history_of_a_key_with_many_versions_is_left_by_a_seek(store: Store) -> 
         assert [fields(kv) for kv in store.select(b"a", b"\x00", revision, limit=1)] == found[:1]
 
 
-def test_a_history_of_many_keys_is_fetched_in_pieces(store: Store) -> None:
+def test_a_history_of_many_keys_is_fetched_in_chunks(store: Store) -> None:
     store.begin_pass()
     for number in range(1200):
         store.put(b"%05d" % number, b"old")
@@ -194,7 +194,7 @@ def test_changes_below_the_compacted_revision_are_refused(store: Store) -> None:
     assert commit.changes[0].previous is None
 
 
-def test_compaction_goes_on_after_a_restart(tmp_path: Path) -> None:
+def test_compaction_resumes_after_a_restart(tmp_path: Path) -> None:
     store = Store(Backend.open(tmp_path / "store"))
     store.begin_pass()
     for number in range(100):
@@ -236,7 +236,7 @@ def test_a_deletion_at_the_compacted_revision_stays_until_the_next_compaction(st
     assert store.state.record_count == store.backend.count(b"H", b"I") == 2
 
 
-def test_a_compaction_in_the_smallest_steps_leaves_nothing_out(store: Store) -> None:
+def test_a_compaction_in_the_smallest_steps_skips_nothing(store: Store) -> None:
     store.begin_pass()
     for _ in range(2):
         store.begin_transaction()
@@ -252,7 +252,7 @@ def test_a_compaction_in_the_smallest_steps_leaves_nothing_out(store: Store) -> 
     assert store.state.record_count == store.backend.count(b"R", b"S") == 9
 
 
-def test_a_store_that_lost_a_record_says_so(store: Store) -> None:
+def test_a_lost_record_raises_a_storage_error(store: Store) -> None:
     store.begin_pass()
     store.put(b"a", b"1")
     store.put(b"a", b"2")
@@ -286,7 +286,7 @@ def numbered(store: Store, numbers: Iterable[int], value: bytes) -> None:
 
 
 @pytest.mark.parametrize("limit", [0, 1, 5, 19, 20, 21])
-def test_a_revision_a_little_behind(store: Store, limit: int) -> None:
+def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store, limit: int) -> None:
     """It is read from history, and what has changed since is told key by key."""
     numbered(store, range(0, 40, 2), b"old")
     revision, then = store.revision, store.select(b"k", b"l")
@@ -306,7 +306,7 @@ def test_a_revision_a_little_behind(store: Store, limit: int) -> None:
 
 
 @pytest.mark.parametrize("newer", [1, 30, 700])
-def test_versions_that_do_not_count_are_passed_over(store: Store, newer: int) -> None:
+def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -> None:
     """Three keys, one with a zero in it, with many versions on both sides of a revision, and one that came later."""
     keys = [b"a", b"a\0\xff", b"b"]
     for number in range(600):
@@ -332,7 +332,7 @@ def write_all(store: Store, puts: list[tuple[bytes, bytes]]) -> None:
     store.end_pass(store.applied_index + 1, 1)
 
 
-def test_undoing_misses_no_record(store: Store) -> None:
+def test_a_historical_read_detects_a_missing_record(store: Store) -> None:
     numbered(store, range(20), b"old")
     numbered(store, [3], b"new")
     batch = store.backend.new_batch()

@@ -5,7 +5,7 @@ from dualmode.storage.mvcc.survivors import ENTRY_OVERHEAD_BYTES, UNKNOWN, Survi
 ONE = Survivor(b"R1", 10)
 
 
-def test_nothing_left_is_not_the_same_as_not_known() -> None:
+def test_no_survivor_is_distinct_from_unknown() -> None:
     survivors = Survivors(100_000)
     survivors.remember({b"a": ONE, b"b": None})
     assert survivors.get(b"a") == ONE
@@ -16,7 +16,7 @@ def test_nothing_left_is_not_the_same_as_not_known() -> None:
     assert survivors.get(b"b") is UNKNOWN
 
 
-def test_what_was_not_touched_lately_goes_and_what_is_young_counts() -> None:
+def test_old_entries_are_evicted_and_newer_ones_take_precedence() -> None:
     survivors = Survivors(2 * 2 * (ENTRY_OVERHEAD_BYTES + 1))  # two generations of two
     survivors.remember({b"a": ONE, b"b": ONE})
     survivors.remember({b"c": ONE, b"a": None})

@@ -68,7 +68,7 @@ def judge(content: bytes) -> Verdict:
 
 
 @pytest.mark.parametrize("preallocated", [False, True])
-def test_a_tail_cut_at_any_byte_is_torn(tmp_path: Path, preallocated: bool) -> None:
+def test_a_tail_truncated_at_any_byte_is_a_torn_write(tmp_path: Path, preallocated: bool) -> None:
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()[:end]
     read_before = 0
@@ -84,7 +84,7 @@ def test_a_tail_cut_at_any_byte_is_torn(tmp_path: Path, preallocated: bool) -> N
 
 
 @pytest.mark.parametrize("preallocated", [False, True])
-def test_a_torn_tail_is_cut_off_and_the_original_kept(tmp_path: Path, preallocated: bool) -> None:
+def test_a_torn_tail_is_truncated_and_the_original_kept(tmp_path: Path, preallocated: bool) -> None:
     entries, end = make_log(tmp_path / "wal")
     path = only_segment(tmp_path / "wal")
     content = path.read_bytes()[:end]
@@ -129,7 +129,7 @@ def has_no_zero_sector(content: bytes, cut: int) -> bool:
 
 
 @pytest.mark.slow
-def test_every_flipped_bit_is_noticed(tmp_path: Path) -> None:
+def test_every_flipped_bit_is_detected(tmp_path: Path) -> None:
     entries, end = make_log(tmp_path / "wal")
     content = only_segment(tmp_path / "wal").read_bytes()
     assert len(content) == SEGMENT_BYTES
@@ -186,7 +186,7 @@ def test_damage_before_the_last_segment_is_never_repaired(tmp_path: Path) -> Non
         WriteAheadLog.open(directory, segment_bytes=512)
 
 
-def test_looking_at_the_snapshots_of_a_torn_log_changes_nothing(tmp_path: Path) -> None:
+def test_reading_the_snapshots_of_a_torn_log_does_not_modify_it(tmp_path: Path) -> None:
     _, end = make_log(tmp_path / "wal")
     path = only_segment(tmp_path / "wal")
     torn = path.read_bytes()[: end - 3]
@@ -195,7 +195,7 @@ def test_looking_at_the_snapshots_of_a_torn_log_changes_nothing(tmp_path: Path) 
     assert path.read_bytes() == torn
 
 
-def test_a_lost_sector_of_which_the_length_field_is_the_last_part_is_torn(tmp_path: Path) -> None:
+def test_a_lost_sector_that_ends_with_a_length_field_is_a_torn_write(tmp_path: Path) -> None:
     log = WriteAheadLog.create(tmp_path / "wal", METADATA, SEGMENT_BYTES)
     index = 0
     while log._end.offset % 512 != 504:
@@ -229,7 +229,7 @@ def zero_sector(content: bytes, sector: int) -> bytes:
     return content[: sector * 512] + bytes(512) + content[(sector + 1) * 512 :]
 
 
-def test_a_zeroed_sector_before_a_later_sync_is_corruption_even_without_the_sync_mark(tmp_path: Path) -> None:
+def test_a_zeroed_sector_before_a_later_sync_is_corruption_without_the_sync_mark(tmp_path: Path) -> None:
     write_synced(tmp_path / "wal", 40)
     content = only_segment(tmp_path / "wal").read_bytes()
     for sector in range(content.index(b"value 038") // 512):

@@ -41,7 +41,7 @@ def encode_again(segment: bytes) -> bytes:
 
 
 @pytest.mark.slow
-def test_a_log_of_etcd(tmp_path: Path) -> None:
+def test_a_log_written_by_etcd_is_read_and_rewritten(tmp_path: Path) -> None:
     with start_etcd(tmp_path, flags=("--snapshot-count=10",)) as server:
         for number in range(WRITES):
             ctl(server, "put", f"key{number % 7}", f"value {number}")

@@ -50,7 +50,7 @@ while True:
 
 
 @pytest.mark.slow
-def test_what_was_synced_survives_a_kill(tmp_path: Path) -> None:
+def test_synced_entries_survive_a_kill(tmp_path: Path) -> None:
     WriteAheadLog.create(tmp_path / "wal", b"m", SEGMENT_BYTES).close()
     acknowledged = 0
     for _ in range(ROUNDS):

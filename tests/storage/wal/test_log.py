@@ -49,7 +49,7 @@ def test_a_new_log_is_empty_and_private(tmp_path: Path) -> None:
         create(tmp_path / "wal")
 
 
-def test_a_log_half_made_by_a_crash_is_made_again(tmp_path: Path) -> None:
+def test_a_log_left_incomplete_by_a_crash_is_recreated(tmp_path: Path) -> None:
     (tmp_path / "wal.tmp").mkdir()
     (tmp_path / "wal.tmp" / "0000000000000000-0000000000000000.wal").write_bytes(b"half")
     (tmp_path / "wal").mkdir()
@@ -57,7 +57,7 @@ def test_a_log_half_made_by_a_crash_is_made_again(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == ([], None)
 
 
-def test_zeros_that_were_written_are_no_room(tmp_path: Path) -> None:
+def test_zeros_in_entries_are_not_mistaken_for_preallocated_space(tmp_path: Path) -> None:
     log = WriteAheadLog.create(tmp_path / "wal", METADATA, 1 << 20)
     written = [LogEntry(0, 1, 1, bytes(300_000)), LogEntry(0, 1, 2, b"x"), LogEntry(0, 1, 3, bytes(300_000))]
     log.append(written, None)
@@ -65,7 +65,7 @@ def test_zeros_that_were_written_are_no_room(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == (written, None)
 
 
-def test_a_log_without_room_gets_it_when_it_is_opened(tmp_path: Path) -> None:
+def test_opening_a_log_restores_its_preallocation(tmp_path: Path) -> None:
     WriteAheadLog.create(tmp_path / "wal", METADATA, segment_bytes=0).close()
     (path,) = (tmp_path / "wal").glob("*.wal")
     assert path.stat().st_size < SEGMENT_BYTES
@@ -74,13 +74,13 @@ def test_a_log_without_room_gets_it_when_it_is_opened(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("missing", ["nothing", "empty"])
-def test_no_log(tmp_path: Path, missing: str) -> None:
+def test_a_missing_log_is_an_error(tmp_path: Path, missing: str) -> None:
     (tmp_path / "empty").mkdir()
     with pytest.raises(StorageError, match="no write-ahead log"):
         WriteAheadLog.open(tmp_path / missing)
 
 
-def test_what_needs_a_sync(tmp_path: Path) -> None:
+def test_append_returns_whether_a_sync_is_needed(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     assert log.append([], (0, 0, 0)) is False
     assert log.append([], (1, 9, 0)) is True
@@ -94,7 +94,7 @@ def test_what_needs_a_sync(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == (entries(1, 6), (2, 9, 5))
 
 
-def test_an_overruled_tail_is_replaced(tmp_path: Path) -> None:
+def test_a_conflicting_tail_is_replaced(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 6, term=1), (1, 9, 0))
     log.append(entries(3, 4, term=2), (2, 9, 0))
@@ -103,7 +103,7 @@ def test_an_overruled_tail_is_replaced(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("snapshot_index", range(5))
-def test_an_overruled_tail_is_gone_from_whichever_snapshot_the_log_is_read(tmp_path: Path, snapshot_index: int) -> None:
+def test_a_replaced_tail_stays_gone_when_reading_from_any_snapshot(tmp_path: Path, snapshot_index: int) -> None:
     """A member that was stopped begins at what it had applied, which may be the last that its new leader has sent."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 6, term=1), (1, 9, 2))
@@ -114,7 +114,7 @@ def test_an_overruled_tail_is_gone_from_whichever_snapshot_the_log_is_read(tmp_p
     assert reopen(tmp_path / "wal", snapshot_index, term)[0] == left
 
 
-def test_segments_are_cut_and_read_from_a_snapshot_on(tmp_path: Path) -> None:
+def test_segments_are_rotated_and_read_from_a_snapshot(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     snapshots = [(0, 0)]
     for index in range(1, 301):
@@ -132,7 +132,7 @@ def test_segments_are_cut_and_read_from_a_snapshot_on(tmp_path: Path) -> None:
     assert read_snapshots(tmp_path / "wal") == snapshots
 
 
-def test_a_start_needs_no_record_of_its_snapshot_and_takes_its_term_from_the_log(tmp_path: Path) -> None:
+def test_opening_needs_no_snapshot_record_and_takes_the_term_from_the_log(tmp_path: Path) -> None:
     filled(tmp_path / "wal", 300)
     for index, term in ((150, 1), (200, 7)):
         log, recovered = WriteAheadLog.open(tmp_path / "wal", index, term, SEGMENT_BYTES)
@@ -141,7 +141,7 @@ def test_a_start_needs_no_record_of_its_snapshot_and_takes_its_term_from_the_log
         assert recovered.snapshot_term == 1
 
 
-def test_a_snapshot_from_the_leader_overrules_what_the_log_had_at_its_index(tmp_path: Path) -> None:
+def test_a_snapshot_from_the_leader_overrides_the_entry_at_its_index(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 9, term=3), (3, 9, 5))
     log.save_snapshot(7, 4, b"conf")
@@ -154,14 +154,14 @@ def test_a_snapshot_from_the_leader_overrules_what_the_log_had_at_its_index(tmp_
     assert reopen(tmp_path / "wal", 7, 4) == (entries(8, 8, term=4), (4, 9, 8))
 
 
-def test_a_log_that_ends_before_the_snapshot_says_where(tmp_path: Path) -> None:
+def test_a_log_that_ends_before_the_snapshot_reports_its_last_index(tmp_path: Path) -> None:
     filled(tmp_path / "wal", 300)
     log, recovered = WriteAheadLog.open(tmp_path / "wal", 301, 1, SEGMENT_BYTES)
     assert (log.last_index, recovered.entries) == (300, [])
     log.close()
 
 
-def test_a_record_of_a_snapshot_from_before_its_segment_is_no_gap(tmp_path: Path) -> None:
+def test_a_snapshot_record_older_than_its_segment_is_not_a_gap(tmp_path: Path) -> None:
     # A snapshot is recorded when the store has flushed; entries, and a cut, may have come in between.
     log, index = create(tmp_path / "wal"), 0
     while not log.is_full:
@@ -175,7 +175,7 @@ def test_a_record_of_a_snapshot_from_before_its_segment_is_no_gap(tmp_path: Path
     assert reopen(tmp_path / "wal", index + 2, 1) == (entries(index + 3, index + 3), (1, 9, index + 3))
 
 
-def test_snapshot_records_that_are_not_committed_are_not_given(tmp_path: Path) -> None:
+def test_uncommitted_snapshot_records_are_not_returned(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (1, 9, 2))
     log.save_snapshot(3, 1)
@@ -183,7 +183,7 @@ def test_snapshot_records_that_are_not_committed_are_not_given(tmp_path: Path) -
     assert read_snapshots(tmp_path / "wal") == [(0, 0)]
 
 
-def test_a_snapshot_from_the_leader_lets_the_log_jump(tmp_path: Path) -> None:
+def test_a_snapshot_from_the_leader_allows_an_index_jump(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (1, 9, 2))
     log.save_snapshot(1000, 3)
@@ -192,7 +192,7 @@ def test_a_snapshot_from_the_leader_lets_the_log_jump(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal", 1000, 3) == (entries(1001, 1002, term=3), (3, 9, 1000))
 
 
-def test_a_gap_is_damage(tmp_path: Path) -> None:
+def test_an_index_gap_is_corruption(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (1, 9, 2))
     log.append(entries(6, 6), (1, 9, 2))
@@ -201,7 +201,7 @@ def test_a_gap_is_damage(tmp_path: Path) -> None:
         WriteAheadLog.open(tmp_path / "wal")
 
 
-def test_a_term_that_goes_backwards_is_damage(tmp_path: Path) -> None:
+def test_a_decreasing_term_is_corruption(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 4), (3, 9, 2))
     log.append([], (2, 9, 2))
@@ -210,7 +210,7 @@ def test_a_term_that_goes_backwards_is_damage(tmp_path: Path) -> None:
         WriteAheadLog.open(tmp_path / "wal")
 
 
-def test_an_entry_of_an_older_term_than_the_one_before_it_is_damage(tmp_path: Path) -> None:
+def test_an_entry_with_a_lower_term_than_its_predecessor_is_corruption(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 4, term=3), (3, 9, 2))
     log.append(entries(5, 5, term=2), (3, 9, 2))
@@ -219,7 +219,7 @@ def test_an_entry_of_an_older_term_than_the_one_before_it_is_damage(tmp_path: Pa
         WriteAheadLog.open(tmp_path / "wal")
 
 
-def test_released_segments_are_deleted_but_for_the_newest(tmp_path: Path) -> None:
+def test_released_segments_are_deleted_except_the_newest(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     log = create(directory)
     for index in range(1, 401):
@@ -253,7 +253,7 @@ def filled(directory: Path, last: int) -> None:
     log.close()
 
 
-def test_segments_that_a_start_did_not_read_are_released_too(tmp_path: Path) -> None:
+def test_segments_skipped_at_startup_are_released_too(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     filled(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
@@ -266,7 +266,7 @@ def test_segments_that_a_start_did_not_read_are_released_too(tmp_path: Path) -> 
     assert [path.name for path in directory.glob("*.wal")] == before[-1:]
 
 
-def test_of_segments_that_a_start_did_not_read_as_many_are_kept_as_wanted(tmp_path: Path) -> None:
+def test_the_retention_count_applies_to_segments_skipped_at_startup(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     filled(directory, 400)
     before = sorted(path.name for path in directory.iterdir())
@@ -277,7 +277,7 @@ def test_of_segments_that_a_start_did_not_read_as_many_are_kept_as_wanted(tmp_pa
     assert read_snapshots(directory)[-1] == (400, 1)
 
 
-def test_snapshot_records_are_read_behind_a_segment_that_was_left_over(tmp_path: Path) -> None:
+def test_snapshot_records_after_a_leftover_segment_are_read(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     filled(directory, 400)
     segments = sorted(directory.iterdir())
@@ -286,7 +286,7 @@ def test_snapshot_records_are_read_behind_a_segment_that_was_left_over(tmp_path:
     assert read_snapshots(directory)[-1] == (400, 1)
 
 
-def test_an_empty_last_segment_is_begun_again(tmp_path: Path) -> None:
+def test_an_empty_last_segment_is_reinitialized(tmp_path: Path) -> None:
     """Not what a crash leaves (the head is synced under another name), but what some file systems make of one."""
     directory = tmp_path / "wal"
     log = create(directory)
@@ -309,7 +309,7 @@ def test_an_empty_last_segment_is_begun_again(tmp_path: Path) -> None:
     assert reopen(directory)[0] == entries(1, last + 1)
 
 
-def test_two_processes_cannot_have_one_log(tmp_path: Path) -> None:
+def test_two_processes_cannot_open_the_same_log(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     with pytest.raises(StorageError, match="in use by another process"):
         WriteAheadLog.open(tmp_path / "wal")
@@ -320,7 +320,7 @@ def test_two_processes_cannot_have_one_log(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == ([], None)
 
 
-def test_a_closed_log_says_so(tmp_path: Path) -> None:
+def test_using_a_closed_log_is_an_error(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.close()
     with pytest.raises(StorageError, match="closed"):
@@ -338,7 +338,7 @@ def on_disk(directory: Path) -> tuple[WriteAheadLog, TestedDisk]:
     return log, disk
 
 
-def test_a_full_disk_leaves_the_log_as_it_was(tmp_path: Path) -> None:
+def test_a_full_disk_leaves_the_log_unchanged(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
     disk.faults["write"] = no_room
@@ -354,7 +354,7 @@ def test_a_full_disk_leaves_the_log_as_it_was(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == (entries(1, 5), (2, 9, 3))
 
 
-def test_a_full_disk_at_a_cut_leaves_the_old_segment_in_use(tmp_path: Path) -> None:
+def test_a_full_disk_during_rotation_leaves_the_old_segment_in_use(tmp_path: Path) -> None:
     directory = tmp_path / "wal"
     log, disk = on_disk(directory)
     while not log.is_full:
@@ -371,7 +371,7 @@ def test_a_full_disk_at_a_cut_leaves_the_old_segment_in_use(tmp_path: Path) -> N
     assert len([name for name in os.listdir(directory) if name != SYNC_MARK_NAME]) == 2
 
 
-def test_what_a_full_disk_has_dropped_at_a_sync_is_written_once_more(tmp_path: Path) -> None:
+def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) -> None:
     """Some file systems find room for what was written only when it is synced."""
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
@@ -389,7 +389,7 @@ def test_what_a_full_disk_has_dropped_at_a_sync_is_written_once_more(tmp_path: P
     assert reopen(tmp_path / "wal") == (entries(1, 7), (1, 9, 3))
 
 
-def test_a_sync_that_failed_is_never_tried_again(tmp_path: Path) -> None:
+def test_a_failed_sync_is_never_retried(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 1))
     disk.faults["sync"] = is_broken
@@ -402,7 +402,7 @@ def test_a_sync_that_failed_is_never_tried_again(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_write_error_is_final(tmp_path: Path) -> None:
+def test_a_write_error_is_permanent(tmp_path: Path) -> None:
     log, disk = on_disk(tmp_path / "wal")
     disk.faults["write"] = is_broken
     with pytest.raises(StorageError, match="cannot write"):
@@ -413,7 +413,7 @@ def test_a_write_error_is_final(tmp_path: Path) -> None:
     log.close()
 
 
-def test_only_one_thing_is_done_to_the_log_at_a_time(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_log_operations_are_serialized(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A snapshot noted while the log is cut comes behind the cut: each record goes on from the checksum before it."""
     log = create(tmp_path / "wal")
     while not log.is_full:
@@ -450,9 +450,7 @@ def test_a_commit_index_beyond_the_log_is_refused(tmp_path: Path) -> None:
     log.close()
 
 
-def test_a_commit_index_beyond_the_log_that_was_noted_all_the_same_does_not_count(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_stored_commit_index_beyond_the_log_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 2))
     log.last_index = 15  # so the assertion lets it pass, which dualmode 0.1 did not have
@@ -463,7 +461,7 @@ def test_a_commit_index_beyond_the_log_that_was_noted_all_the_same_does_not_coun
 
 @pytest.mark.plain
 @pytest.mark.parametrize("crashes", [False, True])
-def test_a_snapshot_that_was_noted_while_the_log_was_cut_is_read(
+def test_a_snapshot_recorded_during_rotation_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, crashes: bool
 ) -> None:
     """As dualmode 0.1 may have left it: the record at the end of the old segment, its checksum behind the new head."""

@@ -34,12 +34,12 @@ ENTRIES = st.builds(
 )
 
 
-def test_the_first_record_of_a_log_is_etcds() -> None:
+def test_the_first_record_matches_etcd() -> None:
     assert records.frame(records.CRC, 0, None) == bytes.fromhex("04000000000000840804100000000000")
 
 
 @given(ENTRIES)
-def test_an_entry_has_gogos_bytes(entry: LogEntry) -> None:
+def test_entry_encoding_matches_gogoproto(entry: LogEntry) -> None:
     message = raftpb.Entry(Type=entry.type, Term=entry.term, Index=entry.index)
     if entry.data:
         message.Data = entry.data
@@ -47,7 +47,7 @@ def test_an_entry_has_gogos_bytes(entry: LogEntry) -> None:
 
 
 @given(ENTRIES, NUMBERS, UINT64)
-def test_numbers_that_are_left_out_are_zero(entry: LogEntry, term: int, vote: int) -> None:
+def test_omitted_fields_decode_as_zero(entry: LogEntry, term: int, vote: int) -> None:
     """As etcd writes its log since 3.7."""
 
     def record(kind: int, message: Any) -> Record:
@@ -63,13 +63,13 @@ def test_numbers_that_are_left_out_are_zero(entry: LogEntry, term: int, vote: in
 
 
 @given(NUMBERS, UINT64, NUMBERS)
-def test_a_hard_state_has_gogos_bytes(term: int, vote: int, commit: int) -> None:
+def test_hard_state_encoding_matches_gogoproto(term: int, vote: int, commit: int) -> None:
     message = raftpb.HardState(term=term, vote=vote, commit=commit)
     assert encode_hard_state((term, vote, commit)) == message.SerializeToString()
 
 
 @given(NUMBERS, NUMBERS)
-def test_a_snapshot_record_has_gogos_bytes(index: int, term: int) -> None:
+def test_snapshot_record_encoding_matches_gogoproto(index: int, term: int) -> None:
     message = walpb.Snapshot(index=index, term=term)
     assert encode_snapshot(index, term, None) == message.SerializeToString()
     message.conf_state.CopyFrom(raftpb.ConfState(voters=[1, 2]))
@@ -78,7 +78,7 @@ def test_a_snapshot_record_has_gogos_bytes(index: int, term: int) -> None:
 
 
 @given(st.lists(ENTRIES, max_size=6), st.integers(0, (1 << 32) - 1))
-def test_the_fast_encoder_gives_what_the_plain_one_gives(entries: list[LogEntry], crc: int) -> None:
+def test_the_fast_encoder_matches_the_plain_one(entries: list[LogEntry], crc: int) -> None:
     fast, plain = Encoder(crc), Encoder(crc)
     expected = [plain.record(records.ENTRY, encode_entry(entry)) for entry in entries]
     assert b"".join(fast.entries(entries)) == b"".join(expected)
@@ -86,7 +86,7 @@ def test_the_fast_encoder_gives_what_the_plain_one_gives(entries: list[LogEntry]
 
 
 @given(st.lists(ENTRIES, max_size=6), st.binary(max_size=20), st.integers(0, 3))
-def test_what_is_written_is_read(entries: list[LogEntry], metadata: bytes, zeros: int) -> None:
+def test_records_round_trip(entries: list[LogEntry], metadata: bytes, zeros: int) -> None:
     encoder = Encoder()
     segment = encoder.segment_head(metadata, (1, 2, 3)) + b"".join(encoder.entries(entries))
     segment += encoder.record(records.SNAPSHOT, encode_snapshot(4, 5, b"conf")) + bytes(8 * zeros)
@@ -129,7 +129,7 @@ def frame_length(segment: bytes, offset: int) -> int:
         (records.SNAPSHOT, b"\x08" + b"\xff" * 11 + b"\x10\x01"),
     ],
 )
-def test_records_with_a_right_checksum_and_impossible_content_are_damage(record_type: int, data: bytes | None) -> None:
+def test_a_record_with_a_valid_checksum_and_invalid_content_is_corruption(record_type: int, data: bytes | None) -> None:
     encoder = Encoder()
     segment = encoder.segment_head(b"", None)
     with pytest.raises(Damage) as raised:
@@ -148,7 +148,7 @@ def test_records_with_a_right_checksum_and_impossible_content_are_damage(record_
         b"\x08\x02\x10\x00\x1a",
     ],
 )
-def test_what_is_no_record_is_damage(record: bytes) -> None:
+def test_an_unparsable_record_is_corruption(record: bytes) -> None:
     with pytest.raises(Damage, match="unreadable record"):
         parse_record(record, 0, len(record))
 

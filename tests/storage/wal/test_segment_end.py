@@ -20,7 +20,7 @@ def segment_end(path: Path, room_bytes: int = ROOM_BYTES, is_synced: bool = True
     return SegmentEnd(os.open(path, os.O_RDWR), 0, disk.calls, is_synced), disk
 
 
-def test_they_cost_few_writes(tmp_path: Path) -> None:
+def test_zero_filling_takes_few_writes(tmp_path: Path) -> None:
     end, disk = segment_end(tmp_path / "segment")
     records = ROOM_BYTES // len(RECORD)
     for _ in range(records):
@@ -32,7 +32,7 @@ def test_they_cost_few_writes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("room_bytes", "is_synced"), [(ZEROS_AHEAD_BYTES, True), (0, True), (ROOM_BYTES, False)])
-def test_there_are_none_without_room_or_without_syncs(tmp_path: Path, room_bytes: int, is_synced: bool) -> None:
+def test_no_zeros_are_written_without_preallocation_or_syncs(tmp_path: Path, room_bytes: int, is_synced: bool) -> None:
     end, disk = segment_end(tmp_path / "segment", room_bytes, is_synced)
     end.write(RECORD)
     end.write(RECORD)
@@ -41,7 +41,7 @@ def test_there_are_none_without_room_or_without_syncs(tmp_path: Path, room_bytes
     os.close(end.descriptor)
 
 
-def test_a_record_is_written_though_zeros_find_no_room(tmp_path: Path) -> None:
+def test_a_record_is_written_even_if_zero_filling_runs_out_of_space(tmp_path: Path) -> None:
     end, disk = segment_end(tmp_path / "segment")
     disk.faults["write"] = lambda: no_room() if disk.record_type == 0 else None
     end.write(RECORD)

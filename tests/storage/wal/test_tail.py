@@ -84,7 +84,7 @@ def open_log(directory: Path) -> tuple[WriteAheadLog, list[LogEntry]]:
 
 @pytest.mark.parametrize("moves_commit", [False, True])
 @pytest.mark.parametrize("batches", [0, 1, 5])
-def test_what_a_failed_sync_lost_is_written_anew(tmp_path: Path, disk: Disk, batches: int, moves_commit: bool) -> None:
+def test_data_lost_by_a_failed_sync_is_rewritten(tmp_path: Path, disk: Disk, batches: int, moves_commit: bool) -> None:
     directory = tmp_path / "wal"
     WriteAheadLog.create(directory, b"", SEGMENT_BYTES).close()
     log, _ = open_log(directory)
@@ -110,7 +110,7 @@ def test_what_a_failed_sync_lost_is_written_anew(tmp_path: Path, disk: Disk, bat
     assert len(found) == last + 31
 
 
-def test_all_files_of_a_log_that_was_copied_are_synced_by_a_start(tmp_path: Path, disk: Disk) -> None:
+def test_opening_a_copied_log_syncs_all_its_files(tmp_path: Path, disk: Disk) -> None:
     directory = tmp_path / "wal"
     WriteAheadLog.create(directory, b"", 1 << 16).close()
     log, _ = WriteAheadLog.open(directory, segment_bytes=1 << 16)
