@@ -117,7 +117,7 @@ def test_a_snapshot_streams_through(any_proxy: Server, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_name_that_members_certificates_must_have(
+def test_member_certificates_must_match_the_configured_name(
     tls_etcd: Server, certificates: Certificates, tmp_path: Path
 ) -> None:
     flags = (
@@ -147,7 +147,7 @@ def call(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
 
 
 @pytest.mark.slow
-def test_json_over_tls_leaves_grpc_alone(tls_etcd: Server, tls_proxy: Server) -> None:
+def test_json_over_tls_does_not_break_grpc(tls_etcd: Server, tls_proxy: Server) -> None:
     """Both share certificates, but what they offer by ALPN differs."""
     assert tls_proxy.tls is not None
     context = tls_proxy.tls.client_context()
@@ -185,7 +185,7 @@ def test_a_json_watch_streams(proxy: Server) -> None:
 
 
 @pytest.mark.slow
-def test_fail_over_and_nobody_left(cluster: list[Server], tmp_path: Path) -> None:
+def test_calls_fail_over_until_no_endpoint_is_left(cluster: list[Server], tmp_path: Path) -> None:
     with start_proxy(tmp_path, ",".join(server.url for server in cluster)) as proxy:
         ctl(proxy, "put", "a", "0")
         used = re.findall(r'"endpoint":"([^"]+)"', proxy.process.log_tail())[-1]

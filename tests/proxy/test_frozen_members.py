@@ -59,7 +59,7 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
         nursery.cancel_scope.cancel()
 
 
-async def test_every_call_ends(autojump_clock: MockClock) -> None:
+async def test_every_call_fails_eventually(autojump_clock: MockClock) -> None:
     autojump_clock.autojump_threshold = 0.02  # no earlier: something may be under way within the kernel
     codes: dict[str, Code] = {}
     answers: dict[str, bytes] = {}

@@ -29,7 +29,7 @@ def test_health_of_a_proxy_without_endpoints(tmp_path: Path) -> None:
 
 
 @pytest.mark.interop
-def test_a_browser_is_told_of_the_endpoints(tmp_path: Path, etcd: Server) -> None:
+def test_the_status_page_lists_the_endpoints(tmp_path: Path, etcd: Server) -> None:
     """The page is the proxy's own; programs that ask for `/` hear what the member says."""
     with start_proxy(tmp_path, f"{etcd.url},http://127.0.0.1:1") as proxy:
         page = httpx.get(proxy.url, headers={"accept": "text/html"})

@@ -68,7 +68,7 @@ def route(mux: Mux, path: str, *, is_grpc: bool = False) -> Any:
     ],
 )
 @pytest.mark.parametrize("more", [(), ("--namespace=a/",), ("--advertise-client-url=127.0.0.1:23790",)])
-def test_no_json_passes_where_there_is_to_be_none(path: str, more: tuple[str, ...]) -> None:
+def test_json_is_not_forwarded_when_the_gateway_is_disabled(path: str, more: tuple[str, ...]) -> None:
     """The members' own gateway would answer."""
     clients, _ = muxes_of("--enable-grpc-gateway=false", *more)
     assert route(clients, path) is NOT_FOUND
@@ -79,12 +79,12 @@ def test_no_json_passes_where_there_is_to_be_none(path: str, more: tuple[str, ..
     assert route(with_gateway, "/v3/kv/put") is not NOT_FOUND
 
 
-def test_a_page_for_browsers_that_is_not_wanted_is_not_the_members_either() -> None:
+def test_a_disabled_status_page_is_not_forwarded_to_a_member() -> None:
     assert route(muxes_of("--enable-status-page=false")[0], "/") is NOT_FOUND
     assert route(muxes_of()[0], "/") is not NOT_FOUND
 
 
-def test_pages_in_a_folder_are_found_however_they_are_written() -> None:
+def test_paths_under_a_prefix_are_found_in_any_spelling() -> None:
     clients, _ = muxes_of("--namespace=a/")
     for path, is_there in {
         "/livez/ping": True,
@@ -98,7 +98,7 @@ def test_pages_in_a_folder_are_found_however_they_are_written() -> None:
         assert found._route.has(path.encode()) is is_there, path
 
 
-def test_a_listener_for_metrics_has_nothing_else() -> None:
+def test_a_metrics_listener_serves_only_monitoring_endpoints() -> None:
     """It knows no certificates, no read-only and no hosts: whoever reaches it may ask."""
     _, monitoring = muxes_of("--proxy=readonly")
     for path in ("/metrics", "/health", "/livez", "/readyz/ping", "/proxy/metrics", "/proxy/health"):

@@ -47,6 +47,6 @@ def _is_local(file: Path, name: str) -> bool:
     )
 
 
-def test_only_the_door_opens_connections() -> None:
+def test_only_the_connector_opens_connections() -> None:
     assert list(opened_in(CONNECTOR))
     assert [found for file in FOLDER.rglob("*.py") if file != CONNECTOR for found in opened_in(file)] == []

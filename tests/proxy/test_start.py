@@ -38,7 +38,7 @@ def settings_of(*flags: str) -> ProxySettings:
         ("unix://localhost:23790", "http://localhost:23790", False),
     ],
 )
-async def test_an_endpoint_that_is_the_proxy_itself(endpoint: str, listener: str, is_loop: bool) -> None:
+async def test_an_endpoint_that_is_the_proxy_itself_is_refused(endpoint: str, listener: str, is_loop: bool) -> None:
     async def resolve(host: str, port: int, **_: object) -> list[object]:
         if host.endswith(".invalid"):
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")

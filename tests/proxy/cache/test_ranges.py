@@ -23,7 +23,7 @@ def put(
     return kept
 
 
-def test_an_answer_is_kept_for_who_asked_until_something_is_heard() -> None:
+def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
     cache, dropped = cache_of()
     kept = put(cache, b"r")
     assert (cache.get("a", b"r", 1.0), cache.get("b", b"r", 1.0), cache.get("a", b"s", 1.0)) == (b"answer", None, None)
@@ -35,7 +35,7 @@ def test_an_answer_is_kept_for_who_asked_until_something_is_heard() -> None:
     assert (cache.hits, cache.misses, len(cache), cache.size_bytes) == (2, 3, 0, 0)
 
 
-def test_an_answer_ends_by_its_age() -> None:
+def test_a_cached_response_expires() -> None:
     cache, dropped = cache_of()
     put(cache, b"r")
     assert cache.get("a", b"r", 9.9) == b"answer"
@@ -43,7 +43,7 @@ def test_an_answer_ends_by_its_age() -> None:
     assert dropped == [1]
 
 
-def test_a_newer_answer_takes_the_place_of_the_older() -> None:
+def test_a_newer_response_replaces_the_older_one() -> None:
     cache, dropped = cache_of()
     put(cache, b"r", b"old")
     newer = put(cache, b"r", b"new")
@@ -53,7 +53,7 @@ def test_a_newer_answer_takes_the_place_of_the_older() -> None:
     assert newer.watch_id == 2
 
 
-def test_the_least_recently_used_goes_first() -> None:
+def test_the_least_recently_used_entry_is_evicted_first() -> None:
     cache, dropped = cache_of(size=30)
     for request in (b"r1", b"r2", b"r3"):
         put(cache, request, b"12345678")
@@ -63,14 +63,14 @@ def test_the_least_recently_used_goes_first() -> None:
     assert cache.size_bytes == 30
 
 
-def test_what_is_too_large_is_not_kept() -> None:
+def test_an_oversized_response_is_not_cached() -> None:
     cache, _ = cache_of(size=5)
     assert cache.put("a", b"r", b"12345", 0.0, 1.0) is None
     large, _ = cache_of(size=1 << 30)
     assert large.put("a", b"r", bytes(PROXY_CACHED_RESPONSE_BYTES), 0.0, 1.0) is None
 
 
-def test_one_who_is_not_heard_of_any_more_loses_all() -> None:
+def test_all_entries_of_an_identity_are_dropped_together() -> None:
     cache, dropped = cache_of()
     for identity in ("a", "b", "a"):
         put(cache, b"r%d" % len(cache), identity=identity)
@@ -84,7 +84,7 @@ def test_one_who_is_not_heard_of_any_more_loses_all() -> None:
         st.tuples(st.sampled_from("pgx"), st.integers(0, 3), st.sampled_from("ab"), st.integers(1, 12)), max_size=40
     )
 )
-def test_sizes_and_watches_add_up(steps: list[tuple[str, int, str, int]]) -> None:
+def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[tuple[str, int, str, int]]) -> None:
     """Whatever is done: what is kept fits, and each answer that ends is told of once."""
     ended: list[int] = []
     made: list[int] = []
@@ -110,11 +110,11 @@ def test_sizes_and_watches_add_up(steps: list[tuple[str, int, str, int]]) -> Non
         (pb.RangeRequest(key=b"a", serializable=True, revision=4), False),
     ],
 )
-def test_what_may_be_kept(request_: pb.RangeRequest, expected: bool) -> None:
+def test_which_requests_are_cacheable(request_: pb.RangeRequest, expected: bool) -> None:
     assert is_cacheable(request_) is expected
 
 
-def test_the_watch_begins_behind_the_answer() -> None:
+def test_the_invalidation_watch_starts_after_the_cached_revision() -> None:
     request = pb.RangeRequest(key=b"a", range_end=b"c", serializable=True, limit=4)
     answer = pb.RangeResponse(header=pb.ResponseHeader(revision=7))
     expected = pb.WatchCreateRequest(key=b"a", range_end=b"c", watch_id=3, start_revision=8)

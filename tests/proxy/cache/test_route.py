@@ -60,7 +60,7 @@ async def asked_twice(member: Member) -> FakeLink:
 
 
 @pytest.mark.parametrize("fields", [(), ((b"token", b"t"),), ((b"client-api-version", b"3.5.1"),)])
-async def test_an_answer_is_given_for_some_seconds_whoever_asks(
+async def test_a_cached_response_expires_within_seconds_for_every_caller(
     autojump_clock: MockClock, fields: tuple[tuple[bytes, bytes], ...]
 ) -> None:
     """Permissions change without an event, and so does it that users are switched on."""
@@ -76,7 +76,7 @@ async def test_an_answer_is_given_for_some_seconds_whoever_asks(
     assert member.calls == 2
 
 
-async def test_an_answer_is_not_kept_when_nobody_tells_of_changes() -> None:
+async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None:
     """The member refuses the watch, or is gone."""
     member, upstreams = Member([ANSWER]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
@@ -94,7 +94,7 @@ async def test_an_answer_is_not_kept_when_nobody_tells_of_changes() -> None:
 
 
 @pytest.mark.parametrize("cut", range(len(ANSWER) + 1))
-async def test_an_answer_in_pieces_is_kept(cut: int) -> None:
+async def test_a_chunked_response_is_cached(cut: int) -> None:
     member = Member([ANSWER[:cut], ANSWER[cut:]])
     link = await asked_twice(member)
     assert member.calls == 1
@@ -115,7 +115,7 @@ async def test_an_answer_in_pieces_is_kept(cut: int) -> None:
     ],
     ids=["an error", "reset", "too short", "two messages", "none", "compressed", "too large"],
 )
-async def test_what_is_no_good_answer_is_not_kept(member: Member) -> None:
+async def test_a_failed_or_invalid_response_is_not_cached(member: Member) -> None:
     link = await asked_twice(member)
     assert member.calls == 2
     assert link.answer(1).body == link.answer(3).body == b"".join(member.chunks)

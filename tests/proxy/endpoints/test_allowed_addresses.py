@@ -14,16 +14,16 @@ def learned(named: list[Url], *urls: Url) -> list[Url]:
     return rule.addresses()
 
 
-def test_named_ones_stay_and_come_first() -> None:
+def test_configured_endpoints_are_kept_and_come_first() -> None:
     assert learned([PLAIN], SECURE, PLAIN) == [PLAIN, SECURE]
     assert learned([PLAIN]) == [PLAIN]
 
 
-def test_named_over_https_is_never_used_over_http() -> None:
+def test_an_endpoint_configured_with_https_is_never_used_over_http() -> None:
     assert learned([SECURE], PLAIN, OTHER) == [SECURE, OTHER]
 
 
-def test_names_that_come_later_hold_for_what_is_known() -> None:
+def test_endpoints_configured_later_override_discovered_ones() -> None:
     rule = EndpointRule()
     rule.learn([PLAIN, OTHER])
     assert rule.addresses() == [PLAIN, OTHER]
@@ -31,14 +31,14 @@ def test_names_that_come_later_hold_for_what_is_known() -> None:
     assert rule.addresses() == [SECURE, OTHER]
 
 
-def test_a_cluster_that_was_served_over_https_is_not_left_for_http() -> None:
+def test_discovery_never_downgrades_an_https_cluster_to_http() -> None:
     rule = EndpointRule()
     rule.learn([SECURE, OTHER])
     rule.learn([PLAIN, OTHER])
     assert rule.addresses() == [OTHER]
 
 
-def test_the_first_one_that_says_so_decides_on_the_cluster() -> None:
+def test_the_first_reported_cluster_id_is_pinned() -> None:
     rule = EndpointRule([PLAIN])
     rule.learn([SECURE])
     assert not rule.accept(EndpointInfo())
@@ -49,24 +49,24 @@ def test_the_first_one_that_says_so_decides_on_the_cluster() -> None:
         assert "it belongs to cluster 6, and this proxy serves 5" in rule.refuses(target, EndpointInfo(6))
 
 
-def test_who_does_not_say_is_taken_at_the_operators_word_only() -> None:
+def test_an_endpoint_without_a_cluster_id_is_accepted_only_if_configured() -> None:
     rule = EndpointRule([PLAIN], cluster_id=5)
     rule.learn([SECURE])
     assert rule.refuses(PLAIN, EndpointInfo()) == ""
     assert rule.refuses(SECURE, EndpointInfo()) == "it does not report its cluster ID"
 
 
-def test_a_loop_is_refused_whoever_named_it() -> None:
+def test_a_loop_is_refused_even_for_a_configured_endpoint() -> None:
     assert EndpointRule([PLAIN]).refuses(PLAIN, EndpointInfo(5, is_loop=True)) == "it leads back to this proxy"
 
 
-def test_a_list_counts_where_its_member_is_served_at_the_address_it_was_asked_at() -> None:
+def test_a_member_list_is_trusted_only_if_it_includes_the_queried_address() -> None:
     assert counts(["10.0.0.1 1"], [["10.0.0.2 1"], ["10.0.0.1 1", "::1 1"]])
     assert not counts(["10.0.0.1 1"], [["10.0.0.1 2"]])
     assert not counts(["10.0.0.1 1"], [])
 
 
-def test_a_remembered_cluster_gives_way_to_the_one_at_most_configured_endpoints() -> None:
+def test_a_saved_cluster_id_yields_to_the_majority_of_configured_endpoints() -> None:
     rule = EndpointRule([PLAIN, SECURE, OTHER], cluster_id=5)
     assert rule.refuses(PLAIN, EndpointInfo(6))
     assert not rule.adopt_new_cluster()

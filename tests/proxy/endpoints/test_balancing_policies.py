@@ -22,7 +22,7 @@ def picks(policy: str, count: int, calls: int, path: bytes = PUT, leader: int | 
     return [POLICIES[policy](choice, path, endpoints, leader) for _ in range(calls)]
 
 
-def test_stay_means_the_one_in_use() -> None:
+def test_stay_selects_the_active_endpoint() -> None:
     assert picks("stay", 3, 4, leader=2) == [0] * 4
 
 
@@ -39,7 +39,7 @@ def test_least_in_flight_takes_one_of_the_fewest(open_streams: list[int]) -> Non
     assert chosen == {index for index, number in enumerate(open_streams) if number == min(open_streams)}
 
 
-def test_what_may_write_goes_to_the_leader() -> None:
+def test_leader_first_sends_possible_writes_to_the_leader() -> None:
     assert picks("leader-first", 3, 2, PUT, leader=2) == [2, 2]
     assert picks("leader-first", 3, 2, RANGE, leader=2) == [0, 0]
     assert picks("leader-first", 3, 2, PUT) == [0, 0]
@@ -56,5 +56,5 @@ def test_what_may_write_goes_to_the_leader() -> None:
         (b"/v3/kv/range?x=1", False),
     ],
 )
-def test_what_may_write(path: bytes, writes: bool) -> None:
+def test_which_methods_may_write(path: bytes, writes: bool) -> None:
     assert may_write(path) is writes

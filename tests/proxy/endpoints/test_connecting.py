@@ -17,7 +17,7 @@ from dualmode.urls import parse_url
 from tests.proxy.mock_members import NO_TLS
 
 
-async def test_who_takes_a_connection_and_says_nothing_is_left_even_without_a_timeout(
+async def test_a_silent_endpoint_is_abandoned_even_without_a_dial_timeout(
     autojump_clock: MockClock,
 ) -> None:
     """The kernel takes connections for a frozen member, and TLS waits for its first word."""

@@ -90,19 +90,19 @@ async def running(**problems: str) -> AsyncIterator[World]:
         nursery.cancel_scope.cancel()
 
 
-async def test_one_that_is_fit_goes_before_one_that_is_not() -> None:
+async def test_a_healthy_endpoint_is_preferred_to_an_unhealthy_one() -> None:
     async with running(a="it has no leader") as world:
         assert world.used.target == B
         assert not world.made[0].is_open
 
 
-async def test_where_none_is_fit_one_serves_as_well_as_any() -> None:
+async def test_an_unhealthy_endpoint_is_used_if_none_is_healthy() -> None:
     async with running(a=REFUSED, b="it is a learner", c="it has no leader") as world:
         assert world.used.target == B
         assert [one.target for one in world.made if one.is_open] == [B]
 
 
-async def test_a_silent_endpoint_is_cut_when_there_is_another_one() -> None:
+async def test_a_silent_endpoint_is_disconnected_if_another_is_available() -> None:
     async with running() as world:
         left = world.used
         await world.look(EndpointInfo(problem="no answer", is_silent=True))
@@ -110,7 +110,7 @@ async def test_a_silent_endpoint_is_cut_when_there_is_another_one() -> None:
 
 
 @pytest.mark.parametrize(("passed_seconds", "used"), [(4.0, C), (6.0, B)])
-async def test_one_that_has_failed_of_late_is_tried_after_all_others(
+async def test_a_recently_failed_endpoint_is_tried_last(
     passed_seconds: float, used: Url, autojump_clock: MockClock
 ) -> None:
     async with running(b=REFUSED, c="it has no leader") as world:
@@ -123,14 +123,14 @@ async def test_one_that_has_failed_of_late_is_tried_after_all_others(
         assert world.used.target == used
 
 
-async def test_one_without_a_leader_may_finish_what_it_has() -> None:
+async def test_an_endpoint_without_a_leader_is_drained() -> None:
     async with running() as world:
         left = world.used
         await world.look(EndpointInfo(1, "it has no leader"))
         assert (left.is_open, left.is_cut, world.used.target) == (False, False, B)
 
 
-async def test_a_pause_of_the_only_endpoint_there_is_is_waited_for() -> None:
+async def test_the_only_endpoint_is_kept_through_a_short_pause() -> None:
     async with running(b=REFUSED, c="it has no leader") as world:
         left = world.used
         world.problems["a"] = REFUSED  # it takes no new connection either
@@ -139,7 +139,7 @@ async def test_a_pause_of_the_only_endpoint_there_is_is_waited_for() -> None:
             assert world.used is left
 
 
-async def test_one_that_says_nothing_for_long_is_lost_though_there_is_no_other(autojump_clock: MockClock) -> None:
+async def test_the_only_endpoint_is_disconnected_after_a_long_silence(autojump_clock: MockClock) -> None:
     """What waits there has to end."""
     async with running(b=REFUSED, c=REFUSED) as world:
         left = world.used
@@ -155,7 +155,7 @@ async def test_one_that_says_nothing_for_long_is_lost_though_there_is_no_other(a
         assert world.used is not None
 
 
-async def test_a_silent_one_is_reached_anew_where_its_name_leads_now() -> None:
+async def test_a_silent_endpoint_is_redialled_if_no_other_is_available() -> None:
     async with running(b=REFUSED, c=REFUSED) as world:
         left = world.used
         await world.look(EndpointInfo(problem="no answer", is_silent=True))
@@ -163,7 +163,7 @@ async def test_a_silent_one_is_reached_anew_where_its_name_leads_now() -> None:
         assert (world.used.target, world.used is left) == (A, False)
 
 
-async def test_a_member_that_takes_no_more_streams_gets_another_connection() -> None:
+async def test_a_member_at_its_stream_limit_gets_another_connection() -> None:
     async with running() as world:
         full, told = world.used, list[str]()
         full.can_open_stream = False
@@ -178,7 +178,7 @@ async def test_a_member_that_takes_no_more_streams_gets_another_connection() -> 
         assert world.made[1].is_cut
 
 
-async def test_an_endpoint_without_room_for_a_question_is_asked_all_the_same() -> None:
+async def test_an_endpoint_at_its_stream_limit_is_still_health_checked() -> None:
     async with running() as world:
         full = world.used
         full.can_open_stream = False
@@ -195,7 +195,7 @@ async def test_an_endpoint_without_room_for_a_question_is_asked_all_the_same() -
         assert (full.is_cut, world.used.target) == (True, B)
 
 
-async def test_where_no_other_connection_can_be_had_calls_wait_for_room() -> None:
+async def test_calls_wait_for_a_free_stream_if_no_other_connection_can_be_opened() -> None:
     async with running() as world:
         full, told = world.used, list[str]()
         full.can_open_stream = False

@@ -56,7 +56,7 @@ class FakeUpstreams:
             call(told)
 
 
-async def test_an_endpoint_is_waited_for_then_room_on_it() -> None:
+async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None:
     upstreams, connection, found = FakeUpstreams(), FakeConnection(), list[Any]()
 
     async def wait() -> None:
@@ -74,7 +74,7 @@ async def test_an_endpoint_is_waited_for_then_room_on_it() -> None:
     assert found == [connection]
 
 
-async def test_no_endpoint_is_told_at_the_end_of_the_round() -> None:
+async def test_a_call_is_unavailable_after_a_failed_round_of_connection_attempts() -> None:
     upstreams = FakeUpstreams()
 
     async def end_round() -> None:
@@ -89,7 +89,7 @@ async def test_no_endpoint_is_told_at_the_end_of_the_round() -> None:
     assert "nobody is there" in raised.value.message
 
 
-async def test_the_wait_has_an_end(autojump_clock: trio.testing.MockClock) -> None:
+async def test_waiting_for_a_connection_times_out(autojump_clock: trio.testing.MockClock) -> None:
     calls = EndpointCalls(FakeUpstreams())  # type: ignore[arg-type]
     for call in (calls.unary("/a/b", b"", timeout=5), calls.stream("/a/b", timeout=5)):
         with pytest.raises(CallError) as raised:

@@ -39,7 +39,7 @@ async def ask(channel: Channel, path: str) -> bytes:
     return [message async for message in stream][-1]
 
 
-async def test_each_in_turn_and_past_one_that_is_lost() -> None:
+async def test_round_robin_skips_a_lost_member() -> None:
     async with spread_over(3, "round-robin") as (channel, members, upstreams):
         assert {await ask(channel, PUT) for _ in range(3)} == {b"m0", b"m1", b"m2"}
         lost = next(one for one in members if parse_address(one.url) != upstreams.order()[0])
@@ -50,7 +50,7 @@ async def test_each_in_turn_and_past_one_that_is_lost() -> None:
         assert {await ask(channel, PUT) for _ in range(4)} == {one.name for one in members if one is not lost}
 
 
-async def test_when_the_one_in_use_is_lost_the_others_serve_at_once() -> None:
+async def test_other_members_serve_immediately_when_the_active_one_is_lost() -> None:
     async with spread_over(2, "round-robin") as (channel, members, upstreams):
         used = next(one for one in members if parse_address(one.url) == upstreams.order()[0])
         (other,) = (one for one in members if one is not used)
@@ -59,7 +59,7 @@ async def test_when_the_one_in_use_is_lost_the_others_serve_at_once() -> None:
         assert [await ask(channel, PUT) for _ in range(3)] == [other.name] * 3
 
 
-async def test_the_leader_gets_what_may_write() -> None:
+async def test_possible_writes_go_to_the_leader() -> None:
     async with spread_over(3, "leader-first") as (channel, members, upstreams):
         assert upstreams.balancer is not None
         leading = upstreams.connections()[-1]
@@ -73,7 +73,7 @@ async def test_the_leader_gets_what_may_write() -> None:
         assert await ask(channel, PUT) == first
 
 
-async def test_who_is_unfit_is_passed_over_until_it_is_well() -> None:
+async def test_an_unhealthy_member_is_skipped_until_it_recovers() -> None:
     async with spread_over(2, "round-robin") as (channel, _, upstreams):
         assert upstreams.balancer is not None
         other = upstreams.connections()[-1]
@@ -83,7 +83,7 @@ async def test_who_is_unfit_is_passed_over_until_it_is_well() -> None:
         assert len({await ask(channel, PUT) for _ in range(4)}) == 2
 
 
-async def test_members_that_come_and_go() -> None:
+async def test_balancing_follows_membership_changes() -> None:
     async with spread_over(3, "least-in-flight") as (channel, members, upstreams):
         gone = upstreams.connections()[-1]
         kept = [target for target in upstreams.order() if target != gone.target]

@@ -78,14 +78,14 @@ async def find(
     return sorted(await discovery.start())
 
 
-async def test_named_endpoints_are_asked_of_nobody(tmp_path: Path) -> None:
+async def test_configured_endpoints_need_no_discovery(tmp_path: Path) -> None:
     assert await find(tmp_path, "--endpoints=http://x:1,https://y:2") == [
         parse_url("http://x:1"),
         parse_url("https://y:2"),
     ]
 
 
-async def test_peers_name_the_endpoints_and_are_remembered(tmp_path: Path) -> None:
+async def test_endpoints_are_discovered_from_peers_and_saved(tmp_path: Path) -> None:
     peers = Peers({"http://b:2380": [ONE, TWO]})
     assert await find(tmp_path, "--initial-cluster=one=http://a:2380,two=http://b:2380", peers=peers) == LISTED
     assert peers.asked == ["http://a:2380", "http://b:2380"]
@@ -102,23 +102,23 @@ async def test_peers_name_the_endpoints_and_are_remembered(tmp_path: Path) -> No
     assert later.asked == ["http://a:2380", "http://b:2380", "http://old:2380"]
 
 
-async def test_peers_that_do_not_answer_leave_nothing_for_now(tmp_path: Path) -> None:
+async def test_unreachable_peers_yield_no_endpoints(tmp_path: Path) -> None:
     assert await find(tmp_path, "--initial-cluster=one=http://a:2380") == []
 
 
-async def test_a_cluster_file_of_etcd(tmp_path: Path) -> None:
+async def test_a_cluster_file_written_by_etcd_is_read(tmp_path: Path) -> None:
     (tmp_path / "cluster").write_text('{"PeerURLs":["http://a:2380"]}')
     assert await find(tmp_path, "--proxy=on", peers=Peers({"http://a:2380": [ONE]})) == LISTED[:1]
 
 
 @pytest.mark.parametrize("text", ["", "[]", "{", '{"PeerURLs":["ftp://a"]}', '{"PeerURLs":[1]}', "[" * 10_000])
-async def test_a_cluster_file_that_is_damaged(tmp_path: Path, text: str) -> None:
+async def test_a_corrupt_cluster_file_stops_the_start(tmp_path: Path, text: str) -> None:
     (tmp_path / "cluster").write_text(text)
     with pytest.raises(StartError, match="remove it"):
         await find(tmp_path, "--proxy=on")
 
 
-def test_the_file_is_written_when_something_is_new(tmp_path: Path) -> None:
+def test_the_cluster_file_is_written_only_on_changes(tmp_path: Path) -> None:
     file, known = ClusterFile(tmp_path), KnownCluster(tuple(LISTED[:1]), tuple(LISTED))
     assert file.read() == KnownCluster()
     file.write(known)
@@ -133,7 +133,7 @@ SECURE = "_etcd-client-ssl._tcp.example"
 PLAIN = "_etcd-client._tcp.example"
 
 
-async def test_service_records(tmp_path: Path) -> None:
+async def test_endpoints_are_discovered_from_srv_records(tmp_path: Path) -> None:
     records = {SECURE: [SrvRecord("a", 1, 0, 0)], PLAIN: [SrvRecord("b", 2, 0, 0)]}
     assert await find(tmp_path, "--discovery-srv=example", records=records) == [parse_url("https://a:1")]
     both = await find(tmp_path, "--discovery-srv=example", "--insecure-discovery", records=records)
@@ -142,7 +142,7 @@ async def test_service_records(tmp_path: Path) -> None:
         await find(tmp_path, "--discovery-srv=example", records={PLAIN: [SrvRecord("b", 2, 0, 0)]})
 
 
-async def test_records_are_asked_at_every_start_and_the_file_stands_in_for_them(tmp_path: Path) -> None:
+async def test_srv_records_are_queried_at_each_start_with_the_file_as_fallback(tmp_path: Path) -> None:
     remembered = KnownCluster((), (parse_url("https://old:1"),), 7, ("srv::example",))
     ClusterFile(tmp_path).write(remembered)
     records = {SECURE: [SrvRecord("new", 2, 0, 0)]}
@@ -150,7 +150,7 @@ async def test_records_are_asked_at_every_start_and_the_file_stands_in_for_them(
     assert await find(tmp_path, "--discovery-srv=example") == [parse_url("https://old:1")]
 
 
-async def test_records_are_asked_again_when_none_of_those_they_named_can_be_reached(
+async def test_srv_records_are_queried_again_when_no_endpoint_is_reachable(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     records = [SrvRecord("old", 1, 0, 0)]
@@ -173,7 +173,7 @@ async def test_records_are_asked_again_when_none_of_those_they_named_can_be_reac
 URL = "http://registry/T"
 
 
-async def test_a_discovery_url_is_asked_at_the_start_and_when_all_it_named_have_failed(
+async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
     tmp_path: Path, autojump_clock: MockClock
 ) -> None:
     registered, asked = ["http://a:2380"], list[str]()
@@ -203,7 +203,7 @@ async def test_a_discovery_url_is_asked_at_the_start_and_when_all_it_named_have_
         await find(tmp_path, "--discovery=http://registry/U")
 
 
-async def test_records_count_by_priority(tmp_path: Path) -> None:
+async def test_srv_records_are_ordered_by_priority(tmp_path: Path) -> None:
     async def lookup(name: str) -> list[SrvRecord]:
         return [SrvRecord("spare", 1, 5, 100), SrvRecord("first", 1, 0, 1), SrvRecord("last", 1, 9, 0)]
 
@@ -211,7 +211,7 @@ async def test_records_count_by_priority(tmp_path: Path) -> None:
     assert [url.host for url in await discovery.start()] == ["first", "spare", "last"]
 
 
-async def test_a_fleet_spreads(tmp_path: Path) -> None:
+async def test_proxies_start_with_different_endpoints(tmp_path: Path) -> None:
     members = [Member(number, (f"http://p{number}:1",), f"m{number}", (f"http://c{number}:1",)) for number in range(8)]
     peers, first = Peers({"http://p0:1": members}), set[Url]()
     while len(first) < 3:
@@ -220,7 +220,7 @@ async def test_a_fleet_spreads(tmp_path: Path) -> None:
     assert first <= {parse_url(f"http://c{number}:1") for number in range(8)}
 
 
-async def test_the_cluster_of_other_names_is_forgotten(tmp_path: Path) -> None:
+async def test_the_saved_cluster_id_is_discarded_when_the_endpoints_change(tmp_path: Path) -> None:
     ClusterFile(tmp_path).write(KnownCluster((), (), 7, ("http://a:1",)))
     for name, cluster_id in (("a", 7), ("b", 0)):
         discovery = MemberDiscovery(settings_of(f"--endpoints=http://{name}:1"), ClusterFile(tmp_path), Peers({}))
@@ -228,6 +228,6 @@ async def test_the_cluster_of_other_names_is_forgotten(tmp_path: Path) -> None:
         assert discovery.rule.cluster_id == cluster_id
 
 
-async def test_a_peer_of_another_cluster_is_not_believed(tmp_path: Path) -> None:
+async def test_a_peer_of_another_cluster_is_ignored(tmp_path: Path) -> None:
     ClusterFile(tmp_path).write(KnownCluster((parse_url("http://a:2380"),), (), 99))
     assert await find(tmp_path, "--proxy=on", peers=Peers({"http://a:2380": [ONE]})) == []

@@ -69,7 +69,7 @@ class AskedMember:
         return pb.MemberListResponse(header={"member_id": 1}, members=members)
 
 
-async def test_without_a_user_the_log_says_once_what_to_do() -> None:
+async def test_missing_credentials_are_logged_once_with_a_remedy() -> None:
     member = AskedMember()
     with capture_logs() as lines:
         assert [await member.ask() for _ in range(3)] == [[], [], []]
@@ -79,7 +79,7 @@ async def test_without_a_user_the_log_says_once_what_to_do() -> None:
     assert line["error"] == errors.USER_EMPTY.message
 
 
-async def test_what_a_client_may_ask_is_asked_once_with_its_token() -> None:
+async def test_a_borrowed_client_token_is_used_once() -> None:
     member = AskedMember()
     assert await member.ask() == []
     member.list.borrowed_token = "a"
@@ -87,7 +87,7 @@ async def test_what_a_client_may_ask_is_asked_once_with_its_token() -> None:
     assert member.list.is_refused, "it waits for the next login"
 
 
-async def test_a_user_of_its_own_is_enough_and_logs_in_again_when_it_has_to() -> None:
+async def test_the_proxy_user_lists_members_and_logs_in_again_when_needed() -> None:
     member = AskedMember("own", "p")
     assert [await member.ask() for _ in range(2)] == [LISTED, LISTED]
     assert member.logins == 1
@@ -98,7 +98,7 @@ async def test_a_user_of_its_own_is_enough_and_logs_in_again_when_it_has_to() ->
     assert member.logins == 2
 
 
-async def test_a_wrong_password_is_told_and_not_tried_again_at_once() -> None:
+async def test_a_wrong_password_is_logged_and_not_retried_immediately() -> None:
     member = AskedMember("own", "wrong")
     with capture_logs() as lines:
         assert [await member.ask() for _ in range(3)] == [[], [], []]

@@ -8,7 +8,7 @@ from dualmode.urls import parse_url
 A, B, C, D = (parse_url(f"http://{name}:1") for name in "abcd")
 
 
-def test_the_ring_turns_to_the_one_in_use() -> None:
+def test_the_order_rotates_to_start_at_the_active_endpoint() -> None:
     order = EndpointOrder([A, B, C])
     order.put_first(C)
     assert list(order) == [C, A, B]
@@ -19,13 +19,13 @@ def test_the_ring_turns_to_the_one_in_use() -> None:
     assert list(order) == [A, B, C]
 
 
-def test_those_that_stay_keep_their_places() -> None:
+def test_remaining_endpoints_keep_their_order_after_an_update() -> None:
     order = EndpointOrder([A, B, C])
     order.replace([D, C, A])
     assert list(order) == [A, C, D]
 
 
-def test_who_has_failed_of_late_comes_last() -> None:
+def test_recently_failed_endpoints_come_last() -> None:
     order = EndpointOrder([A, B, C], failure_wait_seconds=5.0)
     order.failed(A, "refused", 100.0)
     order.failed(B, "refused", 103.0)
@@ -34,7 +34,7 @@ def test_who_has_failed_of_late_comes_last() -> None:
     assert list(order) == [A, B, C]
 
 
-def test_why_one_is_not_in_use() -> None:
+def test_an_unused_endpoint_has_a_reason() -> None:
     order = EndpointOrder([A])
     assert order.reason(A) == "another one is in use"
     order.failed(A, "refused", 1.0)

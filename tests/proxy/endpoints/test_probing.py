@@ -51,7 +51,7 @@ def status(**fields: Any) -> Callable[[Asked], None]:
         ({"leader": 2, "isLearner": True}, EndpointInfo(7, A_LEARNER)),
     ],
 )
-async def test_a_status(fields: dict[str, Any], expected: EndpointInfo) -> None:
+async def test_a_status_response_is_interpreted(fields: dict[str, Any], expected: EndpointInfo) -> None:
     assert await asked(status(**fields)) == expected
 
 
@@ -69,21 +69,21 @@ def no_leader(call: Asked) -> None:
     call.fail(14, b"etcdserver: no leader")
 
 
-async def test_where_users_are_switched_on_a_watch_tells() -> None:
+async def test_a_watch_serves_as_the_probe_when_authentication_is_enabled() -> None:
     assert await asked(no_token, refused_watch) == EndpointInfo(7)
     assert await asked(no_token, no_leader, refused_watch) == EndpointInfo(7, NO_LEADER)
     learner = await asked(no_token, lambda call: call.fail(9, b"etcdserver: rpc not supported for learner"))
     assert learner == EndpointInfo(problem=A_LEARNER)
 
 
-async def test_who_does_not_answer_is_silent(autojump_clock: MockClock) -> None:
+async def test_an_unresponsive_endpoint_is_reported_as_silent(autojump_clock: MockClock) -> None:
     silent = await asked(lambda call: None)
     assert (silent.is_silent, silent.problem) == (True, "no response within 3 s")
     lost = await asked(lambda call: call.lose(may_have_left=True))
     assert (lost.is_silent, lost.problem) == (True, "connection reset")
 
 
-async def test_proxies_say_so() -> None:
+async def test_proxies_and_loops_are_detected() -> None:
     def behind(mark: bytes) -> Callable[[Asked], None]:
         def answer(call: Asked) -> None:
             call.sink.on_head(200, (*HEAD, (MARK, mark)))
@@ -110,7 +110,7 @@ async def test_proxies_say_so() -> None:
         (["http://127.0.0.1:2379"], ((MARK, b"other"),), False),
     ],
 )
-async def test_a_list_of_members_counts_from_a_member_at_its_own_address(
+async def test_a_member_list_is_trusted_only_from_a_member_at_its_own_address(
     advertised: list[str], fields: Any, learned: bool
 ) -> None:
     upstreams: Any = FakeUpstreams()

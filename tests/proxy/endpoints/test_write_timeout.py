@@ -29,12 +29,12 @@ Look = tuple[float, int, float]
         ([(100.0, 5, 10.0), (104.0, 0, 10.0), (105.0, 5, 10.0)], 1),
     ],
 )
-def test_how_long_a_standstill_has_lasted(looks: list[Look], lasts_seconds: float) -> None:
+def test_the_duration_of_a_write_stall_is_measured(looks: list[Look], lasts_seconds: float) -> None:
     stall = Stall()
     assert [stall.lasts_seconds(*look) for look in looks][-1] == lasts_seconds
 
 
-async def test_a_call_to_a_frozen_member_ends() -> None:
+async def test_a_call_to_a_frozen_member_fails() -> None:
     async def greet(stream: trio.SocketStream) -> None:
         await stream.send_all(b"\0\0\0\4\0\0\0\0\0")
         await trio.sleep_forever()

@@ -47,7 +47,7 @@ async def asking(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Outcome
             await wait_all_tasks_blocked()
 
 
-async def test_an_answer_comes_back_and_metadata_goes_along() -> None:
+async def test_metadata_is_forwarded_and_the_response_is_returned() -> None:
     upstreams = FakeUpstreams()
     async with asking(upstreams, PUT) as outcome:
         (asked,) = upstreams.asked
@@ -72,7 +72,7 @@ async def test_a_members_error_is_passed_on(path: bytes) -> None:
 
 
 @pytest.mark.parametrize(("path", "may_have_left"), [(RANGE, True), (RANGE, False), (PUT, False)])
-async def test_a_call_that_may_be_repeated_goes_to_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
+async def test_a_retryable_call_goes_to_the_next_endpoint(path: bytes, may_have_left: bool) -> None:
     upstreams = FakeUpstreams()
     async with asking(upstreams, path) as outcome:
         upstreams.is_there = False
@@ -88,7 +88,7 @@ async def test_a_call_that_may_be_repeated_goes_to_the_next_endpoint(path: bytes
     assert outcome.value == b"answer"
 
 
-async def test_a_write_that_may_have_left_is_not_repeated() -> None:
+async def test_a_write_that_may_have_been_sent_is_not_retried() -> None:
     upstreams = FakeUpstreams()
     async with asking(upstreams, PUT) as outcome:
         upstreams.asked[0].lose(may_have_left=True)
@@ -96,7 +96,7 @@ async def test_a_write_that_may_have_left_is_not_repeated() -> None:
     assert len(upstreams.asked) == 1
 
 
-async def test_an_answer_that_has_begun_is_not_asked_for_again() -> None:
+async def test_a_call_is_not_retried_once_its_response_has_started() -> None:
     upstreams = FakeUpstreams()
     async with asking(upstreams, RANGE) as outcome:
         upstreams.asked[0].sink.on_head(200, ())
@@ -105,7 +105,7 @@ async def test_an_answer_that_has_begun_is_not_asked_for_again() -> None:
     assert len(upstreams.asked) == 1
 
 
-async def test_a_read_is_not_repeated_for_ever() -> None:
+async def test_retries_of_a_read_are_limited() -> None:
     upstreams = FakeUpstreams()
     async with asking(upstreams, RANGE) as outcome:
         while outcome.error is None:
@@ -114,7 +114,7 @@ async def test_a_read_is_not_repeated_for_ever() -> None:
     assert len(upstreams.asked) == ATTEMPTS
 
 
-async def test_without_an_endpoint_the_caller_is_told() -> None:
+async def test_a_call_without_an_endpoint_is_unavailable() -> None:
     upstreams = FakeUpstreams()
     upstreams.is_there = False
     async with asking(upstreams, RANGE) as outcome:
@@ -122,7 +122,7 @@ async def test_without_an_endpoint_the_caller_is_told() -> None:
     assert outcome.error == RpcError(Code.UNAVAILABLE, "no endpoint is available: nobody is there")
 
 
-async def test_a_call_waits_for_room() -> None:
+async def test_a_call_waits_for_a_free_stream() -> None:
     upstreams = FakeUpstreams()
     upstreams.can_open_stream = False
     async with asking(upstreams, PUT) as outcome:
@@ -135,7 +135,7 @@ async def test_a_call_waits_for_room() -> None:
     assert outcome.value == b"answer"
 
 
-async def test_a_call_that_is_given_up_is_cancelled_at_the_member() -> None:
+async def test_an_abandoned_call_is_cancelled_at_the_member() -> None:
     upstreams = FakeUpstreams()
     forward = MessageForward(upstreams)  # type: ignore[arg-type]
     async with trio.open_nursery() as nursery:
@@ -145,7 +145,7 @@ async def test_a_call_that_is_given_up_is_cancelled_at_the_member() -> None:
     assert upstreams.asked[0].reset_code == ErrorCode.CANCEL
 
 
-async def test_a_stream_is_begun_with_metadata() -> None:
+async def test_a_stream_is_opened_with_metadata() -> None:
     upstreams = FakeUpstreams()
     with await MessageForward(upstreams).stream(b"/s/m", METADATA) as call:  # type: ignore[arg-type]
         await call.send(b"one")

@@ -142,7 +142,7 @@ async def test_streams_pass_both_ways_with_large_messages() -> None:
             assert await stream.receive() is None
 
 
-async def test_many_calls_at_once() -> None:
+async def test_concurrent_calls_share_one_upstream_connection() -> None:
     async with proxied() as (channel, (member,), _, _):
         answers: list[bytes] = []
 
@@ -167,7 +167,7 @@ async def test_a_cancelled_call_is_cancelled_at_the_member() -> None:
         await until(lambda: member.parked[0].heard == [("reset", ErrorCode.CANCEL)])
 
 
-async def test_a_member_that_resets_resets_the_client() -> None:
+async def test_a_stream_reset_by_the_member_is_forwarded_to_the_client() -> None:
     async with proxied() as (channel, (member,), _, _):
         with await channel.stream("/any/Stream") as stream:
             await stream.send(b"a")
@@ -178,7 +178,7 @@ async def test_a_member_that_resets_resets_the_client() -> None:
             assert raised.value.code is Code.RESOURCE_EXHAUSTED
 
 
-async def test_a_slow_client_holds_the_member_back_and_no_other_call() -> None:
+async def test_a_slow_client_applies_backpressure_without_blocking_other_calls() -> None:
     async with proxied() as (channel, (member,), _, _):
         with await channel.stream("/any/Stream") as slow:
             await slow.send(b"a")
@@ -196,7 +196,7 @@ async def test_a_slow_client_holds_the_member_back_and_no_other_call() -> None:
                 assert await slow.receive() == b"y" * 100_000
 
 
-async def test_a_slow_member_holds_the_client_back() -> None:
+async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
     class Lazy(Notes):
         def on_data(self, data: bytes, flow_bytes: int) -> None:
             self.heard.append(flow_bytes)
@@ -239,7 +239,7 @@ async def _who(channel: Channel) -> bytes:
     return messages[-1]
 
 
-async def test_a_read_that_was_lost_is_asked_of_another_member() -> None:
+async def test_a_lost_read_is_retried_at_another_member() -> None:
     async with proxied(2) as (channel, members, _, _):
         members[0].behaviour = members[0].die
         assert await _who(channel) == b"m1"
@@ -255,7 +255,7 @@ async def test_a_write_that_may_have_arrived_is_not_sent_again() -> None:
         assert [len(member.asked) for member in members] == [1, 0]
 
 
-async def test_a_write_that_was_refused_unseen_is_sent_again() -> None:
+async def test_a_write_on_a_refused_stream_is_retried() -> None:
     async with proxied(1) as (channel, (member,), _, _):
         refusals = 2
 
@@ -288,7 +288,7 @@ async def test_a_stream_whose_member_is_lost_ends_with_a_status() -> None:
             assert raised.value.code is Code.UNAVAILABLE
 
 
-async def test_a_member_that_leaves_in_order_finishes_its_calls() -> None:
+async def test_a_member_that_shuts_down_gracefully_finishes_its_calls() -> None:
     async with proxied(2) as (channel, members, _, _), trio.open_nursery() as nursery:
         with await channel.stream("/any/Stream") as stream:
             await stream.send(b"a")
@@ -302,7 +302,7 @@ async def test_a_member_that_leaves_in_order_finishes_its_calls() -> None:
             assert await stream.receive() is None
 
 
-async def test_no_endpoint_is_said_clearly_and_the_first_to_come_is_used() -> None:
+async def test_calls_fail_clearly_without_an_endpoint_and_succeed_once_one_is_up() -> None:
     async with proxied(round_pause_seconds=0.01) as (channel, (member,), upstreams, _):
         assert await _who(channel) == b"m0"
         await member.server.close(0)
@@ -326,7 +326,7 @@ async def test_no_endpoint_is_said_clearly_and_the_first_to_come_is_used() -> No
                 raise AssertionError("the member that came back was not found")
 
 
-async def test_a_call_that_is_given_up_while_it_waits_is_forgotten() -> None:
+async def test_a_call_abandoned_while_waiting_is_removed() -> None:
     listeners = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = f"127.0.0.1:{listeners[0].socket.getsockname()[1]}"
     upstreams = upstreams_to([parse_address(address)], lambda: ClientConnection(OPTIONS), 0.3)
@@ -341,7 +341,7 @@ async def test_a_call_that_is_given_up_while_it_waits_is_forgotten() -> None:
             await listener.aclose()
 
 
-async def test_more_calls_than_a_member_takes_on_a_connection_get_another_one() -> None:
+async def test_calls_beyond_the_members_stream_limit_get_another_connection() -> None:
     member = Member(b"small")
     member.behaviour = member.park
     small = ServerOptions(http2=lambda classify: ServerConnection(classify, Http2Options(concurrent_streams=2)))

@@ -110,7 +110,7 @@ class Case:
         self.member.turn()
 
 
-def test_a_request_that_came_in_one_read_is_opened_as_a_whole() -> None:
+def test_a_request_received_in_one_read_is_forwarded_in_one_step() -> None:
     case = Case()
     assert case.member.opened == []
     case.ask()
@@ -118,7 +118,7 @@ def test_a_request_that_came_in_one_read_is_opened_as_a_whole() -> None:
     assert case.link.acknowledged_bytes == 8
 
 
-def test_a_request_that_comes_slowly_is_passed_on_as_it_comes() -> None:
+def test_a_slow_request_is_forwarded_as_it_arrives() -> None:
     case = Case()
     case.member.turn()
     case.client.on_data(b"late", 4)
@@ -127,14 +127,14 @@ def test_a_request_that_comes_slowly_is_passed_on_as_it_comes() -> None:
     assert case.link.acknowledged_bytes == 4
 
 
-def test_a_call_that_is_given_up_before_it_leaves_never_does() -> None:
+def test_a_call_cancelled_before_forwarding_is_never_sent() -> None:
     case = Case()
     case.client.on_reset(ErrorCode.CANCEL)
     case.member.turn()
     assert (case.member.opened, case.member.resets) == ([], [])
 
 
-def test_a_call_waits_for_room_and_for_a_member() -> None:
+def test_a_call_waits_for_a_free_stream_and_for_a_member() -> None:
     case = Case()
     case.member.has_capacity = False
     case.ask()
@@ -146,7 +146,7 @@ def test_a_call_waits_for_room_and_for_a_member() -> None:
     assert case.member.opened == [(b"question", True)]
 
 
-def test_a_member_that_goes_before_the_call_leaves_is_waited_for() -> None:
+def test_a_call_is_unavailable_if_no_member_is_left_before_it_is_sent() -> None:
     case = Case()
     case.member.ready = None
     case.ask()
@@ -154,7 +154,7 @@ def test_a_member_that_goes_before_the_call_leaves_is_waited_for() -> None:
     assert case.link.answer().grpc_status == (14, "no endpoint is available: nobody is there")
 
 
-def test_an_answer_that_came_in_one_read_leaves_as_a_whole() -> None:
+def test_a_response_received_in_one_read_is_forwarded_in_one_step() -> None:
     case = Case()
     case.ask()
     case.member.sink.on_head(200, ANSWER)
@@ -167,7 +167,7 @@ def test_an_answer_that_came_in_one_read_leaves_as_a_whole() -> None:
     assert (answer.body, answer.grpc_status, answer.is_ended) == (b"answer", (0, ""), True)
 
 
-def test_an_answer_that_is_not_over_with_its_read_is_passed_on() -> None:
+def test_an_incomplete_response_is_forwarded_as_it_arrives() -> None:
     case = Case()
     case.ask()
     case.member.sink.on_head(200, ANSWER)
@@ -180,7 +180,7 @@ def test_an_answer_that_is_not_over_with_its_read_is_passed_on() -> None:
     assert case.member.acknowledged_bytes == 3
 
 
-def test_what_came_before_the_member_was_lost_is_passed_on() -> None:
+def test_data_received_before_the_member_was_lost_is_forwarded() -> None:
     for is_lost, reason in ((True, "it died"), (False, "")):
         case = Case()
         case.ask()
@@ -207,7 +207,7 @@ def patient(body: bytes) -> Case:
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_a_call_ends_with_its_deadline_wherever_it_is(body: bytes) -> None:
+def test_a_call_fails_at_its_deadline_in_every_state(body: bytes) -> None:
     case = patient(body)
     case.deadlines.tick(1004.9)
     assert case.link.answer().head is None
@@ -217,7 +217,7 @@ def test_a_call_ends_with_its_deadline_wherever_it_is(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_a_second_member_gets_no_more_time_than_the_first_has_left(body: bytes) -> None:
+def test_a_retry_gets_only_the_remaining_time(body: bytes) -> None:
     case = patient(body)
     case.deadlines.tick(1004.0)
     case.member.ready = None
@@ -230,7 +230,7 @@ def test_a_second_member_gets_no_more_time_than_the_first_has_left(body: bytes) 
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_an_answer_in_pieces_has_no_more_time_either(body: bytes) -> None:
+def test_the_deadline_also_applies_to_a_chunked_response(body: bytes) -> None:
     case = patient(body)
     case.member.sink.on_head(200, ANSWER)
     case.member.turn()
@@ -241,7 +241,7 @@ def test_an_answer_in_pieces_has_no_more_time_either(body: bytes) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"question"])
-def test_what_is_over_is_not_waited_for(body: bytes) -> None:
+def test_a_finished_call_releases_its_deadline(body: bytes) -> None:
     ends: list[Callable[[Case], None]] = [
         lambda case: case.member.sink.on_response(200, ANSWER, b"answer", DONE),
         lambda case: case.member.sink.on_reset(ErrorCode.CANCEL, True, "it died"),

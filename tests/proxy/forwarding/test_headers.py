@@ -30,7 +30,7 @@ from dualmode.proxy.forwarding.headers import (
         (((b"transfer-encoding", b"chunked"), (b"trailer", b"x"), (b"proxy-authorization", b"y")), ()),
     ],
 )
-def test_fields_of_the_connection_stay_here(fields: Pairs, kept: Pairs) -> None:
+def test_hop_by_hop_fields_are_removed(fields: Pairs, kept: Pairs) -> None:
     assert end_to_end(fields) == kept
 
 
@@ -38,7 +38,7 @@ def head(fields: Pairs = (), method: bytes = b"POST", version: bytes = b"2") -> 
     return RequestHead(method, b"http", b"proxy:2379", b"/p?q=1", fields, version)
 
 
-def test_a_grpc_call_goes_on_as_it_came() -> None:
+def test_grpc_request_headers_are_forwarded() -> None:
     fields = (
         (b"content-type", b"application/grpc+proto"),
         (b"te", b"trailers"),
@@ -61,7 +61,7 @@ def test_a_grpc_call_goes_on_as_it_came() -> None:
     )
 
 
-def test_answers_of_the_same_shape_are_one_object() -> None:
+def test_equal_response_headers_share_one_object() -> None:
     fields = ((b"content-type", b"application/grpc"), (b"connection", b"x"))
     assert grpc_response(200, fields) is grpc_response(200, tuple(fields))
     assert grpc_response(200, fields).pairs == ((b":status", b"200"), (b"content-type", b"application/grpc"))
@@ -85,7 +85,7 @@ def test_answers_of_the_same_shape_are_one_object() -> None:
         ),
     ],
 )
-def test_plain_requests_say_whom_they_are_for(
+def test_http_requests_get_x_forwarded_headers(
     address: str, is_tls: bool, sent: Pairs, expected: dict[bytes, bytes]
 ) -> None:
     fields = tuple((b"x-forwarded-" + name, value) for name, value in sent)
@@ -95,7 +95,7 @@ def test_plain_requests_say_whom_they_are_for(
     assert dict(made[1:]) == {b"x-forwarded-" + name: value for name, value in expected.items()}
 
 
-def test_plain_answers_leave_cors_to_the_proxy() -> None:
+def test_cors_headers_are_removed_from_http_responses() -> None:
     fields = ((b"content-type", b"a"), (b"access-control-allow-origin", b"*"), (b"transfer-encoding", b"chunked"))
     assert http_response(404, fields).pairs == ((b":status", b"404"), (b"content-type", b"a"))
 
@@ -110,7 +110,7 @@ def test_plain_answers_leave_cors_to_the_proxy() -> None:
         (((b":path", b"/etcdserverpb.KV/Put"), (b"", b"x"), (b"host", b"h"), (b"authorization", b"t")), True, (3,)),
     ],
 )
-def test_metadata_of_a_call_made_anew(fields: Pairs, is_gateway: bool, kept: tuple[int, ...]) -> None:
+def test_metadata_of_a_reissued_call(fields: Pairs, is_gateway: bool, kept: tuple[int, ...]) -> None:
     expected = tuple(fields[number] for number in kept)
     if is_gateway:
         expected += ((b"grpcgateway-accept", b"*/*"),)

@@ -112,7 +112,7 @@ def parts(answer: bytes) -> tuple[int, dict[str, list[str]], bytes]:
     return int(first.split()[1]), fields, body
 
 
-async def test_a_request_and_its_answer_pass_as_they_are() -> None:
+async def test_a_request_and_its_response_are_forwarded_unchanged() -> None:
     async with proxied() as (address, (member,), _):
         answer = await get(await dial(address), "/v3/x?y=%20z", b"body", "x-thing: 1\r\nx-hop: 2\r\nkeep-alive: 5\r\n")
         status, fields, body = parts(answer)
@@ -133,7 +133,7 @@ async def test_a_request_and_its_answer_pass_as_they_are() -> None:
 @pytest.mark.parametrize(
     "path", ["/v3//../kv/put", "/a/./b", "/a%2Fb", "//a", '/a"b|c^', "/a?", "/?x=/../y", "/a/..?b#c", "*"]
 )
-async def test_the_member_gets_the_path_that_guards_have_judged(path: str) -> None:
+async def test_the_member_receives_the_path_that_the_guards_checked(path: str) -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(f"OPTIONS {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n".encode())
@@ -141,7 +141,7 @@ async def test_the_member_gets_the_path_that_guards_have_judged(path: str) -> No
         assert member.asked[0].path == path.encode()
 
 
-async def test_http2_comes_out_as_http1() -> None:
+async def test_an_http2_request_is_forwarded_as_http1() -> None:
     async with proxied() as (address, (member,), _):
         peer = H2Peer(await dial(address))
         assert await peer.request(b"/a", b"body") == (203, b"m0body")
@@ -178,7 +178,7 @@ async def test_bodies_stream_both_ways() -> None:
 
 
 @pytest.mark.slow
-async def test_a_slow_client_holds_the_member_back() -> None:
+async def test_a_slow_client_applies_backpressure_to_the_member() -> None:
     async with proxied() as (address, (member,), _):
         peer = H2Peer(await dial(address), auto_credit=False)
         stream_id = peer.open(b"/park", (b"content-length", b"0"))
@@ -198,7 +198,7 @@ async def test_a_slow_client_holds_the_member_back() -> None:
         assert (status, len(body)) == (200, 30_000_000)
 
 
-async def test_a_slow_member_holds_the_client_back() -> None:
+async def test_a_slow_member_applies_backpressure_to_the_client() -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(b"POST /lazy HTTP/1.1\r\nhost: a\r\ncontent-length: 100000000\r\n\r\n")
@@ -213,7 +213,7 @@ async def test_a_slow_member_holds_the_client_back() -> None:
 
 
 @pytest.mark.slow
-async def test_when_the_client_goes_the_request_goes() -> None:
+async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
     async with proxied() as (address, (member,), _):
         stream = await dial(address)
         await stream.send_all(b"GET /park HTTP/1.1\r\nhost: a\r\n\r\n")
@@ -223,7 +223,7 @@ async def test_when_the_client_goes_the_request_goes() -> None:
 
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3beta/election/campaign?x", "/v3/lock%2Flock"])
-async def test_the_member_hears_at_once_when_nobody_waits_for_a_lock(path: str) -> None:
+async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(path: str) -> None:
     """A client that has closed its half of the connection looks the same, and is told."""
     async with proxied() as (address, (member,), _):
         links: list[Link] = []
@@ -238,7 +238,7 @@ async def test_the_member_hears_at_once_when_nobody_waits_for_a_lock(path: str) 
             assert parts(await read_all(stream))[0] == 499
 
 
-async def test_a_write_is_not_begun_when_nobody_waits_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch: pytest.MonkeyPatch) -> None:
     """There may have been no endpoint for some seconds."""
     async with proxied() as (address, (member,), _):
         monkeypatch.setattr(Exchange, "is_awaited", lambda exchange: False)
@@ -247,7 +247,7 @@ async def test_a_write_is_not_begun_when_nobody_waits_for_it(monkeypatch: pytest
         assert parts(await get(await dial(address), "/v3/kv/range", b"x"))[0] == 203
 
 
-async def test_a_read_goes_to_another_member_a_write_does_not() -> None:
+async def test_a_read_is_retried_at_another_member_but_a_write_is_not() -> None:
     async with proxied(2) as (address, members, _):
         stream = await dial(address)
         await stream.send_all(b"GET /die HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
@@ -261,7 +261,7 @@ async def test_a_read_goes_to_another_member_a_write_does_not() -> None:
         assert sum(len(member.asked) for member in members) == ATTEMPTS + 1
 
 
-async def test_a_read_of_the_gateway_is_repeated_with_its_body() -> None:
+async def test_a_gateway_read_is_retried_with_its_body() -> None:
     async with proxied(2) as (address, members, upstreams):
         await until(lambda: upstreams.ready is not None)
         first = next(one for one in members if upstreams.ready and parse_address(one.url) == upstreams.ready.target)
@@ -272,7 +272,7 @@ async def test_a_read_of_the_gateway_is_repeated_with_its_body() -> None:
         assert (len(first.asked), len(other.asked)) == (1, 1)
 
 
-async def test_a_body_in_chunks_arrives() -> None:
+async def test_a_chunked_body_is_forwarded() -> None:
     async with proxied() as (address, (member,), _):
         for method in ("POST", "PUT", "DELETE", "GET"):
             stream = await dial(address)
@@ -283,7 +283,7 @@ async def test_a_body_in_chunks_arrives() -> None:
             assert member.asked[-1].get(b"x-hop") is None
 
 
-async def test_a_request_ends_with_the_endpoint_that_it_is_at() -> None:
+async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
     async with proxied() as (address, (member,), upstreams):
         stream = await dial(address)
         await stream.send_all(b"POST /park HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
@@ -296,7 +296,7 @@ async def test_a_request_ends_with_the_endpoint_that_it_is_at() -> None:
 
 
 @pytest.mark.slow
-async def test_a_request_ends_with_its_deadline() -> None:
+async def test_a_request_fails_at_its_deadline() -> None:
     async with proxied() as (address, (member,), _):
         answer = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
         status, _, body = parts(answer)
@@ -304,7 +304,7 @@ async def test_a_request_ends_with_its_deadline() -> None:
         await until(lambda: any(isinstance(note, tuple) for note in member.sinks[0].heard))  # the member hears of it
 
 
-async def test_a_member_that_takes_nothing_of_a_body_is_not_waited_for() -> None:
+async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:
     async with proxied(write_timeout_seconds=0.2) as (address, _, _), trio.open_nursery() as nursery:
         stream = await dial(address)
         await stream.send_all(
@@ -321,7 +321,7 @@ async def test_a_member_that_takes_nothing_of_a_body_is_not_waited_for() -> None
         nursery.cancel_scope.cancel()
 
 
-async def test_an_endpoint_that_is_down_is_passed_over() -> None:
+async def test_an_endpoint_that_is_down_is_skipped() -> None:
     async with proxied(2) as (address, members, _):
         await members[0].server.close(0)
         assert parts(await get(await dial(address), "/x", b"precious"))[::2] == (203, b"m1precious")
@@ -336,7 +336,7 @@ async def test_an_endpoint_that_is_down_is_passed_over() -> None:
         assert parts(await read_all(stream))[::2] == (503, b"")
 
 
-async def test_an_answer_that_breaks_off_is_not_passed_for_whole() -> None:
+async def test_a_truncated_response_is_not_presented_as_complete() -> None:
     async with proxied() as (address, _, _):
         peer = H2Peer(await dial(address))
         status, _ = await peer.request(b"/short", b"x")
@@ -346,7 +346,7 @@ async def test_an_answer_that_breaks_off_is_not_passed_for_whole() -> None:
         assert not answer.endswith(b"0\r\n\r\n")
 
 
-async def test_connections_to_an_endpoint_are_made_anew_when_certificates_have_changed() -> None:
+async def test_upstream_connections_are_reopened_when_certificates_change() -> None:
     tls: Any = SimpleNamespace(settings=SimpleNamespace(server_name=""), context=lambda now: context)
     target = parse_address("https://127.0.0.1:1")
     async with HttpTransports(tls, 1.0, 0.0) as to_members:

@@ -37,7 +37,7 @@ class Parked:
 
 @pytest.mark.parametrize("body_limit", [STREAMED, WHOLE_OR_STREAMED, 100])
 @pytest.mark.parametrize("head", [JSON, GRPC])
-async def test_what_is_not_answered_in_time_is_refused(
+async def test_a_request_without_a_timely_response_fails(
     head: RequestHead, body_limit: int, autojump_clock: MockClock
 ) -> None:
     parked, link = Parked(body_limit), FakeLink()
@@ -65,7 +65,7 @@ async def test_what_is_not_answered_in_time_is_refused(
         nursery.cancel_scope.cancel()
 
 
-async def test_an_answer_that_has_begun_may_take_its_time(autojump_clock: MockClock) -> None:
+async def test_the_timeout_does_not_apply_once_the_response_has_started(autojump_clock: MockClock) -> None:
     parked, link = Parked(STREAMED), FakeLink()
     timeouts = ReadTimeouts(5.0)
     async with trio.open_nursery() as nursery:

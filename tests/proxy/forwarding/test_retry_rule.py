@@ -18,11 +18,11 @@ from dualmode.proxy.forwarding.retry_rule import ATTEMPTS, call_reads, may_send_
         (False, ATTEMPTS, False, False),
     ],
 )
-def test_the_rule(reads: bool, attempts: int, may_have_left: bool, may: bool) -> None:
+def test_when_a_request_may_be_retried(reads: bool, attempts: int, may_have_left: bool, may: bool) -> None:
     assert may_send_again(reads=reads, attempts=attempts, may_have_left=may_have_left) == may
 
 
-def test_what_reads() -> None:
+def test_which_requests_are_reads() -> None:
     assert all(map(call_reads, REPEATABLE))
     for name in ("KV/Put", "KV/Txn", "KV/DeleteRange", "Lease/LeaseGrant", "Auth/Authenticate", "Watch/Watch"):
         assert not call_reads(f"/etcdserverpb.{name}".encode())

@@ -19,11 +19,11 @@ def head(*fields: tuple[bytes, bytes]) -> RequestHead:
     )
 
 
-def test_calls_of_clients_are_left_alone() -> None:
+def test_client_calls_pass_unchanged() -> None:
     assert LoopGuard(b"me")(head(), PEER, ROUTE) is ROUTE
 
 
-def test_the_answer_says_which_proxies_it_has_passed() -> None:
+def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
     link, question = FakeLink(), head((MARK, b"asker"))
     inner = LoopGuard(b"inner")(question, PEER, ROUTE)
     LoopGuard(b"outer")(question, PEER, inner).serve(link, 1, question, b"")
@@ -32,7 +32,7 @@ def test_the_answer_says_which_proxies_it_has_passed() -> None:
     assert marks(answer.pairs) == {b"inner", b"outer"}
 
 
-def test_a_proxy_that_is_asked_by_itself_refuses() -> None:
+def test_a_proxy_refuses_its_own_request() -> None:
     link, question = FakeLink(), head((MARK, b"me"))
     LoopGuard(b"me")(question, PEER, ROUTE).serve(link, 1, question, b"")
     answer = link.answer()

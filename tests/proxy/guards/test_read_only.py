@@ -71,7 +71,7 @@ def test_calls_that_only_read_pass(path: str) -> None:
 
 
 @pytest.mark.parametrize("service", ["KV", "Lease", "Auth", "Cluster", "Maintenance"])
-def test_every_call_that_changes_something_is_refused(service: str) -> None:
+def test_every_mutating_call_is_refused(service: str) -> None:
     """Everything that etcd has, but what is known to be harmless."""
     changing = {
         "KV": ["Put", "DeleteRange", "Compact"],
@@ -109,20 +109,20 @@ def test_every_call_that_changes_something_is_refused(service: str) -> None:
         ("POST", "/anything", False),
     ],
 )
-def test_plain_requests(method: str, path: str, expected: bool) -> None:
+def test_which_http_requests_pass(method: str, path: str, expected: bool) -> None:
     assert passes(http(method, path)) is expected
 
 
 @pytest.mark.parametrize("path", ["/v3/kv/put", "//v3/kv/put", "/v3/kv/range/../put", "/%76%33/kv/put", "/V3/kv/put"])
 @pytest.mark.parametrize("method", ["GET", "HEAD", "POST", "get"])
-def test_a_changing_path_is_refused_however_it_is_asked_for(method: str, path: str) -> None:
+def test_a_mutating_path_is_refused_in_every_form(method: str, path: str) -> None:
     assert not passes(http(method, path))
     assert not is_reading_post(b"/v3x/kv/range")
 
 
 @pytest.mark.parametrize("method", ["POST", "GET", "HEAD", "OPTIONS"])
 @pytest.mark.parametrize("content_type", ["application/grpc", "Application/gRPC", "APPLICATION/GRPC+proto"])
-def test_a_call_is_one_by_its_content_type_in_any_case(method: str, content_type: str) -> None:
+def test_a_grpc_call_is_recognised_by_its_content_type(method: str, content_type: str) -> None:
     """As the mux takes it."""
     fields = ((b"content-type", content_type.encode()),)
     assert not passes(RequestHead(method.encode(), b"http", b"x", b"/etcdserverpb.KV/Put", fields))
@@ -149,7 +149,7 @@ def nested(*operations: Any) -> Any:
         (pb.TxnRequest(success=[pb.RequestOp()]), False),
     ],
 )
-def test_transactions(txn: Any, expected: bool) -> None:
+def test_only_read_only_transactions_are_forwarded(txn: Any, expected: bool) -> None:
     body = frame(txn.SerializeToString())
     assert is_read_only_txn(body) is expected
     forward, link = Forward(), FakeLink()
@@ -172,7 +172,7 @@ class Whole(Forward):
 
 
 @pytest.mark.parametrize(("operation", "is_read"), [(RANGE, True), (PUT, False)])
-def test_transactions_to_a_route_that_takes_them_whole(operation: Any, is_read: bool) -> None:
+def test_only_read_only_transactions_reach_a_buffering_route(operation: Any, is_read: bool) -> None:
     body = frame(pb.TxnRequest(success=[operation]).SerializeToString())
     forward = Whole()
     head = grpc("/etcdserverpb.KV/Txn")
@@ -200,7 +200,7 @@ JSON_TXNS = {
 
 @pytest.mark.parametrize("path", ["/v3/kv/txn", "/v3beta/kv/txn?x=1", "/v3/kv%2Ftxn", "//v3/kv/txn"])
 @pytest.mark.parametrize(("body", "status"), JSON_TXNS.items())
-def test_transactions_as_json(path: str, body: bytes, status: int) -> None:
+def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: bytes, status: int) -> None:
     """The member gets what was looked into, and no other text that it might read in another way."""
     forward, link = Forward(), FakeLink()
     head = RequestHead(b"POST", b"http", b"here", path.encode(), ((b"content-length", b"%d" % len(body)),), b"1.1")
@@ -215,11 +215,11 @@ def test_transactions_as_json(path: str, body: bytes, status: int) -> None:
 
 
 @pytest.mark.parametrize("body", [b"", b"\0\0\0\0", frame(b"") + b"x", b"\1" + frame(b"")[1:], frame(b"\xff")])
-def test_a_transaction_that_cannot_be_looked_into_is_refused(body: bytes) -> None:
+def test_an_unparsable_transaction_is_refused(body: bytes) -> None:
     assert not is_read_only_txn(body)
 
 
-def test_the_refusals() -> None:
+def test_refusal_responses() -> None:
     link = FakeLink()
     RefusingRoute(is_grpc=True).serve(link, 1, grpc("/etcdserverpb.KV/Put"), b"")
     RefusingRoute(is_grpc=False).serve(link, 3, http("POST", "/v3/kv/put"), b"")
@@ -232,7 +232,7 @@ def upgrade(path: str) -> RequestHead:
     )
 
 
-def test_a_websocket_is_judged_as_the_post_that_it_becomes() -> None:
+def test_a_websocket_is_checked_as_the_equivalent_post() -> None:
     assert passes(upgrade("/v3/watch"))
     assert not passes(upgrade("/v3/kv/put?method=GET"))
     assert not passes(upgrade("/v3/lease/keepalive"))

@@ -10,7 +10,7 @@ from dualmode.errors import StartError
 from dualmode.proxy.identity.logins import parse_credentials, read_credentials
 
 
-def test_names_and_passwords() -> None:
+def test_names_and_passwords_are_parsed() -> None:
     text = "# users\n\nalice:secret\nbob smith:a:b c \n"
     assert parse_credentials(text, "users") == {"alice": "secret", "bob smith": "a:b c "}
 
@@ -18,7 +18,7 @@ def test_names_and_passwords() -> None:
 @pytest.mark.parametrize(
     ("text", "line"), [("alice", 1), ("a:b\n:b", 2), ("a:", 1), ("a:b\n\na:c", 3), ("a:b\nsecret", 2)]
 )
-def test_a_fault_is_named_by_its_line_and_never_shown(text: str, line: int) -> None:
+def test_an_error_gives_the_line_number_but_not_its_content(text: str, line: int) -> None:
     with pytest.raises(StartError) as raised:
         parse_credentials(text, "users")
     assert str(raised.value).startswith(f"users, line {line}: ")
@@ -26,14 +26,14 @@ def test_a_fault_is_named_by_its_line_and_never_shown(text: str, line: int) -> N
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_a_file_as_editors_save_it(encoding: str, tmp_path: Path) -> None:
+def test_a_byte_order_mark_and_crlf_line_endings_are_accepted(encoding: str, tmp_path: Path) -> None:
     """With a byte order mark, which would otherwise belong to the first name, and the line ends of Windows."""
     file = tmp_path / "users"
     file.write_bytes("j\u00fcrgen:secret\r\nbob:x\r\n".encode(encoding))
     assert read_credentials(file) == {"j\u00fcrgen": "secret", "bob": "x"}
 
 
-def test_a_file_that_is_no_text(tmp_path: Path) -> None:
+def test_a_file_that_is_not_utf8_is_refused(tmp_path: Path) -> None:
     file = tmp_path / "users"
     file.write_bytes(b"a:b\n\xfcrgen:secret\n")
     with pytest.raises(StartError, match="line 2 has a character that is not UTF-8") as raised:

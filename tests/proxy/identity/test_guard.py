@@ -123,7 +123,7 @@ def peer(name: str | None) -> PeerIdentity:
     return PeerIdentity("192.0.2.1:5", True, name)
 
 
-def test_a_call_waits_for_its_token_and_takes_it_along() -> None:
+def test_a_call_waits_for_its_token_and_is_forwarded_with_it() -> None:
     case = Case()
     case.client.on_data(b"que", 3)
     case.client.on_data(b"ry", 2)
@@ -136,7 +136,7 @@ def test_a_call_waits_for_its_token_and_takes_it_along() -> None:
     assert case.link.answer().body == b"fine"
 
 
-def test_the_access_log_hears_where_it_went() -> None:
+def test_the_endpoint_is_exposed_to_the_access_log() -> None:
     class AtAMember(Behind):
         endpoint = "http://192.0.2.2:2379"
 
@@ -146,7 +146,7 @@ def test_the_access_log_hears_where_it_went() -> None:
     assert getattr(case.client, "endpoint", "unknown") == AtAMember.endpoint
 
 
-def test_what_comes_later_goes_straight_on() -> None:
+def test_later_stream_events_are_forwarded_directly() -> None:
     case = Case()
     case.logins.settle(Login("t1"))
     case.client.on_data(b"a", 1)
@@ -159,14 +159,14 @@ def test_what_comes_later_goes_straight_on() -> None:
     assert (case.behind.ends, case.behind.drained, case.behind.resets) == (1, 1, 1)
 
 
-def test_a_gathered_request_goes_as_it_is() -> None:
+def test_a_buffered_request_is_forwarded_whole() -> None:
     case = Case(Behind(body_limit=100), body=b"whole")
     assert case.route.body_limit == 100
     case.logins.settle(Login("t1"))
     assert (case.behind.tokens, case.behind.bodies, case.behind.ends) == ([b"t1"], [b"whole"], 0)
 
 
-def test_json_carries_it_as_authorization() -> None:
+def test_json_requests_carry_the_token_in_the_authorization_header() -> None:
     head = RequestHead(b"POST", b"https", b"here", b"/v3/kv/put", ())
     case = Case(head=head)
     case.logins.settle(Login("t1"))
@@ -188,7 +188,7 @@ def test_a_refused_token_is_replaced_once(error: RpcError) -> None:
     assert case.logins.token == ""
 
 
-def test_another_error_is_not_repeated() -> None:
+def test_other_errors_are_not_retried() -> None:
     case = Case()
     case.logins.settle(Login("t1"))
     denied = RpcError(Code.PERMISSION_DENIED, "etcdserver: permission denied")
@@ -196,7 +196,7 @@ def test_another_error_is_not_repeated() -> None:
     assert (case.link.answer().grpc_status, case.logins.token) == ((denied.code, denied.message), "t1")
 
 
-def test_what_is_too_long_to_keep_is_not_repeated() -> None:
+def test_a_request_too_large_to_buffer_is_not_retried() -> None:
     case = Case()
     case.logins.settle(Login("t1"))
     case.client.on_data(b"x" * (RETAINED_BYTES + 1), 1)
@@ -204,20 +204,20 @@ def test_what_is_too_long_to_keep_is_not_repeated() -> None:
     assert (case.link.answer().grpc_status[0], len(case.behind.heads)) == (Code.UNAUTHENTICATED, 1)
 
 
-def test_a_failed_login_is_the_answer() -> None:
+def test_a_login_error_is_returned_to_the_client() -> None:
     error = RpcError(Code.PERMISSION_DENIED, "dualmode: cannot log in")
     case = Case()
     case.logins.settle(Login(error=error))
     assert (case.link.answer().grpc_status, case.behind.heads) == ((error.code, error.message), [])
 
 
-def test_where_members_ask_nobody_it_goes_without() -> None:
+def test_no_token_is_sent_when_authentication_is_disabled() -> None:
     case = Case()
     case.logins.settle(Login())
     assert case.behind.tokens == [None]
 
 
-def test_a_client_that_gives_up_while_it_waits_is_forgotten() -> None:
+def test_a_call_cancelled_during_the_login_is_not_forwarded() -> None:
     case = Case()
     case.client.on_reset(8)
     case.logins.settle(Login("t1"))
@@ -235,7 +235,7 @@ def test_a_client_that_gives_up_while_it_waits_is_forgotten() -> None:
         ("bob", RequestHead(b"GET", b"https", b"here", b"/proxy/metrics", ())),
     ],
 )
-def test_who_is_left_alone(name: str | None, head: RequestHead) -> None:
+def test_which_requests_bypass_the_guard(name: str | None, head: RequestHead) -> None:
     route: Route = FixedRoute(200, b"")
     guard = IdentityGuard(FakeLogins(), lets_unknown_pass=False)  # type: ignore[arg-type]
     assert guard(head, peer(name), route) is route
@@ -252,7 +252,7 @@ def test_who_is_left_alone(name: str | None, head: RequestHead) -> None:
         b"/x/../v3/kv/put",
     ],
 )
-def test_a_name_without_credentials(path: bytes) -> None:
+def test_a_certificate_name_without_credentials_is_refused_or_gets_no_token(path: bytes) -> None:
     fields: Pairs = GRPC if b"KV" in path else ()
     head = RequestHead(b"POST", b"https", b"here", path, fields)
     behind = Behind()
@@ -267,7 +267,7 @@ def test_a_name_without_credentials(path: bytes) -> None:
     assert behind.tokens == [None]
 
 
-def test_a_name_that_the_file_knows_later_is_welcome_on_the_same_connection() -> None:
+def test_a_name_added_to_the_file_is_accepted_on_the_same_connection() -> None:
     logins, behind = FakeLogins(), Behind()
     route = IdentityGuard(logins, lets_unknown_pass=False)(head_of(), peer("bob"), behind)  # type: ignore[arg-type]
     link = FakeLink()
@@ -280,7 +280,7 @@ def test_a_name_that_the_file_knows_later_is_welcome_on_the_same_connection() ->
 
 
 @pytest.mark.parametrize("lets_unknown_pass", [True, False])
-def test_a_name_that_the_file_has_no_more_is_unknown_on_the_same_connection(lets_unknown_pass: bool) -> None:
+def test_a_name_removed_from_the_file_is_unknown_on_the_same_connection(lets_unknown_pass: bool) -> None:
     logins, behind, link = FakeLogins(), Behind(), FakeLink()
     guard = IdentityGuard(logins, lets_unknown_pass=lets_unknown_pass)  # type: ignore[arg-type]
     route = guard(head_of(), peer("alice"), behind)
@@ -294,7 +294,7 @@ def test_a_name_that_the_file_has_no_more_is_unknown_on_the_same_connection(lets
 
 
 @pytest.mark.parametrize("name", ["alice", "bob"])
-def test_a_page_with_a_certificate_gets_its_websocket(name: str) -> None:
+def test_a_browser_with_a_certificate_can_open_a_websocket(name: str) -> None:
     guard = IdentityGuard(FakeLogins(), lets_unknown_pass=True)  # type: ignore[arg-type]
     head = RequestHead(b"GET", b"https", b"here", b"/v3/watch", ((b"upgrade", b"websocket"),))
     assert upgraded(guard(head, peer(name), JsonNotFoundRoute())) is not None
@@ -302,7 +302,7 @@ def test_a_page_with_a_certificate_gets_its_websocket(name: str) -> None:
 
 
 @pytest.mark.parametrize("status", [b"401", b"500"])
-def test_a_json_request_is_repeated_when_its_streamed_response_refuses_the_token(status: bytes) -> None:
+def test_a_json_request_is_retried_if_its_streamed_response_refuses_the_token(status: bytes) -> None:
     case = Case(head=RequestHead(b"POST", b"https", b"here", b"/v3/lock/lock", ()))
     case.client.on_data(b"{}", 2)
     case.logins.settle(Login("t1"))

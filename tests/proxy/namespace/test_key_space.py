@@ -39,7 +39,7 @@ def test_the_end_of_a_prefix(prefix: bytes, end: bytes) -> None:
 
 
 @given(PREFIXES, BYTES)
-def test_the_end_of_a_prefix_is_behind_all_that_have_it_and_nothing_else(prefix: bytes, key: bytes) -> None:
+def test_a_prefix_range_contains_exactly_the_keys_with_the_prefix(prefix: bytes, key: bytes) -> None:
     assert contains(prefix, prefix_end(prefix), key) == key.startswith(prefix)
     assert contains(prefix, prefix_end(prefix), prefix + key)
 
@@ -57,7 +57,7 @@ def test_an_interval_holds_the_same_keys_inside_and_none_outside(
 
 
 @given(PREFIXES, BYTES, BYTES)
-def test_an_interval_comes_back_as_it_went(prefix: bytes, key: bytes, range_end: bytes) -> None:
+def test_an_interval_round_trips(prefix: bytes, key: bytes, range_end: bytes) -> None:
     space = KeySpace(prefix)
     at_member = space.key_at_member(key), space.end_at_member(range_end)
     assert space.interval_for_client(*at_member) == (key, range_end)
@@ -79,7 +79,7 @@ def test_a_members_interval_is_shown_if_a_client_can_name_it(
 
 
 @given(PREFIXES, BYTES)
-def test_a_key_outside_is_never_shown(prefix: bytes, key: bytes) -> None:
+def test_a_key_outside_the_namespace_is_never_shown(prefix: bytes, key: bytes) -> None:
     space = KeySpace(prefix)
     if key.startswith(prefix):
         assert space.key_at_member(space.key_for_client(key)) == key

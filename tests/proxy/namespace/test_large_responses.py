@@ -71,14 +71,14 @@ def whole(shape: Shape, data: bytes | bytearray) -> bytes:
 
 
 @given(ANSWERS)
-def test_it_is_what_is_rewritten_at_once(answer: tuple[str, Shape, Any]) -> None:
+def test_incremental_rewriting_matches_rewriting_the_parsed_message(answer: tuple[str, Shape, Any]) -> None:
     method, shape, message = answer
     data = message.SerializeToString()
     REWRITTEN[f"etcdserverpb.KV/{method}"].response(SPACE, message)
     assert whole(shape, data) == whole(shape, bytearray(data)) == message.SerializeToString()
 
 
-def test_it_comes_in_steps() -> None:
+def test_a_response_is_rewritten_in_bounded_steps() -> None:
     kvs = [{"key": b"ns/%04d" % number, "value": b"v" * 1000} for number in range(5000)]
     inner = pb.RangeResponse(kvs=kvs, count=5000)
     data = pb.TxnResponse(responses=[{"response_range": inner}]).SerializeToString()
@@ -93,13 +93,13 @@ def test_fields_of_later_releases_are_dropped() -> None:
 
 
 @pytest.mark.parametrize("kv", [{"key": b"other/a"}, {"value": b"v"}, {}])
-def test_a_key_outside_is_never_passed_on(kv: dict[str, bytes]) -> None:
+def test_a_key_outside_the_namespace_is_never_forwarded(kv: dict[str, bytes]) -> None:
     with pytest.raises(RpcError) as caught:
         whole(large_responses.RANGE, pb.RangeResponse(kvs=[{"key": b"ns/a"}, kv]).SerializeToString())
     assert caught.value is OUTSIDE
 
 
 @pytest.mark.parametrize("data", [b"\x12", b"\x12\x05\x0a\x04ns", b"\x12\x80", b"\x15abcd", b"\xff" * 20])
-def test_what_is_no_answer_is_the_endpoints_fault(data: bytes) -> None:
+def test_a_malformed_response_is_an_error(data: bytes) -> None:
     with pytest.raises(RpcError, match="malformed response"):
         whole(large_responses.RANGE, data)

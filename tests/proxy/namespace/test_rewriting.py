@@ -91,7 +91,7 @@ def at(message: Any, path: Path) -> bytes:
     return message
 
 
-def test_each_method_is_in_one_place() -> None:
+def test_each_method_is_in_exactly_one_category() -> None:
     places = [set(REWRITTEN), set(WITHOUT_KEYS), set(REFUSED)]
     assert set().union(*places) == set(METHODS)
     assert sum(map(len, places)) == len(METHODS)
@@ -99,13 +99,13 @@ def test_each_method_is_in_one_place() -> None:
 
 
 @pytest.mark.parametrize("name", sorted(WITHOUT_KEYS))
-def test_what_is_forwarded_as_it_is_has_no_keys(name: str) -> None:
+def test_methods_forwarded_unchanged_have_no_keys(name: str) -> None:
     method = METHODS[name]
     assert key_paths(method.input_type) + key_paths(method.output_type) == []
 
 
 @pytest.mark.parametrize("name", sorted(REWRITTEN))
-def test_what_is_rewritten_has_keys(name: str) -> None:
+def test_rewritten_methods_have_keys(name: str) -> None:
     method = METHODS[name]
     assert key_paths(method.input_type) + key_paths(method.output_type)
 
@@ -125,7 +125,7 @@ def test_a_key_in_a_request_gets_the_prefix(name: str, path: Path) -> None:
     ("name", "path"),
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
-def test_a_key_in_an_answer_loses_the_prefix(name: str, path: Path) -> None:
+def test_a_key_in_a_response_loses_the_prefix(name: str, path: Path) -> None:
     answer = GetMessageClass(METHODS[name].output_type)()
     place(answer, path, PREFIX + b"k")
     REWRITTEN[name].response(SPACE, answer)
@@ -136,7 +136,7 @@ def test_a_key_in_an_answer_loses_the_prefix(name: str, path: Path) -> None:
     ("name", "path"),
     [(name, path) for name in sorted(REWRITTEN) for path in key_paths(METHODS[name].output_type)],
 )
-def test_a_key_outside_in_an_answer_is_left_out_or_refused(name: str, path: Path) -> None:
+def test_a_response_key_outside_the_namespace_is_omitted_or_refused(name: str, path: Path) -> None:
     answer = GetMessageClass(METHODS[name].output_type)()
     place(answer, path, b"foreign")
     if name in ("etcdserverpb.Lease/LeaseTimeToLive", "etcdserverpb.Auth/RoleGet"):
@@ -202,13 +202,13 @@ def test_intervals_of_watches(inside: tuple[bytes, bytes], at_member: tuple[byte
     assert (request.create_request.key, request.create_request.range_end) == at_member
 
 
-def test_other_watch_requests_stay() -> None:
+def test_other_watch_requests_are_unchanged() -> None:
     request = pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=7))
     REWRITTEN["etcdserverpb.Watch/Watch"].request(SPACE, request)
     assert request == pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=7))
 
 
-def test_what_is_not_there_is_not_made() -> None:
+def test_unset_submessages_stay_unset() -> None:
     """A message that is not set says something."""
     for name, request in (
         ("etcdserverpb.Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name="r")),
@@ -228,13 +228,13 @@ def test_what_is_not_there_is_not_made() -> None:
         assert not answer.ListFields() or not answer.events[0].HasField("prev_kv")
 
 
-def test_a_permission_on_no_key_is_refused() -> None:
+def test_a_permission_without_a_key_is_refused() -> None:
     request = pb.AuthRoleGrantPermissionRequest(name="r", perm={"key": b"", "range_end": b"c"})
     with pytest.raises(RpcError, match="invalid auth management"):
         REWRITTEN["etcdserverpb.Auth/RoleGrantPermission"].request(SPACE, request)
 
 
-def test_a_role_shows_the_permissions_within() -> None:
+def test_a_role_shows_only_permissions_within_the_namespace() -> None:
     given = [
         (b"<ns>a", b""),
         (b"<ns>a", b"<ns>c"),
@@ -261,7 +261,7 @@ def test_a_role_shows_the_permissions_within() -> None:
     assert all(one.permType == 2 for one in answer.perm)
 
 
-def test_a_lease_shows_the_keys_within() -> None:
+def test_a_lease_shows_only_keys_within_the_namespace() -> None:
     answer = pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"a", b"<ns>b", b"<ns", b"<ns>"])
     REWRITTEN["etcdserverpb.Lease/LeaseTimeToLive"].response(SPACE, answer)
     assert answer == pb.LeaseTimeToLiveResponse(ID=1, TTL=2, keys=[b"b", b""])

@@ -94,7 +94,7 @@ async def test_a_unary_call_over_grpc() -> None:
         assert answer.grpc_status == (0, "")
 
 
-async def test_a_lock_is_not_waited_for_when_its_client_has_gone() -> None:
+async def test_a_lock_call_is_cancelled_when_its_client_disconnects() -> None:
     async with case() as it:
         for path in ("/v3/lock/lock", "/v3/election/campaign", "/v3/kv/put"):
             await it.json(path, {"key": "YQ=="} if "kv" in path else {"name": "YQ=="})
@@ -106,7 +106,7 @@ async def test_a_lock_is_not_waited_for_when_its_client_has_gone() -> None:
         put.answer(pb.PutResponse().SerializeToString())
 
 
-async def test_a_limit_of_the_member_says_when_to_come_back() -> None:
+async def test_a_members_rate_limit_error_keeps_its_retry_hint() -> None:
     """To a program as well, as without a namespace."""
     async with case() as it:
         over_grpc = await it.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a"))
@@ -134,7 +134,7 @@ async def test_a_unary_call_over_json() -> None:
         assert json.loads(answer.body)["kvs"][0]["key"] == "YQ=="
 
 
-async def test_a_long_answer_leaves_in_steps(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_large_response_is_sent_incrementally(monkeypatch: pytest.MonkeyPatch) -> None:
     """Over gRPC and as JSON; nobody else waits for the whole of it."""
     monkeypatch.setattr(service, "LONG_MESSAGE_BYTES", 10_000)
     keys = [b"%06d" % number for number in range(10 * STEP_FIELDS)]
@@ -154,7 +154,7 @@ async def test_a_long_answer_leaves_in_steps(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("second", [range_answer(b"ns/a"), bytes(1 << 20)], ids=["short", "long"])
-async def test_a_unary_call_has_one_answer_however_long_it_is(second: bytes) -> None:
+async def test_a_unary_call_with_two_response_messages_fails(second: bytes) -> None:
     async with case() as it:
         answer = await it.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a"))
         it.upstreams.asked[0].send(bytes(1 << 20))
@@ -175,7 +175,7 @@ async def test_errors_of_members_pass_unchanged() -> None:
         assert json.loads(over_json.body)["message"] == "etcdserver: mvcc: database space exceeded"
 
 
-async def test_fields_that_nobody_knows_do_not_pass() -> None:
+async def test_unknown_fields_are_dropped() -> None:
     """Those of a later release may be keys."""
     unknown = b"\xa2\x06\x07unknown"  # field 100
     async with case() as it:
@@ -191,7 +191,7 @@ async def test_fields_that_nobody_knows_do_not_pass() -> None:
 
 
 @pytest.mark.parametrize("data", [range_answer(b"other/a"), b"\xff"])
-async def test_what_a_member_must_not_say_is_not_passed_on(data: bytes) -> None:
+async def test_an_invalid_response_from_the_member_is_not_forwarded(data: bytes) -> None:
     async with case() as it:
         answer = await it.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a"))
         it.upstreams.asked[0].answer(data)
@@ -201,7 +201,7 @@ async def test_what_a_member_must_not_say_is_not_passed_on(data: bytes) -> None:
         assert "other" not in answer.grpc_status[1]
 
 
-async def test_a_client_that_goes_takes_its_call_along() -> None:
+async def test_a_call_is_cancelled_when_its_client_disconnects() -> None:
     async with case() as it:
         await it.grpc("/v3lockpb.Lock/Lock", LockRequest(name=b"l"))
         it.sinks[0].on_reset(ErrorCode.CANCEL)
@@ -209,7 +209,7 @@ async def test_a_client_that_goes_takes_its_call_along() -> None:
         assert it.upstreams.asked[0].reset_code == ErrorCode.CANCEL
 
 
-async def test_a_call_ends_with_its_deadline(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_call_fails_at_its_deadline(autojump_clock: trio.testing.MockClock) -> None:
     async with trio.open_nursery() as nursery:
         it = Case(nursery)
         answer = await it.grpc("/v3lockpb.Lock/Lock", LockRequest(name=b"l"), (b"grpc-timeout", b"3S"))
@@ -242,7 +242,7 @@ async def test_a_watch_in_both_directions() -> None:
         assert answer.grpc_status == (14, "etcdserver: no leader")
 
 
-async def test_a_stream_whose_client_goes_is_cancelled() -> None:
+async def test_a_stream_is_cancelled_when_its_client_disconnects() -> None:
     async with case() as it:
         await it.grpc("/etcdserverpb.Watch/Watch")
         it.sinks[0].on_reset(ErrorCode.CANCEL)
@@ -250,7 +250,7 @@ async def test_a_stream_whose_client_goes_is_cancelled() -> None:
         assert it.upstreams.asked[0].reset_code == ErrorCode.CANCEL
 
 
-async def test_a_range_in_pieces() -> None:
+async def test_a_streamed_range_is_rewritten() -> None:
     async with case() as it:
         answer = await it.grpc("/etcdserverpb.KV/RangeStream", pb.RangeRequest(key=b"a", range_end=b"\0"))
         (asked,) = it.upstreams.asked
@@ -283,7 +283,7 @@ async def test_json_without_keys_is_served_by_a_call() -> None:
         assert json.loads(answer.body) == {"ID": "7", "TTL": "5"}
 
 
-async def test_no_roundabout_path_leaves_the_namespace() -> None:
+async def test_a_non_canonical_path_cannot_escape_the_namespace() -> None:
     async with case() as it:
         await it.json("/v3/kv/../kv//range", {"key": "YQ=="})
         (asked,) = it.upstreams.asked
@@ -337,7 +337,7 @@ async def test_unknown_grpc_is_refused(path: str) -> None:
         ("/", 404),
     ],
 )
-async def test_pages(path: str, status: int) -> None:
+async def test_http_endpoints_return_the_expected_status(path: str, status: int) -> None:
     async with case() as it:
         for method in (b"GET", b"POST"):
             answer = await it.get(path, method)

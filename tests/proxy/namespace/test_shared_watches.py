@@ -75,7 +75,7 @@ async def two_clients() -> AsyncIterator[tuple[Case, list[Answer]]]:
             nursery.cancel_scope.cancel()
 
 
-async def test_an_event_is_stripped_once_for_all() -> None:
+async def test_the_prefix_is_stripped_once_from_a_shared_event() -> None:
     async with two_clients() as (case, answers):
         event = {"kv": {"key": b"ns/b", "mod_revision": 11}, "prev_kv": {"key": b"ns/b", "mod_revision": 9}}
         case.send(watch_id=1, events=[event])
@@ -86,7 +86,7 @@ async def test_an_event_is_stripped_once_for_all() -> None:
 
 
 @pytest.mark.parametrize("key", [b"other", b"ns", b""])
-async def test_an_event_outside_ends_the_streams_and_nothing_else(key: bytes) -> None:
+async def test_an_event_outside_the_namespace_fails_only_the_affected_streams(key: bytes) -> None:
     async with two_clients() as (case, answers):
         case.send(watch_id=1, events=[{"kv": {"key": key, "mod_revision": 11}}])
         await wait_all_tasks_blocked()

@@ -105,7 +105,7 @@ def http(path: bytes) -> RequestHead:
     return RequestHead(b"GET", b"http", b"a", path, ((b"authorization", b"SECRET"),), b"1.1")
 
 
-def test_a_forwarded_call(lines: list[Any]) -> None:
+def test_a_forwarded_call_is_logged(lines: list[Any]) -> None:
     sink = Forwarded()
     served = Served(sink)
     route, link = route_of(served, grpc()), FakeLink()
@@ -141,7 +141,7 @@ def test_a_forwarded_call(lines: list[Any]) -> None:
     ]
 
 
-def test_a_request_that_is_answered_at_once(lines: list[Any]) -> None:
+def test_a_request_answered_immediately_is_logged(lines: list[Any]) -> None:
     served = Served()
     served.answer = lambda link: link.respond(1, Fields((b":status", b"503")), b"no")
     assert route_of(served, http(b"/health?SECRET=1")).serve(FakeLink(), 1, http(b"/health?SECRET=1"), b"abc") is None
@@ -154,14 +154,14 @@ def test_a_request_that_is_answered_at_once(lines: list[Any]) -> None:
 @pytest.mark.parametrize(
     ("trailers", "code"), [((b"grpc-status", b"0"), "OK"), ((b"grpc-status", b"77"), "77"), ((b"x", b""), "")]
 )
-def test_codes(lines: list[Any], trailers: tuple[bytes, bytes], code: str) -> None:
+def test_the_status_code_is_logged(lines: list[Any], trailers: tuple[bytes, bytes], code: str) -> None:
     served = Served()
     served.answer = lambda link: link.respond(1, HEAD, b"", Fields(trailers))
     route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
     assert lines[0]["code"] == code
 
 
-def test_a_parked_call_whose_client_leaves(lines: list[Any]) -> None:
+def test_a_disconnect_during_a_waiting_call_is_logged(lines: list[Any]) -> None:
     served = Served()
     sink = route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"abc")
     assert sink is not None
@@ -171,14 +171,14 @@ def test_a_parked_call_whose_client_leaves(lines: list[Any]) -> None:
     assert [(line["code"], line["fault"]) for line in lines] == [("", CLIENT_LEFT)]
 
 
-def test_a_stream_that_is_reset(lines: list[Any]) -> None:
+def test_a_stream_reset_is_logged(lines: list[Any]) -> None:
     served = Served(Forwarded())
     route_of(served, grpc()).serve(FakeLink(), 1, grpc(), b"")
     served.link.reset_stream(1, 8)
     assert lines[0]["fault"] == RESET
 
 
-def test_a_last_piece_that_ends_the_answer(lines: list[Any]) -> None:
+def test_a_response_that_ends_with_its_last_chunk_is_logged(lines: list[Any]) -> None:
     served = Served(Forwarded())
     sink = route_of(served, http(b"/")).serve(FakeLink(), 1, http(b"/"), b"")
     served.link.start_response(1, Fields((b":status", b"200")))
@@ -187,7 +187,7 @@ def test_a_last_piece_that_ends_the_answer(lines: list[Any]) -> None:
     assert (lines[0]["status"], lines[0]["sent_bytes"]) == (200, 3)
 
 
-def test_a_fault_of_ours_has_its_line_too(lines: list[Any]) -> None:
+def test_an_internal_error_is_logged(lines: list[Any]) -> None:
     served = Served()
 
     def fail(link: Any) -> None:
@@ -199,7 +199,7 @@ def test_a_fault_of_ours_has_its_line_too(lines: list[Any]) -> None:
     assert lines[0]["fault"] == INTERNAL_ERROR
 
 
-def test_a_body_that_is_too_long(lines: list[Any]) -> None:
+def test_an_oversized_body_is_logged(lines: list[Any]) -> None:
     route_of(Served(), http(b"/")).refuse_body(FakeLink(), 1, http(b"/"), b"start")
     assert (lines[0]["status"], lines[0]["received_bytes"]) == (413, 5)
 
@@ -217,7 +217,7 @@ def test_a_path_is_printable_and_short(lines: list[Any]) -> None:
 
 @pytest.mark.slow
 @pytest.mark.interop
-def test_the_log_of_a_proxy(tmp_path: Path, etcd: Server) -> None:
+def test_a_running_proxy_logs_calls_without_secrets(tmp_path: Path, etcd: Server) -> None:
     log = tmp_path / "log"
     flags = ("--access-log", f"--log-outputs={log}", "--proxy=readonly")
 
@@ -261,7 +261,7 @@ def test_no_line_without_the_option(tmp_path: Path, etcd: Server) -> None:
 
 
 @pytest.mark.interop
-def test_calls_that_are_looked_into_name_their_endpoint(tmp_path: Path, etcd: Server) -> None:
+def test_calls_in_a_namespace_are_logged_with_their_endpoint(tmp_path: Path, etcd: Server) -> None:
     """In a namespace each call is made anew, and has no sink that knows where it went."""
     log = tmp_path / "log"
     paths = ("/etcdserverpb.KV/Range", "/v3/kv/range", "/etcdserverpb.Auth/Authenticate")

@@ -38,7 +38,7 @@ def test_calls_are_counted_by_method_and_code() -> None:
     assert 'call_seconds_count{method="/etcdserverpb.KV/Put"} 3' in text
 
 
-def test_what_clients_make_up_is_one() -> None:
+def test_unknown_methods_share_one_label_value() -> None:
     metrics = CallMetrics()
     for number in range(50):
         ended(metrics, grpc(b"/made.Up/%d" % number), (b":status", b"200"), (b"grpc-status", b"9" * (number + 3)))
@@ -47,7 +47,7 @@ def test_what_clients_make_up_is_one() -> None:
     assert text.count("calls_ended_total{") <= 20
 
 
-def test_a_call_without_an_answer() -> None:
+def test_a_call_without_a_response_is_counted_with_code_none() -> None:
     metrics = CallMetrics()
     served = Served()
 

@@ -19,7 +19,7 @@ class Sink:
         self.is_reset = True
 
 
-def test_a_client_that_leaves_a_long_answer_is_told_of() -> None:
+def test_a_disconnect_during_a_large_response_is_reported() -> None:
     link, sink, ended = FakeLink(), Sink(), list[str]()
     call: Any = ObservedCall(link, grpc_head(b"/a/b"), lambda: 0.0, [lambda one: ended.append(one.problem)], 0)
     call.attach(1, sink)
@@ -27,7 +27,7 @@ def test_a_client_that_leaves_a_long_answer_is_told_of() -> None:
     assert (sink.is_reset, ended) == (True, [CLIENT_LEFT])
 
 
-async def test_the_task_of_a_call_says_whom_it_asks() -> None:
+async def test_each_call_task_records_its_own_endpoint() -> None:
     """For itself, and for nobody who runs beside it."""
     endpoints = list[str]()
 

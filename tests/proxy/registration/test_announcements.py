@@ -43,7 +43,7 @@ def urls(announcements: Announcements) -> list[str]:
     return [url for member in announcements.members() for url in member.clientURLs]
 
 
-def test_it_is_what_etcd_writes() -> None:
+def test_the_registration_format_matches_etcd() -> None:
     assert announcement(b"___grpc", "127.0.0.1:33791", "vm") == (ETCD_KEY, ETCD_VALUE)
     assert announcement(b"/a/b/", "http://127.0.0.1:1", "vm")[0] == b"/a/b//http://127.0.0.1:1"
 
@@ -60,7 +60,7 @@ def test_it_is_what_etcd_writes() -> None:
         (b'{"Addr":"a:1","Metadata":{"name":"x"}}', "", "a:1"),
     ],
 )
-def test_what_is_read(value: bytes, name: str, address: str) -> None:
+def test_a_valid_registration_is_parsed(value: bytes, name: str, address: str) -> None:
     assert announced(value) == etcdserverpb.Member(name=name, clientURLs=[address])
 
 
@@ -79,17 +79,17 @@ def test_what_is_read(value: bytes, name: str, address: str) -> None:
         json.dumps({"Addr": "a" * PROXY_ANNOUNCEMENT_BYTES}).encode(),
     ],
 )
-def test_what_announces_nothing(value: bytes) -> None:
+def test_an_invalid_registration_is_ignored(value: bytes) -> None:
     assert announced(value) is None
 
 
 @given(st.binary() | st.text().map(lambda text: json.dumps({"Addr": text, "Metadata": text}).encode()))
-def test_any_value_is_read_or_left(value: bytes) -> None:
+def test_any_value_is_parsed_or_ignored(value: bytes) -> None:
     member = announced(value)
     assert member is None or member.clientURLs[0]
 
 
-def test_announcements_follow_what_happens() -> None:
+def test_the_list_of_registrations_follows_events() -> None:
     found = Announcements()
     found.fill([kv(b"p/b", value_of("b:1")), kv(b"p/a", value_of("a:1")), kv(b"p/x", b"garbage")])
     assert urls(found) == ["a:1", "b:1"]
@@ -101,7 +101,7 @@ def test_announcements_follow_what_happens() -> None:
     assert len(found) == 0
 
 
-def test_who_writes_without_end_is_not_followed_without_end() -> None:
+def test_the_number_of_registrations_is_limited() -> None:
     found = Announcements()
     found.apply([put(b"p/%05d" % number, value_of("a:1")) for number in range(REGISTRATIONS + 10)])
     assert len(found) == REGISTRATIONS

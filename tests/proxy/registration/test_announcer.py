@@ -30,7 +30,7 @@ async def announcing(cluster: FakeCluster) -> AsyncIterator[Announcer]:
         nursery.cancel_scope.cancel()
 
 
-async def test_it_is_announced_kept_and_taken_down(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_registration_is_created_renewed_and_removed(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
         assert one.is_registered
@@ -47,7 +47,7 @@ async def test_it_is_announced_kept_and_taken_down(autojump_clock: trio.testing.
     assert set(cluster.metadata) == {()}
 
 
-async def test_a_lease_that_is_gone_is_made_again(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_lost_lease_is_granted_again(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
         cluster.end_lease(1)
@@ -56,7 +56,7 @@ async def test_a_lease_that_is_gone_is_made_again(autojump_clock: trio.testing.M
         assert one.is_registered
 
 
-async def test_an_endpoint_that_is_gone_for_a_moment_costs_nothing(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_short_outage_keeps_the_lease(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster):
         cluster.problem = GONE
@@ -67,7 +67,7 @@ async def test_an_endpoint_that_is_gone_for_a_moment_costs_nothing(autojump_cloc
         assert cluster.keys == {key: (value, 1) for key, value in KEYS}
 
 
-async def test_an_endpoint_that_is_gone_for_long(autojump_clock: trio.testing.MockClock) -> None:
+async def test_the_proxy_registers_again_after_a_long_outage(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
         cluster.problem = GONE
@@ -82,7 +82,7 @@ async def test_an_endpoint_that_is_gone_for_long(autojump_clock: trio.testing.Mo
         assert cluster.keys.keys() == dict(KEYS).keys()
 
 
-async def test_what_the_cluster_refuses_leaves_no_leases(
+async def test_a_refused_registration_leaks_no_leases(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = FakeCluster()
@@ -98,7 +98,7 @@ async def test_what_the_cluster_refuses_leaves_no_leases(
         assert cluster.leases == {}
 
 
-async def test_an_end_without_endpoint_is_no_fault(autojump_clock: trio.testing.MockClock) -> None:
+async def test_shutting_down_without_an_endpoint_is_not_an_error(autojump_clock: trio.testing.MockClock) -> None:
     cluster = FakeCluster()
     async with announcing(cluster) as one:
         cluster.problem = GONE

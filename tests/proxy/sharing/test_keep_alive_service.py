@@ -18,7 +18,7 @@ def answer(lease: int) -> bytes:
     return pb.LeaseKeepAliveResponse(ID=lease, TTL=5).SerializeToString()
 
 
-def test_answers_come_in_the_order_of_the_requests() -> None:
+def test_responses_arrive_in_request_order() -> None:
     """Also where one answer is for two requests, with another one between them."""
     sent: list[bytes] = []
     keep_alives, client = KeepAlives(sent.append), Client()
@@ -33,7 +33,7 @@ def test_answers_come_in_the_order_of_the_requests() -> None:
     assert not keep_alives.awaits(client)
 
 
-def test_who_goes_takes_nobodys_answer_away() -> None:
+def test_a_disconnecting_client_does_not_consume_another_clients_response() -> None:
     sent: list[bytes] = []
     keep_alives, gone, stays = KeepAlives(sent.append), Client(), Client()
     keep_alives.renew(gone, 5)

@@ -103,7 +103,7 @@ def asked_for(asked: Asked) -> list[int]:
     return [pb.LeaseKeepAliveRequest.FromString(message).ID for message in asked.messages]
 
 
-async def test_keep_alives_of_many_clients_are_one_stream() -> None:
+async def test_keep_alives_of_many_clients_share_one_stream() -> None:
     async with serving() as case:
         clients = [case.open(KEEP_ALIVE, keep(number // 2)) for number in range(50)]
         await wait_all_tasks_blocked()
@@ -116,7 +116,7 @@ async def test_keep_alives_of_many_clients_are_one_stream() -> None:
             assert answer.messages == kept(number // 2)
 
 
-async def test_callers_of_other_rights_have_streams_of_their_own() -> None:
+async def test_callers_with_different_tokens_have_separate_streams() -> None:
     async with serving() as case:
         for token in (b"a", b"b", b"a"):
             case.open(KEEP_ALIVE, keep(1), fields=((b"token", token),))
@@ -124,7 +124,7 @@ async def test_callers_of_other_rights_have_streams_of_their_own() -> None:
         assert [asked.head.get(b"token") for asked in case.upstreams.asked] == [b"a", b"b"]
 
 
-async def test_what_was_not_answered_is_asked_at_the_next_member() -> None:
+async def test_unanswered_keep_alives_are_resent_to_the_next_member() -> None:
     async with serving() as case:
         _, one = case.open(KEEP_ALIVE, keep(1))
         _, two = case.open(KEEP_ALIVE, keep(2))
@@ -137,7 +137,7 @@ async def test_what_was_not_answered_is_asked_at_the_next_member() -> None:
         assert (one.messages, two.messages) == (kept(1), kept(2))
 
 
-async def test_a_client_that_has_said_all_is_answered_and_the_stream_ends_with_the_last() -> None:
+async def test_a_half_closed_client_is_answered_and_the_last_one_closes_the_stream() -> None:
     async with serving() as case:
         sink, answer = case.open(KEEP_ALIVE, keep(1))
         other, _ = case.open(KEEP_ALIVE)
@@ -197,7 +197,7 @@ async def test_a_stream_is_not_resumed_at_another_cluster() -> None:
         assert (answer.grpc_status[0], len(case.upstreams.asked)) == (14, 1)
 
 
-async def test_a_refusal_is_the_clients_to_hear() -> None:
+async def test_an_authentication_error_is_passed_to_the_clients() -> None:
     async with serving() as case:
         clients = [case.open(KEEP_ALIVE, keep(number)) for number in range(2)]
         await wait_all_tasks_blocked()
@@ -212,7 +212,7 @@ def leader(revision: int, made_at: int = 3) -> bytes:
     return bytes(v3electionpb.LeaderResponse(kv=kv).SerializeToString())
 
 
-async def test_an_observer_hears_each_leader_once() -> None:
+async def test_an_observer_receives_each_leader_once() -> None:
     async with serving() as case:
         sink, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         sink.on_end(())
@@ -230,7 +230,7 @@ async def test_an_observer_hears_each_leader_once() -> None:
         assert case.member.reset_code is not None
 
 
-async def test_an_observer_hears_of_a_leader_who_has_waited_for_long() -> None:
+async def test_an_observer_receives_a_new_leader_whose_key_is_older() -> None:
     """Whose key was written before the last word of the one who led."""
     async with serving() as case:
         _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
@@ -244,7 +244,7 @@ async def test_an_observer_hears_of_a_leader_who_has_waited_for_long() -> None:
         assert answer.messages == told
 
 
-async def test_a_watch_goes_on_behind_what_was_heard() -> None:
+async def test_a_watch_resumes_after_the_last_delivered_revision() -> None:
     async with serving() as case:
         create = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
         _, answer = case.open(WATCH, create)
@@ -272,7 +272,7 @@ def watch_response(**fields: Any) -> bytes:
 
 
 @pytest.mark.parametrize("is_taken", [True, False])
-async def test_who_is_kept_waiting_for_progress_gets_a_stream_of_its_own(
+async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
     is_taken: bool, autojump_clock: MockClock
 ) -> None:
     """Where no watch of others holds the answer back, and nothing overtakes what was asked before. A client whose token
@@ -312,7 +312,7 @@ async def test_who_is_kept_waiting_for_progress_gets_a_stream_of_its_own(
 
 
 @pytest.mark.slow
-async def test_a_client_whose_stream_ends_while_it_gets_another_one_ends_nobody_else(autojump_clock: MockClock) -> None:
+async def test_a_stream_that_fails_during_a_move_does_not_affect_other_clients(autojump_clock: MockClock) -> None:
     """The member's word on its token comes some turns of the loop behind the end of its watches."""
     for turns in 4 * (0, 1, 2, 3, 4, 5):
         async with serving() as case:
@@ -343,7 +343,7 @@ async def test_a_client_whose_stream_ends_while_it_gets_another_one_ends_nobody_
     ("fields", "seconds"),
     [((), PROXY_STREAM_LOST_SECONDS), (((b"hasleader", b"true"),), PROXY_STREAM_LEADERLESS_SECONDS)],
 )
-async def test_a_stream_that_no_member_takes_ends(fields: Pairs, seconds: float, autojump_clock: MockClock) -> None:
+async def test_a_stream_that_no_member_accepts_fails(fields: Pairs, seconds: float, autojump_clock: MockClock) -> None:
     async with serving() as case:
         _, answer = case.open(KEEP_ALIVE, keep(1), fields=fields)
         await wait_all_tasks_blocked()

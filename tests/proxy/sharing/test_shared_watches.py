@@ -186,7 +186,7 @@ def create(key: bytes = b"a", **fields: Any) -> Any:
     return pb.WatchCreateRequest(key=key, **fields)
 
 
-def test_equal_watches_are_one_at_the_member() -> None:
+def test_equal_watches_share_one_upstream_watch() -> None:
     world = World()
     for _ in range(1000):
         _, stream = world.client()
@@ -199,7 +199,7 @@ def test_equal_watches_are_one_at_the_member() -> None:
     assert all(client.revisions(0) == [11] and client.revisions(1) == [] for client, _ in world.clients)
 
 
-def test_what_differs_is_not_shared() -> None:
+def test_different_watches_are_not_shared() -> None:
     world = World()
     _, stream = world.client()
     for request in (
@@ -219,7 +219,7 @@ def test_what_differs_is_not_shared() -> None:
     assert world.shared.upstream_watches == 7
 
 
-def test_an_event_that_overtakes_the_answer_to_a_creation_is_not_lost() -> None:
+def test_an_event_that_overtakes_the_create_response_is_not_lost() -> None:
     world = World()
     one, first = world.client()
     world.shared.create(first, create())
@@ -233,7 +233,7 @@ def test_an_event_that_overtakes_the_answer_to_a_creation_is_not_lost() -> None:
     assert one.revisions(0) == two.revisions(0) == [11]
 
 
-def test_an_event_before_a_creation_is_not_heard() -> None:
+def test_an_event_before_the_creation_of_a_watch_is_not_delivered() -> None:
     world = World()
     one, first = world.client()
     world.shared.create(first, create())
@@ -246,7 +246,7 @@ def test_an_event_before_a_creation_is_not_heard() -> None:
     assert (one.revisions(0), two.revisions(0)) == ([11], [])
 
 
-def test_a_watch_from_the_past_joins_when_it_has_come_to_where_the_group_is() -> None:
+def test_a_historical_watch_joins_its_group_after_catching_up() -> None:
     world = World()
     _, first = world.client()
     world.shared.create(first, create())
@@ -262,7 +262,7 @@ def test_a_watch_from_the_past_joins_when_it_has_come_to_where_the_group_is() ->
     assert two.revisions(0) == [3, 5, 7, 9, 11, 12]
 
 
-def test_watches_from_the_past_share_what_is_to_come() -> None:
+def test_historical_watches_share_future_events() -> None:
     world = World()
     clients = [world.client() for _ in range(10)]
     for _, stream in clients:
@@ -277,7 +277,7 @@ def test_watches_from_the_past_share_what_is_to_come() -> None:
     assert all(client.revisions(0) == [3, 5, 7, 9, 11] for client, _ in clients)
 
 
-def test_a_fragmented_response_that_breaks_off_is_ended_by_the_next_member() -> None:
+def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create(fragment=True))
@@ -301,7 +301,7 @@ def test_a_fragmented_response_that_breaks_off_is_ended_by_the_next_member() -> 
     assert [answer.fragment for answer in client.received if answer.events] == [True, False, False]
 
 
-def test_a_position_that_was_told_is_gone_on_from() -> None:
+def test_a_watch_resumes_from_the_last_progress_notification() -> None:
     """Nothing has happened to the key for long, and the past is compacted."""
     world = World()
     client, stream = world.client()
@@ -319,7 +319,7 @@ def test_a_position_that_was_told_is_gone_on_from() -> None:
     assert 20 <= watch.start_revision <= world.member.revision
 
 
-def test_what_a_member_said_before_a_watch_was_made_is_not_said_of_that_one() -> None:
+def test_earlier_progress_does_not_advance_a_new_watch() -> None:
     """It brings the past, which takes its time, and then the member is lost."""
     world = World()
     _, first = world.client()
@@ -339,7 +339,7 @@ def test_what_a_member_said_before_a_watch_was_made_is_not_said_of_that_one() ->
     assert client.revisions(0) == [3, 5, 7, 9]
 
 
-def test_a_client_that_goes_to_another_stream_takes_along_what_was_told() -> None:
+def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
     """Nothing has happened to its key since, and the past is compacted."""
     world = World()
     client, stream = world.client()
@@ -358,7 +358,7 @@ def test_a_client_that_goes_to_another_stream_takes_along_what_was_told() -> Non
     assert client.revisions(0) == [41]
 
 
-def test_a_watch_from_the_next_revision_on_keeps_nobody_from_hearing_of_progress() -> None:
+def test_a_watch_from_the_next_revision_does_not_block_progress() -> None:
     """As who has read everything, and watches from there on, begins."""
     world = World()
     (one, first), (two, second) = world.client(), world.client()
@@ -374,7 +374,7 @@ def test_a_watch_from_the_next_revision_on_keeps_nobody_from_hearing_of_progress
     assert two.revisions(0) == [11]
 
 
-def test_a_client_that_another_member_refuses_begins_again_itself() -> None:
+def test_a_watch_refused_after_failover_ends_its_stream_with_unavailable() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create())
@@ -387,7 +387,7 @@ def test_a_client_that_another_member_refuses_begins_again_itself() -> None:
     assert (client.ended.code, client.ended.message) == (Code.UNAVAILABLE, "the endpoint was lost: invalid auth token")
 
 
-def test_a_client_that_does_not_read_holds_nobody_up_and_loses_nothing() -> None:
+def test_a_slow_client_blocks_no_others_and_loses_no_events() -> None:
     world = World()
     one, first = world.client()
     two, second = world.client()
@@ -406,7 +406,7 @@ def test_a_client_that_does_not_read_holds_nobody_up_and_loses_nothing() -> None
     assert world.shared.upstream_watches == 1
 
 
-def test_refusals_are_the_member_s_words() -> None:
+def test_refusals_use_the_members_messages() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create(b"a", watch_id=5))
@@ -424,7 +424,7 @@ def test_refusals_are_the_member_s_words() -> None:
     assert world.shared.client_watches == 1
 
 
-def test_a_compacted_past() -> None:
+def test_a_watch_from_a_compacted_revision_is_cancelled() -> None:
     world = World()
     world.member.compacted = 8
     client, stream = world.client()
@@ -438,7 +438,7 @@ def test_a_compacted_past() -> None:
 
 
 @pytest.mark.parametrize("riders", [1, 2])
-def test_a_cancel_is_answered_with_the_revision_of_now(riders: int) -> None:
+def test_a_cancel_response_has_the_current_revision(riders: int) -> None:
     """As the member would answer, though it is not the member that ends the watch."""
     world = World()
     clients = [world.client() for _ in range(riders)]
@@ -459,7 +459,7 @@ def test_a_cancel_is_answered_with_the_revision_of_now(riders: int) -> None:
     assert world.shared.upstream_watches == 1
 
 
-def test_the_id_of_a_watch_in_a_compacted_past_stays_taken_until_it_is_cancelled() -> None:
+def test_the_id_of_a_compacted_watch_stays_in_use_until_it_is_cancelled() -> None:
     world = World()
     client, stream = world.client()
     world.member.compacted = 5
@@ -474,7 +474,7 @@ def test_the_id_of_a_watch_in_a_compacted_past_stays_taken_until_it_is_cancelled
     assert told == [(3, True, False), (3, False, True), taken, cancelled, made]
 
 
-def test_cancelling() -> None:
+def test_cancelling_a_watch_does_not_affect_other_clients() -> None:
     world = World()
     one, first = world.client()
     two, second = world.client()
@@ -494,7 +494,7 @@ def test_cancelling() -> None:
     assert list(second.watches) == [1]
 
 
-def test_the_member_is_asked_in_the_order_of_the_client() -> None:
+def test_requests_reach_the_member_in_the_clients_order() -> None:
     """Also to end what it has not confirmed yet: else its word on progress would come before that on the end."""
     sent = list[str]()
     shared = SharedWatches(lambda data: sent.append(str(pb.WatchRequest.FromString(data).WhichOneof("request_union"))))
@@ -508,7 +508,7 @@ def test_the_member_is_asked_in_the_order_of_the_client() -> None:
     assert sent == ["create_request", "cancel_request", "progress_request"] * 2
 
 
-def test_a_client_that_asks_for_what_is_to_come_gets_a_stream_of_its_own() -> None:
+def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None:
     """Its watches go on where they were; nobody else is kept waiting for progress."""
     world = World()
     own_member = Member()
@@ -550,7 +550,7 @@ def test_a_client_that_asks_for_what_is_to_come_gets_a_stream_of_its_own() -> No
     assert own_member.watches == {}
 
 
-def test_who_gets_a_stream_of_its_own_hears_of_what_it_has_cancelled_before() -> None:
+def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> None:
     """Also where nobody is left on the one before, which ends."""
     for cancelled_before_it_is_made in (True, False):
         world = World()
@@ -581,7 +581,7 @@ def test_who_gets_a_stream_of_its_own_hears_of_what_it_has_cancelled_before() ->
         assert told == sorted(made)
 
 
-def test_progress_is_told_when_everything_before_it_was_sent() -> None:
+def test_progress_is_reported_after_all_earlier_events() -> None:
     world = World()
     one, first = world.client()
     two, second = world.client()
@@ -607,7 +607,7 @@ def test_progress_is_told_when_everything_before_it_was_sent() -> None:
     assert (one.received[-1].watch_id, one.received[-1].header.revision) == (-1, 12)
 
 
-def test_progress_is_told_though_nothing_has_happened_since_the_member_was_lost() -> None:
+def test_progress_is_reported_after_failover_without_new_events() -> None:
     """Members do not answer while the first revision of a watch is still to come."""
     world = World()
     client, stream = world.client()
@@ -620,7 +620,7 @@ def test_progress_is_told_though_nothing_has_happened_since_the_member_was_lost(
     assert (client.received[-1].watch_id, client.received[-1].header.revision) == (-1, 10)
 
 
-def test_questions_that_were_dropped_keep_no_later_one_waiting() -> None:
+def test_dropped_progress_requests_do_not_block_later_ones() -> None:
     world = World()
     (_, first), (client, second) = world.client(), world.client()
     for stream in (first, second):
@@ -637,7 +637,7 @@ def test_questions_that_were_dropped_keep_no_later_one_waiting() -> None:
     assert client.received[-1].watch_id == -1
 
 
-def test_an_old_answer_says_nothing_of_a_watch_that_was_made_since() -> None:
+def test_a_stale_progress_response_does_not_cover_a_newer_watch() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create(b"a"))
@@ -652,7 +652,7 @@ def test_an_old_answer_says_nothing_of_a_watch_that_was_made_since() -> None:
     assert [answer.watch_id for answer in client.received] == [0]
 
 
-def test_what_is_compacted_up_to_where_a_watch_goes_on_does_not_end_it() -> None:
+def test_a_compaction_up_to_the_resume_revision_does_not_cancel_a_watch() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create(b"a"))
@@ -671,7 +671,7 @@ def test_what_is_compacted_up_to_where_a_watch_goes_on_does_not_end_it() -> None
     assert client.received[-1].compact_revision == 30
 
 
-def test_a_watch_in_a_compacted_past_keeps_nobody_from_hearing_of_progress() -> None:
+def test_a_compacted_watch_does_not_block_progress() -> None:
     world = World()
     world.member.compacted = 8
     (_, first), (client, second) = world.client(), world.client()
@@ -683,7 +683,7 @@ def test_a_watch_in_a_compacted_past_keeps_nobody_from_hearing_of_progress() -> 
     assert client.received[-1].watch_id == -1
 
 
-def test_the_end_of_the_upstream_stream_is_the_end_for_all() -> None:
+def test_the_end_of_the_upstream_stream_ends_all_client_streams() -> None:
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create())
@@ -720,7 +720,7 @@ STEPS = st.lists(
 @example([("put", b"a"), ("create", 0, b"a", 1), ("create", 0, b"a", 0), ("events",), ("lose", 1)])
 # A client reads on before its question of progress is answered: what it missed comes after that answer.
 @example([("stall", 0), ("create", 0, b"a", 0), ("put", b"a"), ("progress", 0), ("events",), ("read", 0)])
-def test_every_client_hears_what_it_would_alone(steps: list[tuple[Any, ...]]) -> None:
+def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tuple[Any, ...]]) -> None:
     world = World()
     for _ in range(3):
         world.client()
@@ -785,7 +785,7 @@ def _check_progress(world: World, asked: dict[tuple[int, int], Any]) -> None:
                 assert event.kv.mod_revision > told or start, "an event after its progress was told"
 
 
-def test_rubbish_from_the_member() -> None:
+def test_a_malformed_response_raises_a_decode_error() -> None:
     world = World()
     with pytest.raises(DecodeError):
         world.shared.on_response(b"\xff\xff")

@@ -60,7 +60,7 @@ async def create_all(stream: Asked, answered: int = 0) -> int:
     return kinds.count("create_request") - kinds.count("cancel_request")
 
 
-async def test_equal_watches_of_all_logins_of_a_user_are_one() -> None:
+async def test_equal_watches_are_shared_across_the_tokens_of_a_user() -> None:
     async with serving() as case:
         tokens = [f"t{number}" for number in range(6)]
         for token in tokens:
@@ -76,7 +76,7 @@ async def test_equal_watches_of_all_logins_of_a_user_are_one() -> None:
             assert [len(pb.WatchResponse.FromString(one).events) for one in answer.messages] == [0, 1]
 
 
-async def test_others_share_nothing() -> None:
+async def test_other_users_and_unknown_tokens_share_nothing() -> None:
     """Somebody else, whoever shows a token that was given elsewhere, and whoever claims to be a user."""
     async with serving() as case:
         await log_in(case, "alice", "a")
@@ -86,7 +86,7 @@ async def test_others_share_nothing() -> None:
         assert [asked.head.get(b"token") for asked in asked_on(case, WATCH)] == [b"a", b"b", b"unknown", b"alice"]
 
 
-async def test_a_login_that_members_take_no_more_gets_nothing_from_another_one() -> None:
+async def test_an_invalid_token_cannot_join_the_watches_of_a_valid_one() -> None:
     async with serving() as case:
         await log_in(case, "alice", "stolen")
         await log_in(case, "alice", "new")
@@ -98,7 +98,7 @@ async def test_a_login_that_members_take_no_more_gets_nothing_from_another_one()
         assert (refused.created, refused.canceled, refused.cancel_reason) == (True, True, str(INVALID))
 
 
-async def test_watches_outlive_their_login_and_a_newer_one_has_a_stream_of_its_own() -> None:
+async def test_watches_outlive_their_token_and_a_newer_token_gets_its_own_stream() -> None:
     """As at a member. Made anew they would miss what is compacted by now."""
     async with serving() as case:
         await log_in(case, "alice", "old")
@@ -123,7 +123,7 @@ async def test_watches_outlive_their_login_and_a_newer_one_has_a_stream_of_its_o
             assert [(one.created, len(one.events)) for one in heard] == [(True, 0), (False, 1)]
 
 
-async def test_a_login_that_was_taken_just_now_is_asked_after_once_more_when_its_user_logs_in_again() -> None:
+async def test_recently_verified_tokens_are_checked_again_after_a_new_login() -> None:
     """Who has a new password has none of the old logins any more."""
     async with serving() as case:
         await log_in(case, "alice", "old")

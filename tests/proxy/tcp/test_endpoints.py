@@ -24,7 +24,7 @@ async def find(*flags: str, **records: list[SrvRecord]) -> list[Remote]:
     return await find_remotes(settings_of("--mode=tcp", *flags), lookup)
 
 
-async def test_named_ones_lose_only_their_scheme_when_dialled() -> None:
+async def test_configured_endpoints_are_dialled_without_their_scheme() -> None:
     found = await find("--endpoints=https://x:1,y:2,unix:///run/z")
     assert [str(one) for one in found] == ["x:1", "y:2", "/run/z"]
     assert {(one.priority, one.weight) for one in found} == {(0, 0)}
@@ -34,7 +34,7 @@ async def test_the_default_is_the_member_on_this_machine() -> None:
     assert [str(one) for one in await find()] == ["127.0.0.1:2379"]
 
 
-async def test_records_bring_priorities_and_weights() -> None:
+async def test_srv_records_provide_priorities_and_weights() -> None:
     records = {"_ssl": [SrvRecord("a.example.org", 2379, 1, 30)], "": [SrvRecord("b.example.org", 2379, 2, 0)]}
     secure = Remote(parse_url("https://a.example.org:2379"), 1, 30)
     assert await find("--discovery-srv=example.org", **records) == [secure]
@@ -48,7 +48,7 @@ async def test_a_suffix_keeps_clusters_apart() -> None:
     assert [str(one) for one in found] == ["a.example.org:2379"]
 
 
-async def test_no_records() -> None:
+async def test_missing_srv_records_stop_the_start() -> None:
     with pytest.raises(StartError, match=rf"{SECURE}: none \(--insecure-discovery also accepts"):
         await find("--discovery-srv=example.org")
     with pytest.raises(StartError, match=rf"{SECURE}: none; .*{PLAIN}: none$"):

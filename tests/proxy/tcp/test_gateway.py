@@ -119,7 +119,7 @@ async def serving(
             nursery.cancel_scope.cancel()
 
 
-async def test_a_remote_that_takes_nothing_is_not_waited_for() -> None:
+async def test_a_remote_that_does_not_read_hits_the_write_timeout() -> None:
     with socket.create_server(("127.0.0.1", 0)) as deaf:
         remote = Remote(Url("http", "127.0.0.1", deaf.getsockname()[1]))
         async with serving(remote, write_timeout_seconds=0.2) as setting, await setting.connect() as stream:
@@ -137,7 +137,7 @@ async def echoes(nursery: trio.Nursery) -> list[Echo]:
     return [await Echo(name, nursery).start() for name in "ab"]
 
 
-async def test_where_remotes_are_is_asked_again_when_none_can_be_connected(echoes: list[Echo]) -> None:
+async def test_remotes_are_rediscovered_when_none_is_reachable(echoes: list[Echo]) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         gone = Remote(Url("http", "127.0.0.1", closed.getsockname()[1]))
@@ -156,14 +156,14 @@ async def test_where_remotes_are_is_asked_again_when_none_can_be_connected(echoe
             assert await setting.who() == "a"
 
 
-async def test_connections_take_turns(echoes: list[Echo]) -> None:
+async def test_connections_are_distributed_round_robin(echoes: list[Echo]) -> None:
     async with serving(*(echo.remote for echo in echoes)) as setting:
         assert [await setting.who() for _ in range(4)] == ["a", "b", "a", "b"]
         await until(lambda: setting.gateway.open == 0)
         assert setting.gateway.accepted.value == 4
 
 
-async def test_a_remote_that_is_gone_is_passed_over_and_found_again(echoes: list[Echo]) -> None:
+async def test_a_failed_remote_is_skipped_until_it_recovers(echoes: list[Echo]) -> None:
     first, second = echoes
     async with serving(first.remote, second.remote) as setting:
         first.stop()
@@ -174,7 +174,7 @@ async def test_a_remote_that_is_gone_is_passed_over_and_found_again(echoes: list
         assert {await setting.who() for _ in range(2)} == {"a", "b"}
 
 
-async def test_when_none_is_left_clients_are_closed_until_one_is_back(echoes: list[Echo]) -> None:
+async def test_clients_are_disconnected_until_a_remote_recovers(echoes: list[Echo]) -> None:
     first, second = echoes
     async with serving(first.remote, second.remote) as setting:
         first.stop()
@@ -199,7 +199,7 @@ async def test_closing_lets_relays_finish(echoes: list[Echo]) -> None:
         await setting.stopped.wait()
 
 
-async def test_closing_cuts_what_does_not_finish(echoes: list[Echo]) -> None:
+async def test_closing_aborts_relays_that_do_not_finish(echoes: list[Echo]) -> None:
     async with serving(echoes[0].remote) as setting:
         stream = await setting.connect()
         assert await stream.receive_some() == b"a"
@@ -226,7 +226,7 @@ async def test_clients_above_the_limit_wait_to_be_accepted(echoes: list[Echo]) -
             await stream.aclose()
 
 
-async def test_a_shortage_of_ours_is_no_fault_of_a_remote(echoes: list[Echo]) -> None:
+async def test_a_local_resource_shortage_does_not_deactivate_a_remote(echoes: list[Echo]) -> None:
     async def exhausted(host: str, port: int) -> trio.SocketStream:
         problem = OSError(errno.EMFILE, os.strerror(errno.EMFILE))
         raise OSError("all attempts failed") from ExceptionGroup("all attempts failed", [problem])
@@ -239,7 +239,7 @@ async def test_a_shortage_of_ours_is_no_fault_of_a_remote(echoes: list[Echo]) ->
         assert await setting.who() == "a"
 
 
-async def test_a_fault_of_ours_ends_one_connection(echoes: list[Echo]) -> None:
+async def test_an_internal_error_closes_only_one_connection(echoes: list[Echo]) -> None:
     async def broken(remote: Remote, timeout_seconds: float) -> trio.SocketStream:
         raise ZeroDivisionError
 
@@ -250,7 +250,7 @@ async def test_a_fault_of_ours_ends_one_connection(echoes: list[Echo]) -> None:
         await until(lambda: setting.gateway.open == 0)
 
 
-async def test_why_a_remote_cannot_be_dialled(echoes: list[Echo], tmp_path: Path) -> None:
+async def test_a_dial_error_states_its_cause(echoes: list[Echo], tmp_path: Path) -> None:
     gone = echoes[0].remote
     echoes[0].stop()
     await until_closed(gone)
@@ -270,7 +270,7 @@ async def until_closed(remote: Remote) -> None:
             await stream.aclose()
 
 
-async def test_a_remote_that_does_not_answer_is_given_up() -> None:
+async def test_dialling_an_unresponsive_remote_times_out() -> None:
     async def silent(host: str, port: int) -> trio.SocketStream:
         await trio.sleep_forever()
         raise AssertionError

@@ -85,7 +85,7 @@ async def test_bytes_pass_and_are_counted() -> None:
         assert (ends.sent.value, ends.received.value) == (8, 10)
 
 
-async def test_a_client_that_has_said_all_still_gets_its_answer() -> None:
+async def test_a_half_closed_client_still_receives_its_response() -> None:
     async with relayed() as ends:
         await ends.client.send_all(b"question")
         await ends.client.send_eof()
@@ -97,7 +97,7 @@ async def test_a_client_that_has_said_all_still_gets_its_answer() -> None:
         await ends.done.wait()
 
 
-async def test_a_remote_that_has_said_all_still_hears() -> None:
+async def test_a_half_closed_remote_still_receives_data() -> None:
     async with relayed() as ends:
         await ends.remote.send_all(b"greeting")
         await ends.remote.send_eof()
@@ -110,7 +110,7 @@ async def test_a_remote_that_has_said_all_still_hears() -> None:
 
 
 @pytest.mark.parametrize("from_client", [True, False])
-async def test_a_reset_is_passed_on_as_one(from_client: bool) -> None:
+async def test_a_reset_is_forwarded_as_a_reset(from_client: bool) -> None:
     async with relayed() as ends:
         left, kept = (ends.client, ends.remote) if from_client else (ends.remote, ends.client)
         await left.send_all(b"half of it")
@@ -121,7 +121,7 @@ async def test_a_reset_is_passed_on_as_one(from_client: bool) -> None:
         await ends.done.wait()
 
 
-async def test_a_cut_relay_resets_both_ends() -> None:
+async def test_an_aborted_relay_resets_both_ends() -> None:
     async with relayed() as ends:
         ends.scope.cancel()
         assert await is_reset(ends.client)
@@ -129,7 +129,7 @@ async def test_a_cut_relay_resets_both_ends() -> None:
         await ends.done.wait()
 
 
-async def test_a_slow_reader_holds_back_its_sender() -> None:
+async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
     """What is under way stays below what the kernel buffers; all of it arrives once it is read."""
     async with relayed() as ends:
         for stream in (ends.client, ends.remote):
@@ -160,7 +160,7 @@ async def test_a_slow_reader_holds_back_its_sender() -> None:
             assert read == total
 
 
-async def test_no_more_than_one_read_is_held() -> None:
+async def test_at_most_one_read_is_buffered() -> None:
     """With streams in memory, where nothing else buffers."""
     given_out = 0
     gate = trio.Event()
@@ -208,7 +208,7 @@ PIECES = st.lists(st.binary(min_size=1, max_size=300), max_size=8)
 
 
 @given(PIECES, PIECES, st.booleans())
-def test_any_conversation_arrives_as_it_was_said(asked: list[bytes], told: list[bytes], client_first: bool) -> None:
+def test_arbitrary_traffic_arrives_unchanged(asked: list[bytes], told: list[bytes], client_first: bool) -> None:
     async def say(stream: HalfCloseableStream, chunks: list[bytes]) -> None:
         for piece in chunks:
             await stream.send_all(piece)

@@ -32,11 +32,11 @@ def names(remotes: Remotes, picks: int) -> str:
 A, B, C = remote("a"), remote("b"), remote("c")
 
 
-def test_without_weights_they_take_turns() -> None:
+def test_remotes_without_weights_are_picked_round_robin() -> None:
     assert names(Remotes([A, B, C], DELAY_SECONDS), 7) == "abcabca"
 
 
-def test_an_inactive_one_is_passed_over_until_it_was_reached() -> None:
+def test_an_inactive_remote_is_skipped_until_it_is_reachable() -> None:
     remotes = Remotes([A, B, C], DELAY_SECONDS)
     assert remotes.failed(B, 10.0)
     assert not remotes.failed(B, 11.0), "it was inactive already"
@@ -47,7 +47,7 @@ def test_an_inactive_one_is_passed_over_until_it_was_reached() -> None:
     assert Counter(names(remotes, 6)) == {"a": 2, "b": 2, "c": 2}
 
 
-def test_none_is_left() -> None:
+def test_nothing_is_picked_when_no_remote_is_available() -> None:
     remotes = Remotes([A, B], DELAY_SECONDS)
     assert remotes.pick(never, [A, B]) is None
     remotes.failed(A, 0.0)
@@ -70,7 +70,7 @@ def test_probes_are_due_after_the_delay() -> None:
     assert remotes.due(1000.0) == [A, B]
 
 
-def test_an_address_that_was_named_twice_is_one_remote() -> None:
+def test_a_duplicate_address_is_one_remote() -> None:
     assert len(Remotes([A, Remote(Url("https", "a", 2379)), B], DELAY_SECONDS)) == 2
 
 
@@ -78,7 +78,7 @@ def test_an_address_that_was_named_twice_is_one_remote() -> None:
     ("drawn", "picked"),
     [((0,), "b"), ((2,), "b"), ((3,), "c"), ((9,), "c")],
 )
-def test_weights_share_the_numbers_below_their_sum(drawn: tuple[int, ...], picked: str) -> None:
+def test_each_weight_covers_its_part_of_the_random_range(drawn: tuple[int, ...], picked: str) -> None:
     asked: list[int] = []
 
     def draw(below: int) -> int:
@@ -103,7 +103,7 @@ def test_a_higher_priority_number_waits_until_the_lower_ones_are_gone() -> None:
     assert names(remotes, 2) == "aa"
 
 
-def test_shares_over_many_picks() -> None:
+def test_picks_are_proportional_to_weights() -> None:
     """Seeded, so that it is the same every time; bounds far outside what another seed would give."""
     draw = random.Random(7).randrange
     remotes = Remotes([remote("a", 0, 1), remote("b", 0, 3), remote("c", 0, 0)], DELAY_SECONDS)
@@ -122,7 +122,9 @@ STEPS = st.lists(
 
 
 @given(SOME, STEPS, st.integers())
-def test_any_history(given_remotes: list[Remote], steps: list[tuple[str, int, int]], seed: int) -> None:
+def test_random_histories_match_the_model(
+    given_remotes: list[Remote], steps: list[tuple[str, int, int]], seed: int
+) -> None:
     draw = random.Random(seed).randrange
     remotes = Remotes(given_remotes, DELAY_SECONDS)
     every = remotes.active
