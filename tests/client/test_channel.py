@@ -144,7 +144,7 @@ async def test_a_status_is_raised() -> None:
         assert await channel.unary("/s/echo", b"still here") == b"still here"
 
 
-async def test_a_timeout_ends_the_call_and_tells_the_server() -> None:
+async def test_a_timeout_fails_the_call_and_notifies_the_server() -> None:
     sinks: list[Notes] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -191,7 +191,7 @@ async def test_streams_carry_messages_both_ways() -> None:
             assert [message async for message in stream] == [b"a", b"b"]
 
 
-async def test_a_stream_waits_while_the_server_does_not_take_its_messages() -> None:
+async def test_a_stream_waits_while_the_server_does_not_read() -> None:
     notes: list[Notes] = []
 
     class Lazy(Notes):
@@ -225,7 +225,7 @@ async def test_a_stream_waits_while_the_server_does_not_take_its_messages() -> N
             await stream.send(b"more")
 
 
-async def test_an_unread_stream_holds_the_server_back() -> None:
+async def test_an_unread_stream_applies_backpressure_to_the_server() -> None:
     links: list[tuple[Link, int]] = []
 
     def flood(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -246,7 +246,7 @@ async def test_an_unread_stream_holds_the_server_back() -> None:
                 assert await stream.receive() == b"y" * 100_000
 
 
-async def test_cancelling_a_stream_tells_both_ends() -> None:
+async def test_cancelling_a_stream_notifies_both_ends() -> None:
     async with channel_to() as (channel, _):
         stream = await channel.stream("/s/stream")
         await stream.send(b"a")
@@ -260,7 +260,7 @@ async def test_cancelling_a_stream_tells_both_ends() -> None:
             await stream.send(b"b")
 
 
-async def test_a_lost_connection_is_made_again() -> None:
+async def test_a_lost_connection_is_reopened() -> None:
     def crash(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         for connection in list(servers[0].connections):
             connection.abort()
@@ -277,7 +277,7 @@ async def test_a_lost_connection_is_made_again() -> None:
         assert server.accepted == 3
 
 
-async def test_a_faulty_sink_keeps_no_other_call_from_its_end() -> None:
+async def test_an_exception_in_one_sink_does_not_leave_other_calls_hanging() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
@@ -304,7 +304,7 @@ async def test_a_faulty_sink_keeps_no_other_call_from_its_end() -> None:
         assert await channel.unary("/s/echo", b"next") == b"next"
 
 
-async def test_what_had_not_left_says_so() -> None:
+async def test_an_unsent_call_is_reported_as_unsent() -> None:
     async with channel_to() as (channel, server):
         await channel.unary("/s/echo", b"a")
         connection = await channel.connection()
@@ -325,7 +325,7 @@ async def test_what_had_not_left_says_so() -> None:
         assert server.accepted == 1
 
 
-async def test_a_server_that_goes_away_lets_calls_finish_and_new_ones_connect_anew() -> None:
+async def test_after_goaway_open_calls_finish_and_new_ones_reconnect() -> None:
     parked: list[tuple[Link, int]] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -370,7 +370,7 @@ async def test_calls_wait_for_the_servers_limit_on_streams() -> None:
             link.respond(stream_id, HEAD, frame(b""), DONE)
 
 
-async def test_nobody_there_is_unavailable_and_nothing_has_left(tmp_path: Path) -> None:
+async def test_a_failed_connection_is_unavailable_and_the_call_unsent(tmp_path: Path) -> None:
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         for url in (f"http://127.0.0.1:{deaf.getsockname()[1]}", f"unix://{tmp_path}/none"):
@@ -380,7 +380,7 @@ async def test_nobody_there_is_unavailable_and_nothing_has_left(tmp_path: Path) 
                 assert (raised.value.code, raised.value.may_have_left) == (Code.UNAVAILABLE, False)
 
 
-async def test_a_server_that_says_nothing_is_given_up() -> None:
+async def test_a_silent_server_times_out() -> None:
     with socket.create_server(("127.0.0.1", 0)) as dumb:
         async with open_channel(f"http://127.0.0.1:{dumb.getsockname()[1]}", connect_seconds=0.1) as channel:
             with pytest.raises(CallError, match=r"no response within 0\.1 s"):
@@ -432,6 +432,6 @@ async def test_tls_and_unix(tmp_path: Path) -> None:
         (1e12, b"99999999S"),
     ],
 )
-def test_timeouts_as_grpc_writes_them(seconds: float, text: bytes) -> None:
+def test_timeouts_are_formatted_as_grpc_specifies(seconds: float, text: bytes) -> None:
     assert timeout_text(seconds) == text
     assert math.isfinite(seconds)

@@ -12,7 +12,7 @@ from dualmode.urls import parse_url
 from tests.edge.peers import serving
 
 
-async def test_what_is_small_does_not_wait_for_more() -> None:
+async def test_tcp_nodelay_is_set() -> None:
     """The connection relies on trio to set this option."""
     async with serving(MuxBuilder().build()) as (_, address), trio.open_nursery() as nursery:
         flusher = Flusher()

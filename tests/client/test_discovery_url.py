@@ -56,10 +56,10 @@ async def test_the_first_members_are_the_cluster(size: bytes, members: bytes, fo
         (SIZE % b"3", BOTH.replace(b"http://a", b"ftp://a"), 200, "does not describe a cluster"),
     ],
 )
-async def test_what_is_no_registry_is_told(size: bytes, members: bytes, status: int, told: str) -> None:
+async def test_an_invalid_discovery_response_is_reported(size: bytes, members: bytes, status: int, told: str) -> None:
     assert told in str(await asked(size, members, status))
 
 
-async def test_nobody_there_is_told() -> None:
+async def test_a_refused_connection_is_reported() -> None:
     with pytest.raises(PeerError, match="Connection refused"):
         await registered_peers("http://127.0.0.1:1/T")

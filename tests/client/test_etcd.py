@@ -47,7 +47,7 @@ async def test_a_watch_sees_what_other_tasks_put(etcd: Server) -> None:
             await stream.close_send()
 
 
-async def test_a_large_answer(etcd: Server) -> None:
+async def test_a_large_response(etcd: Server) -> None:
     async with open_channel(etcd.url) as channel:
         value = b"v" * 1_000_000
         for number in range(8):

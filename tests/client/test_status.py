@@ -23,7 +23,7 @@ from dualmode.http.interface import ErrorCode, Pairs
         (503, (), ((b"grpc-status", b"8"),), Code.RESOURCE_EXHAUSTED, ""),
     ],
 )
-def test_the_end_of_an_answer(
+def test_the_end_of_a_response_maps_to_its_status(
     http_status: int, fields: Pairs, trailers: Pairs, code: Code | None, message: str
 ) -> None:
     error = from_trailers(http_status, fields, trailers)

@@ -44,19 +44,19 @@ def client() -> Iterator[dualmode.Client]:
         lambda etcd, wrong: Key("a").value == wrong,
     ],
 )
-def test_what_is_neither_text_nor_bytes_is_refused(use, wrong, client: dualmode.Client) -> None:
+def test_values_other_than_text_or_bytes_are_refused(use, wrong, client: dualmode.Client) -> None:
     with pytest.raises(TypeError, match="text or bytes"):
         use(client, wrong)
 
 
 @pytest.mark.parametrize("wrong", ["1", 1.5, None])
-def test_a_revision_is_compared_with_a_whole_number(wrong) -> None:
+def test_a_revision_can_only_be_compared_with_an_integer(wrong) -> None:
     with pytest.raises(TypeError):
         _ = Key("a").mod_revision == wrong
 
 
 @pytest.mark.parametrize("value", [b"\x00\xff", bytearray(b"\x00\xff"), memoryview(b"\x00\xff")])
-def test_all_kinds_of_bytes_are_taken(value) -> None:
+def test_all_bytes_like_types_are_accepted(value) -> None:
     assert Put("a", value).message.request_put.value == b"\x00\xff"
 
 
@@ -70,12 +70,12 @@ def test_all_kinds_of_bytes_are_taken(value) -> None:
         lambda etcd: etcd.watch("a", from_revision=-1),
     ],
 )
-def test_there_is_nothing_before_the_first_revision(use, client: dualmode.Client) -> None:
+def test_a_negative_revision_is_refused(use, client: dualmode.Client) -> None:
     with pytest.raises(ValueError, match="no revision -1"):
         use(client)
 
 
-def test_an_empty_text_is_no_end_and_no_key(client: dualmode.Client) -> None:
+def test_an_empty_range_end_or_key_is_refused(client: dualmode.Client) -> None:
     with pytest.raises(ValueError, match="empty `end`"):
         client.get_range("a", "")
     with pytest.raises(dualmode.EtcdError, match="key is not provided"):
@@ -83,10 +83,10 @@ def test_an_empty_text_is_no_end_and_no_key(client: dualmode.Client) -> None:
 
 
 @pytest.mark.parametrize("timeout", [0, -1, float("nan")])
-def test_a_call_needs_some_time(timeout: float) -> None:
+def test_a_timeout_must_be_positive(timeout: float) -> None:
     with pytest.raises(ValueError, match="timeout must be a positive number"):
         dualmode.Client(timeout=timeout)
 
 
-def test_a_call_may_take_for_ever() -> None:
+def test_none_and_infinity_mean_no_timeout() -> None:
     assert call_seconds(None) == call_seconds(float("inf")) == call_seconds(1e300)

@@ -8,7 +8,7 @@ from dualmode.urls import Url
 
 
 @pytest.mark.parametrize("url", ["ftp://127.0.0.1:21", "http://127.0.0.1", "http://:2379", "unix://", ""])
-def test_what_cannot_be_bound_is_refused(url: str) -> None:
+def test_an_invalid_listen_url_is_refused(url: str) -> None:
     with pytest.raises(StartError, match="URL"):
         listen_sockets(["http://127.0.0.1:1", url])
 
@@ -22,7 +22,7 @@ def test_the_same_address_given_twice_is_one_socket_for_both() -> None:
     assert listen_sockets([tls, plain])[0].urls == (plain, tls)
 
 
-def test_any_free_port_twice_is_two_sockets() -> None:
+def test_port_zero_given_twice_is_two_sockets() -> None:
     assert len(listen_sockets(["http://127.0.0.1:0", "http://127.0.0.1:0"])) == 2
 
 
@@ -30,6 +30,6 @@ def test_a_unix_socket_is_shared_too() -> None:
     assert listen_sockets(["unix:///a", "unixs:///a"]) == [ListenSocket(Url("unix", path="/a"), True, True)]
 
 
-def test_sockets_say_what_they_serve() -> None:
+def test_sockets_list_their_urls() -> None:
     assert listen_sockets(["unixs:///a", "unix:///a"])[0].urls == ("unix:///a", "unixs:///a")
     assert listen_sockets(["https://[::1]:5"])[0].urls == ("https://[::1]:5",)

@@ -20,11 +20,11 @@ from dualmode.edge.admission import REFUSAL_LOG_SECONDS, Admission, host_of
         (b"\0abstract", None),
     ],
 )
-def test_what_counts_as_one_address(address: object, host: str | None) -> None:
+def test_which_addresses_count_as_one_host(address: object, host: str | None) -> None:
     assert host_of(address) == host
 
 
-def test_limits_of_zero_are_none() -> None:
+def test_a_limit_of_zero_means_unlimited() -> None:
     admission = Admission()
     for _ in range(1000):
         assert admission.refusal("a") == ""
@@ -36,7 +36,9 @@ _steps = st.lists(st.tuples(st.sampled_from(["come", "go"]), st.sampled_from(["a
 
 
 @given(st.integers(0, 5), st.integers(0, 3), _steps)
-def test_any_coming_and_going(total: int, per_address: int, steps: list[tuple[str, str | None]]) -> None:
+def test_random_connects_and_disconnects_match_the_model(
+    total: int, per_address: int, steps: list[tuple[str, str | None]]
+) -> None:
     admission, inside = Admission(total, per_address), list[str | None]()
     for step, address in steps:
         if step == "come":
@@ -56,7 +58,7 @@ def test_any_coming_and_going(total: int, per_address: int, steps: list[tuple[st
     assert admission._of_address == {}
 
 
-def test_a_refusal_says_which_limit() -> None:
+def test_a_refusal_names_the_limit() -> None:
     admission = Admission(2, 1)
     admission.enter("a")
     assert admission.refusal("a") == "--max-connections-per-address=1"

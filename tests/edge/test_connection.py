@@ -3,6 +3,6 @@
 from dualmode.edge.connection import Connection
 
 
-def test_a_connection_is_slots_alone() -> None:
+def test_a_connection_has_no_instance_dictionary() -> None:
     """There may be thousands; a layer without `__slots__` gives each a dictionary."""
     assert Connection.__dictoffset__ == 0

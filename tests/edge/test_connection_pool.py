@@ -24,7 +24,7 @@ async def used(kept, context):
         return http
 
 
-async def test_they_stay_while_certificates_do():
+async def test_connections_are_reused_while_certificates_are_unchanged():
     kept = ReloadingPool(Library)
     assert kept.context is False
     first = await used(kept, "old")
@@ -34,7 +34,7 @@ async def test_they_stay_while_certificates_do():
     assert first.is_closed
 
 
-async def test_idle_ones_are_closed_when_certificates_change():
+async def test_idle_connections_are_closed_when_certificates_change():
     kept = ReloadingPool(Library)
     first = await used(kept, "old")
     second = await used(kept, "new")
@@ -42,7 +42,7 @@ async def test_idle_ones_are_closed_when_certificates_change():
     assert first.is_closed
 
 
-async def test_the_last_call_on_old_ones_closes_them():
+async def test_the_last_call_on_an_outdated_pool_closes_it():
     kept = ReloadingPool(Library)
     async with kept.for_call("old") as first:
         async with kept.for_call("old"):
@@ -51,7 +51,7 @@ async def test_the_last_call_on_old_ones_closes_them():
     assert first.is_closed
 
 
-async def test_also_a_call_that_is_cancelled_or_fails():
+async def test_a_cancelled_or_failed_call_also_closes_an_outdated_pool():
     kept = ReloadingPool(Library)
     with trio.CancelScope() as scope:
         async with kept.for_call("old") as first:

@@ -29,7 +29,7 @@ async def test_a_connection_is_flushed_once_however_often_it_is_marked() -> None
     assert notes == ["a", "b"]
 
 
-async def test_what_a_task_marks_leaves_when_the_turn_is_over(nursery: trio.Nursery) -> None:
+async def test_a_connection_marked_by_a_task_is_flushed_after_the_iteration(nursery: trio.Nursery) -> None:
     notes: list[str] = []
     flusher, a = Flusher(), Recorder("a", notes)
     flusher.start(nursery)
@@ -44,7 +44,7 @@ async def test_what_a_task_marks_leaves_when_the_turn_is_over(nursery: trio.Nurs
         notes.clear()
 
 
-async def test_what_was_marked_before_the_task_ran_is_not_forgotten(nursery: trio.Nursery) -> None:
+async def test_a_connection_marked_before_the_task_starts_is_flushed(nursery: trio.Nursery) -> None:
     notes: list[str] = []
     flusher, a = Flusher(), Recorder("a", notes)
     flusher.start(nursery)
@@ -65,7 +65,7 @@ async def test_gathering_does_not_wake_the_task(nursery: trio.Nursery) -> None:
     assert notes == ["a"]
 
 
-async def test_what_a_flush_marks_is_flushed_too() -> None:
+async def test_a_connection_marked_during_a_flush_is_flushed_too() -> None:
     notes: list[str] = []
     flusher, b = Flusher(), Recorder("b", notes)
 

@@ -42,7 +42,7 @@ def test_reuse_port_lets_two_processes_share() -> None:
         first.close()
 
 
-def test_a_port_can_be_bound_again_while_old_connections_are_remembered() -> None:
+def test_a_port_can_be_rebound_while_connections_are_in_time_wait() -> None:
     listener = bind(one("http://127.0.0.1:0"))
     client = socket.create_connection(("127.0.0.1", listener.listen_socket.target.port), timeout=2)
     listener.sock.setblocking(True)
@@ -87,7 +87,7 @@ def test_all_or_none_are_bound() -> None:
         taken.close()
 
 
-def test_a_unix_socket_is_made_and_removed(tmp_path: Path) -> None:
+def test_a_unix_socket_is_created_and_removed(tmp_path: Path) -> None:
     path = tmp_path / "s"
     listener = bind(one(f"unix://{path}"))
     with socket.socket(socket.AF_UNIX) as client:
@@ -104,7 +104,7 @@ def test_a_stale_socket_file_is_replaced(tmp_path: Path) -> None:
     bind(one(f"unix://{path}")).close()
 
 
-def test_a_socket_file_that_answers_is_in_use(tmp_path: Path) -> None:
+def test_a_socket_file_with_a_listener_is_in_use(tmp_path: Path) -> None:
     path = tmp_path / "s"
     first = bind(one(f"unix://{path}"))
     try:
@@ -115,7 +115,7 @@ def test_a_socket_file_that_answers_is_in_use(tmp_path: Path) -> None:
         first.close()
 
 
-def test_a_file_that_is_no_socket_is_left_alone(tmp_path: Path) -> None:
+def test_a_file_that_is_not_a_socket_is_left_alone(tmp_path: Path) -> None:
     path = tmp_path / "s"
     path.write_text("precious")
     with pytest.raises(StartError, match="not a socket"):
@@ -123,7 +123,7 @@ def test_a_file_that_is_no_socket_is_left_alone(tmp_path: Path) -> None:
     assert path.read_text() == "precious"
 
 
-def test_only_our_own_socket_file_is_removed(tmp_path: Path) -> None:
+def test_a_socket_file_of_another_listener_is_not_removed(tmp_path: Path) -> None:
     path = tmp_path / "s"
     first = bind(one(f"unix://{path}"))
     os.unlink(path)

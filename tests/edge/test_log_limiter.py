@@ -3,7 +3,7 @@
 from dualmode.edge.log_limiter import LogLimiter
 
 
-def test_some_lines_a_period() -> None:
+def test_lines_are_limited_per_period() -> None:
     refusals = LogLimiter(lines=2, period_seconds=10)
     assert [refusals.take(now, "") for now in (0, 1, 2, 3, 9.9)] == [0, 0, None, None, None]
     assert [refusals.take(now, "") for now in (10, 11, 12)] == [3, 0, None]

@@ -46,7 +46,7 @@ async def received(client: trio.SocketStream, at_least_bytes: int) -> int:
     return size_bytes
 
 
-async def test_none_is_served_inside_another() -> None:
+async def test_pipelined_requests_are_not_served_recursively() -> None:
     answers, depths = LongAnswers(), []
     async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (_, address):
         for count in (2, 30):
@@ -58,7 +58,7 @@ async def test_none_is_served_inside_another() -> None:
 
 
 @pytest.mark.parametrize("size_bytes", [LARGE_RESPONSE_BYTES, LARGE_RESPONSE_BYTES - 1])
-async def test_who_does_not_read_is_not_answered_without_end(size_bytes: int) -> None:
+async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -> None:
     answers, count = LongAnswers(size_bytes), 1000
     async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (server, address):
         client = await dial(address)
@@ -75,7 +75,7 @@ async def test_who_does_not_read_is_not_answered_without_end(size_bytes: int) ->
     assert answers.count == count
 
 
-async def test_who_never_reads_is_cut_all_the_same() -> None:
+async def test_a_client_that_never_reads_is_disconnected() -> None:
     answers = LongAnswers()
     hasty = partial(Http1ServerConnection, idle_timeout_seconds=0.1)
     options = ServerOptions(http1=hasty, linger_seconds=0.1, tick_seconds=0.02)

@@ -42,7 +42,7 @@ async def test_a_watcher_is_called_until_it_has_read_everything(polling: Polling
     assert heard == [b"abc", b"de", b"f"]
 
 
-async def test_a_watcher_hears_of_the_peers_end(polling: Polling) -> None:
+async def test_a_watcher_is_notified_of_eof(polling: Polling) -> None:
     ours, theirs = pair()
     heard: list[bytes] = []
 
@@ -56,7 +56,7 @@ async def test_a_watcher_hears_of_the_peers_end(polling: Polling) -> None:
     assert heard == [b""], "called once: it has been forgotten then"
 
 
-async def test_what_is_forgotten_can_be_watched_again(polling: Polling) -> None:
+async def test_a_forgotten_socket_can_be_watched_again(polling: Polling) -> None:
     ours, theirs = pair()
     heard: list[bytes] = []
     polling.watch(ours, reading(ours, heard))
@@ -70,7 +70,7 @@ async def test_what_is_forgotten_can_be_watched_again(polling: Polling) -> None:
     assert heard == [b"x"]
 
 
-async def test_a_watcher_that_ends_another_one_in_the_same_turn(polling: Polling) -> None:
+async def test_a_watcher_closed_by_another_in_the_same_iteration_is_not_called(polling: Polling) -> None:
     """Both sockets have bytes; whoever is called first closes the other, which must not be called any more."""
     pairs = [pair(), pair()]
     called: list[int] = []

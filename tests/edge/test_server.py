@@ -79,7 +79,7 @@ async def test_http1_and_http2_are_answered_on_one_plain_port() -> None:
         assert await peer.request(b"/echo", b"a" * 16_000) == (200, b"a" * 16_000)
 
 
-async def test_an_opening_may_come_byte_by_byte() -> None:
+async def test_the_first_bytes_may_arrive_one_at_a_time() -> None:
     async with serving(mux()) as (_, address):
         for opening in (b"POST /reply HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n",):
             stream = await dial(address)
@@ -120,7 +120,9 @@ async def test_four_kinds_of_client_share_a_mixed_port(certs: Certificates, tls_
         assert await H2Peer(await dial_tls(address, trusting(certs))).request(b"/reply") == (200, b"/reply||")
 
 
-async def test_http1_requests_have_the_scheme_they_came_by(certs: Certificates, tls_options: ServerOptions) -> None:
+async def test_http1_requests_have_the_scheme_of_their_connection(
+    certs: Certificates, tls_options: ServerOptions
+) -> None:
     def tell(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK, b"<" + head.scheme + b">")
 
@@ -130,7 +132,7 @@ async def test_http1_requests_have_the_scheme_they_came_by(certs: Certificates, 
         assert b"<http>" in await get(await dial(address), "/scheme")
 
 
-async def test_a_tls_port_tells_a_plain_client(tls_options: ServerOptions) -> None:
+async def test_a_tls_port_returns_an_error_to_a_plain_client(tls_options: ServerOptions) -> None:
     async with serving(mux(), "https://127.0.0.1:0", options=tls_options) as (_, address):
         assert b"HTTP request to an HTTPS server" in await get(await dial(address), "/reply")
         assert await H2Peer(await dial(address)).request(b"/reply") == (-2, b"")
@@ -143,7 +145,7 @@ async def test_a_plain_port_never_starts_tls(certs: Certificates) -> None:
         assert "ALERT_HANDSHAKE_FAILURE" in str(raised.value.__cause__).upper().replace(" ", "_")
 
 
-async def test_noise_is_hung_up_on(tls_options: ServerOptions) -> None:
+async def test_an_unknown_protocol_is_disconnected(tls_options: ServerOptions) -> None:
     for url in ("http://127.0.0.1:0", "https://127.0.0.1:0"):
         async with serving(mux(), url, options=tls_options) as (_, address):
             stream = await dial(address)
@@ -160,7 +162,7 @@ async def test_routes_see_the_verified_common_name(certs: Certificates) -> None:
         assert await H2Peer(await dial_tls(address, context, ["h2"])).request(b"/reply") == (200, b"/reply||alice")
 
 
-async def test_a_revoked_client_gets_no_answer(certs: Certificates) -> None:
+async def test_a_revoked_client_gets_no_response(certs: Certificates) -> None:
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, allowed_common_names=("bob",))
     options = ServerOptions(tls=ServerTls(settings, print))
     async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
@@ -171,7 +173,7 @@ async def test_a_revoked_client_gets_no_answer(certs: Certificates) -> None:
         assert await read_all(stream) == b""
 
 
-async def test_who_was_turned_away_and_why_is_in_the_log(certs: Certificates) -> None:
+async def test_rejected_clients_are_logged_with_the_reason(certs: Certificates) -> None:
     settings = TlsOptions(certs.cert, certs.key, trusted_ca_file=certs.ca, client_cert_auth=True)
     options = ServerOptions(tls=ServerTls(settings, print))
     with capture_logs() as lines:
@@ -188,7 +190,7 @@ async def test_who_was_turned_away_and_why_is_in_the_log(certs: Certificates) ->
     assert all(line["peer"].startswith("127.0.0.1") and line["log_level"] == "warning" for line in told)
 
 
-async def test_who_hangs_up_during_the_handshake_was_not_rejected(certs: Certificates) -> None:
+async def test_a_disconnect_during_the_handshake_is_not_logged_as_a_rejection(certs: Certificates) -> None:
     """Members that wait for another one to begin do so."""
     options = ServerOptions(tls=ServerTls(TlsOptions(certs.cert, certs.key), print))
     sent = ssl.MemoryBIO()
@@ -206,7 +208,7 @@ async def test_who_hangs_up_during_the_handshake_was_not_rejected(certs: Certifi
     ]
 
 
-async def test_a_probe_that_closes_its_half_gets_its_answer() -> None:
+async def test_a_half_closed_probe_gets_its_response() -> None:
     may_answer = trio.Event()
 
     def later(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -244,7 +246,7 @@ async def test_https_needs_a_certificate() -> None:
 # --- Calls ---------------------------------------------------------------------------------------------------
 
 
-async def test_many_calls_of_one_read_leave_in_one_write() -> None:
+async def test_responses_to_the_calls_of_one_read_are_sent_in_one_write() -> None:
     writes: list[int] = []
 
     class Counting(Engine):
@@ -292,7 +294,7 @@ async def test_a_parked_call_is_answered_from_anywhere() -> None:
 
 
 @pytest.mark.slow
-async def test_a_fault_in_a_route_kills_that_stream_only() -> None:
+async def test_an_exception_in_a_route_resets_only_that_stream() -> None:
     def crash(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         raise ZeroDivisionError
 
@@ -322,7 +324,7 @@ async def test_a_fault_in_a_route_kills_that_stream_only() -> None:
 
 
 @pytest.mark.slow
-async def test_faults_away_from_a_read_do_not_end_the_server_either() -> None:
+async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
     class Crashing(Notes):
         def on_drained(self) -> None:
             super().on_drained()
@@ -371,7 +373,7 @@ async def test_faults_away_from_a_read_do_not_end_the_server_either() -> None:
         assert await H2Peer(await dial(address)).request(b"/reply") == (200, b"/reply||")
 
 
-async def test_a_fault_in_an_engines_timer_ends_that_connection_only() -> None:
+async def test_an_exception_in_an_engine_timer_closes_only_that_connection() -> None:
     class Faulty(Engine):
         def tick(self, now: float) -> list[Any]:
             if broken:
@@ -397,7 +399,7 @@ async def test_a_body_over_the_limit_is_refused() -> None:
         assert await peer.request(b"/small", b"x" * 11) == (413, b"too large")
 
 
-async def test_a_sink_hears_of_the_reset_and_of_the_lost_connection() -> None:
+async def test_a_sink_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
     sinks: list[Notes] = []
 
     def listen(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -426,7 +428,7 @@ async def test_a_sink_hears_of_the_reset_and_of_the_lost_connection() -> None:
         await trio.testing.wait_all_tasks_blocked()
 
 
-async def test_a_task_ends_with_its_connection() -> None:
+async def test_a_task_is_cancelled_when_its_connection_closes() -> None:
     ended: list[str] = []
 
     async def task(name: str) -> None:
@@ -452,7 +454,7 @@ async def test_a_task_ends_with_its_connection() -> None:
     assert ended == ["a", "b"]
 
 
-async def test_the_answer_to_a_client_that_has_shut_its_half_still_arrives() -> None:
+async def test_a_large_response_reaches_a_half_closed_client() -> None:
     big = b"x" * 3_000_000
 
     def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -494,7 +496,7 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
         assert connection._socket_stream.unsent_bytes == 0
 
 
-async def test_a_slow_reader_that_has_shut_its_half_gets_everything() -> None:
+async def test_a_slow_half_closed_reader_receives_everything() -> None:
     answer = b"x" * 8_000_000  # more than the kernel takes
 
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -513,7 +515,7 @@ async def test_a_slow_reader_that_has_shut_its_half_gets_everything() -> None:
         await until(lambda: not server.connections)
 
 
-async def test_an_upload_over_http1_is_not_read_faster_than_it_is_taken() -> None:
+async def test_an_http1_upload_is_not_read_faster_than_it_is_consumed() -> None:
     """HTTP/1.1 has no other flow control."""
 
     class Slow(Notes):
@@ -546,7 +548,7 @@ async def test_an_upload_over_http1_is_not_read_faster_than_it_is_taken() -> Non
         assert sum(len(piece) for piece in sink.heard if piece != "end") == size_bytes
 
 
-async def test_a_sender_learns_of_the_slow_reader_and_of_the_room() -> None:
+async def test_a_sender_is_notified_of_backpressure_and_of_the_drain() -> None:
     sinks: list[Notes] = []
 
     def push(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -596,7 +598,7 @@ async def test_flow_control_is_end_to_end() -> None:
         assert sinks[0].heard == ["drained"]
 
 
-async def test_pings_for_the_bandwidth_are_welcome_while_data_flows() -> None:
+async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
     """grpc-go pings with every credit while it measures a long answer; what leaves by that credit forgives the ping."""
     body = b"z" * 1_000_000
 
@@ -623,7 +625,7 @@ async def test_pings_for_the_bandwidth_are_welcome_while_data_flows() -> None:
 # --- Time ----------------------------------------------------------------------------------------------------
 
 
-async def test_streams_that_nobody_reads_end_the_connection() -> None:
+async def test_too_much_unread_data_across_streams_closes_the_connection() -> None:
     """Each is within its own bound; all together they are too much, and everyone on the connection hears of it."""
     sinks: list[Notes] = []
 
@@ -654,7 +656,7 @@ async def test_streams_that_nobody_reads_end_the_connection() -> None:
         await until(lambda: not server.connections)
 
 
-async def test_a_client_that_says_nothing_is_cut(tls_options: ServerOptions) -> None:
+async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> None:
     options = replace(tls_options, handshake_timeout_seconds=0.1, tick_seconds=0.05)
     async with serving(mux(), "https://127.0.0.1:0", options=options) as (server, address):
         for opening in (b"", b"P", b"\x16\x03\x01\x02\x00\x01"):
@@ -684,7 +686,7 @@ async def test_ticks_reach_the_deadlines_of_calls() -> None:
         assert await H2Peer(await dial(address)).request(b"/park") == (200, b"too late")
 
 
-async def test_a_peer_that_does_not_read_its_last_answer_is_cut() -> None:
+async def test_a_peer_that_does_not_read_its_last_response_is_disconnected() -> None:
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK.plus((b"content-length", b"20000000")), b"x" * 20_000_000)
 
@@ -704,7 +706,7 @@ async def test_a_peer_that_does_not_read_its_last_answer_is_cut() -> None:
 # --- The end -------------------------------------------------------------------------------------------------
 
 
-async def test_calls_in_flight_are_finished_before_the_end() -> None:
+async def test_calls_in_flight_finish_before_shutdown() -> None:
     parked: list[tuple[Link, int]] = []
 
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
@@ -742,7 +744,7 @@ async def test_calls_in_flight_are_finished_before_the_end() -> None:
         assert closed.is_set()
 
 
-async def test_a_client_that_does_not_listen_holds_up_no_end() -> None:
+async def test_an_unresponsive_idle_client_does_not_delay_shutdown() -> None:
     async with serving(mux(), options=ServerOptions(tick_seconds=3600), close=False) as (server, address):
         deaf = H2Peer(await dial(address))
         assert await deaf.request(b"/reply") == (200, b"/reply||")
@@ -757,7 +759,7 @@ async def test_a_client_that_does_not_listen_holds_up_no_end() -> None:
         await read_all(old)
 
 
-async def test_what_does_not_finish_is_cut() -> None:
+async def test_calls_that_outlast_the_drain_are_aborted() -> None:
     def park(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         pass
 
@@ -770,7 +772,7 @@ async def test_what_does_not_finish_is_cut() -> None:
         assert await peer.answer(stream_id) in ((-2, b""), (-1, b"8"))
 
 
-async def test_serve_gives_the_server_and_ends_with_its_nursery() -> None:
+async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
     listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     async with trio.open_nursery() as nursery:
         server = await nursery.start(serve, listeners, mux(), ServerOptions(accept_pause_seconds=0.01))
@@ -780,7 +782,7 @@ async def test_serve_gives_the_server_and_ends_with_its_nursery() -> None:
     assert listeners[0].sock.fileno() == -1
 
 
-async def test_connections_end_with_their_server() -> None:
+async def test_connections_close_when_their_server_stops() -> None:
     """However it ends, those who serve a stream hear of it, as do their tasks."""
     sinks: list[Notes] = []
 
@@ -811,7 +813,7 @@ async def test_connections_end_with_their_server() -> None:
 # --- Limits of the machine -----------------------------------------------------------------------------------
 
 
-async def test_connections_above_the_limit_wait_for_room() -> None:
+async def test_connections_above_the_limit_wait_to_be_accepted() -> None:
     async with serving(mux(), options=ServerOptions(connections=2)) as (server, address):
         first, second, third = [H2Peer(await dial(address)) for _ in range(3)]
         assert await first.request(b"/reply") == (200, b"/reply||")
@@ -831,7 +833,7 @@ async def refused(address: str) -> bool:
     return await read_all(await dial(address)) == b""
 
 
-async def test_all_listeners_accept_again_after_a_crowd() -> None:
+async def test_all_listeners_accept_again_after_reaching_the_connection_limit() -> None:
     """Both wait for room at once; one connection that ends wakes both."""
     urls = ("http://127.0.0.1:0", "http://127.0.0.1:0")
     async with serving(mux(), *urls, options=ServerOptions(connections=2)) as (server, _):
@@ -846,7 +848,7 @@ async def test_all_listeners_accept_again_after_a_crowd() -> None:
             assert (await get(await dial(address), "/reply", b"")).startswith(b"HTTP/1.1 200")
 
 
-async def test_connections_for_which_there_is_no_place_are_closed_at_once() -> None:
+async def test_connections_refused_by_admission_are_closed_immediately() -> None:
     admission = Admission(2)
     async with serving(mux(), options=ServerOptions(admission=admission)) as (server, address):
         first, second = [H2Peer(await dial(address)) for _ in range(2)]
@@ -862,7 +864,7 @@ async def test_connections_for_which_there_is_no_place_are_closed_at_once() -> N
     assert admission.open == 0
 
 
-async def test_a_place_is_free_again_however_a_connection_ends() -> None:
+async def test_a_slot_is_released_however_a_connection_closes() -> None:
     admission = Admission(1)
     async with serving(mux(), options=ServerOptions(admission=admission)) as (_, address):
         stream = await dial(address)
@@ -879,7 +881,7 @@ async def test_a_place_is_free_again_however_a_connection_ends() -> None:
     assert admission.refused == 0
 
 
-async def test_one_address_does_not_take_all_places(tmp_path: Path) -> None:
+async def test_one_address_cannot_take_all_slots(tmp_path: Path) -> None:
     admission, unix = Admission(4, 1), f"unix://{tmp_path / 's'}"
     urls = ("http://127.0.0.1:0", unix)
     async with serving(mux(), *urls, options=ServerOptions(admission=admission)) as (_, address):
@@ -898,7 +900,7 @@ async def test_one_address_does_not_take_all_places(tmp_path: Path) -> None:
             assert await refused(str(tmp_path / "s"))  # they count for the total
 
 
-async def test_no_descriptors_left_is_a_pause_not_an_end() -> None:
+async def test_running_out_of_descriptors_only_pauses_accepting() -> None:
     listeners = bind_all(listen_sockets(["http://127.0.0.1:0"]))
     real = listeners[0].sock
     failures = [OSError(errno.EMFILE, "too many open files"), OSError(errno.ECONNABORTED, "aborted")]

@@ -29,12 +29,12 @@ OPENINGS = [
 
 
 @pytest.mark.parametrize(("opening", "speech"), OPENINGS)
-def test_an_opening_is_recognised_whole(opening: bytes, speech: WireProtocol) -> None:
+def test_a_protocol_is_recognised_from_its_complete_first_bytes(opening: bytes, speech: WireProtocol) -> None:
     assert sniff(opening) is speech
 
 
 @pytest.mark.parametrize(("opening", "speech"), [row for row in OPENINGS if row[1] is not WireProtocol.UNKNOWN])
-def test_every_cut_is_undecided_or_already_right(opening: bytes, speech: WireProtocol) -> None:
+def test_every_prefix_is_undecided_or_correct(opening: bytes, speech: WireProtocol) -> None:
     for cut in range(len(opening) + 1):
         assert sniff(opening[:cut]) in (WireProtocol.UNDECIDED, speech), opening[:cut]
 
@@ -50,7 +50,7 @@ def test_the_window_always_decides(data: bytes) -> None:
 
 
 @given(st.binary(min_size=len(PREFACE), max_size=40), st.binary(max_size=20))
-def test_what_comes_after_the_window_changes_nothing(data: bytes, more: bytes) -> None:
+def test_bytes_after_the_window_change_nothing(data: bytes, more: bytes) -> None:
     assert sniff(data) is sniff(data + more)
 
 

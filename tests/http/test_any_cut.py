@@ -69,7 +69,7 @@ def talk(pieces: list[bytes], body_limit: int) -> tuple[list[Any], bytes]:
 
 
 @pytest.mark.parametrize("body_limit", [100, STREAMED])
-def test_every_cut_gives_the_same(body_limit: int) -> None:
+def test_every_split_of_the_input_gives_the_same_result(body_limit: int) -> None:
     whole = talk([CONVERSATION], body_limit)
     assert whole[0][-1][0] == "ConnectionEnded"
     for at in range(1, len(CONVERSATION)):

@@ -117,7 +117,7 @@ SIZED = headers(1, pseudo=(*PSEUDO, (b"content-length", b"6")), end=False)
 
 
 @pytest.mark.parametrize(("opening", "body_limit"), [(OPEN, 1), (SIZED, 1), (SIZED, STREAMED)])
-def test_an_answer_before_the_end_of_a_body_is_followed_by_no_reset(
+def test_a_response_before_the_end_of_the_body_is_not_followed_by_a_reset(
     engine: str, opening: bytes, body_limit: int
 ) -> None:
     """Some clients drop the answer with it."""
@@ -134,7 +134,7 @@ def test_an_answer_before_the_end_of_a_body_is_followed_by_no_reset(
     assert (wire.events[seen:], wire.server.open_streams) == ([], 0)
 
 
-def test_who_does_not_end_a_body_that_was_answered_is_asked_to_stop(engine: str) -> None:
+def test_an_answered_request_whose_body_never_ends_is_reset(engine: str) -> None:
     wire = Wire(engine, body_limit=1)
     wire.feed(OPEN, data(1, b"12"))
     wire.tick(HTTP2_UNWANTED_BODY_SECONDS - 1)
@@ -144,7 +144,7 @@ def test_who_does_not_end_a_body_that_was_answered_is_asked_to_stop(engine: str)
     assert wire.server.open_streams == 0
 
 
-def test_a_stream_of_messages_that_is_answered_ends_at_once(engine: str) -> None:
+def test_an_answered_streaming_request_is_reset_immediately(engine: str) -> None:
     wire = Wire(engine, body_limit=STREAMED, answers=False)
     wire.feed(OPEN, data(1, b"12"))
     wire.server.respond(1, HEAD, b"enough", TRAILERS)
@@ -163,7 +163,7 @@ def test_the_rest_of_an_answered_body_takes_no_window_from_others(engine: str) -
     assert not wire.of_kind(RST_STREAM)
 
 
-def test_what_comes_after_a_body_was_too_large_is_dropped(engine: str) -> None:
+def test_the_rest_of_an_oversized_body_is_dropped(engine: str) -> None:
     wire = Wire(engine, body_limit=2, answers=False)
     wire.feed(OPEN, data(1, b"123"), data(1, b"4"), data(1, b"5", end=True))
     assert [type(event) for event in wire.events] == [BodyTooLarge]
@@ -171,14 +171,14 @@ def test_what_comes_after_a_body_was_too_large_is_dropped(engine: str) -> None:
     assert wire.server.open_streams == 0
 
 
-def test_the_answer_to_head(engine: str) -> None:
+def test_a_response_to_head_has_no_body(engine: str) -> None:
     wire = Wire(engine, answers=False)
     wire.feed(headers(1, pseudo=((b":method", b"HEAD"), *PSEUDO[1:])))
     wire.server.respond(1, HEAD, b"body", TRAILERS)
     assert [(each.kind, bool(each.flags & END_STREAM)) for each in wire.collect()] == [(HEADERS, True)]
 
 
-def test_calls_on_streams_that_are_gone(engine: str) -> None:
+def test_calls_on_closed_streams_are_ignored(engine: str) -> None:
     wire = Wire(engine, answers=False)
     wire.feed(headers(1), reset(1))
     assert wire.events[-1] == StreamReset(1, 8, by_peer=True)
@@ -193,7 +193,7 @@ def test_calls_on_streams_that_are_gone(engine: str) -> None:
     assert wire.collect() == []
 
 
-def test_our_reset(engine: str) -> None:
+def test_a_local_reset_closes_only_its_stream(engine: str) -> None:
     wire = Wire(engine, answers=False)
     wire.feed(OPEN, headers(3))
     wire.server.reset_stream(3, ErrorCode.INTERNAL_ERROR)
@@ -238,7 +238,7 @@ def test_a_malformed_request_is_reset(engine: str) -> None:
     assert wire.events == []
 
 
-def test_the_end_of_the_input(engine: str) -> None:
+def test_eof_resets_streams_and_ends_the_connection(engine: str) -> None:
     wire = Wire(engine, answers=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
@@ -247,7 +247,7 @@ def test_the_end_of_the_input(engine: str) -> None:
     assert wire.tick(1.0) == []
 
 
-def test_draining_takes_what_is_on_its_way(engine: str) -> None:
+def test_draining_accepts_requests_in_flight(engine: str) -> None:
     wire = Wire(engine, answers=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -264,7 +264,7 @@ def test_draining_takes_what_is_on_its_way(engine: str) -> None:
     assert wire.server.is_finished
 
 
-def test_draining_without_an_answer_to_the_ping(engine: str) -> None:
+def test_draining_finishes_without_a_ping_acknowledgement(engine: str) -> None:
     wire = Wire(engine)
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
@@ -273,7 +273,7 @@ def test_draining_without_an_answer_to_the_ping(engine: str) -> None:
     assert len(wire.of_kind(GOAWAY)) == 2
 
 
-def test_closing_with_a_code_while_draining_is_the_last_word(engine: str) -> None:
+def test_closing_with_a_code_while_draining_sends_the_final_goaway(engine: str) -> None:
     wire = Wire(engine)
     wire.server.close()
     wire.server.close(ErrorCode.ENHANCE_YOUR_CALM, b"why")
@@ -289,7 +289,7 @@ def test_the_peers_goaway(engine: str) -> None:
     assert wire.server.is_finished
 
 
-def test_settings_that_are_not_acknowledged(engine: str) -> None:
+def test_unacknowledged_settings_time_out(engine: str) -> None:
     wire = Wire(engine, handshake=False)
     wire.feed(PREFACE + settings())
     assert wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS - 0.1) == []
@@ -334,7 +334,7 @@ def test_rapid_reset(engine: str) -> None:
 
 
 @pytest.mark.parametrize("idle", [PING_FRAME, settings(), data(1), frame(0x77, 0, 0)])
-def test_frames_that_carry_nothing(engine: str, idle: bytes) -> None:
+def test_a_flood_of_empty_frames_closes_the_connection(engine: str, idle: bytes) -> None:
     options = Http2Options(keepalive_min_time_seconds=0)
     wire = Wire(engine, body_limit=STREAMED, answers=False, options=options)
     wire.feed(OPEN)
@@ -344,7 +344,7 @@ def test_frames_that_carry_nothing(engine: str, idle: bytes) -> None:
     assert wire.ended.error_code == ErrorCode.ENHANCE_YOUR_CALM
 
 
-def test_half_sent_bodies_are_bounded_all_together(engine: str) -> None:
+def test_the_total_size_of_incomplete_bodies_is_limited(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(41)))
     assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(3, ErrorCode.ENHANCE_YOUR_CALM)]
@@ -352,7 +352,7 @@ def test_half_sent_bodies_are_bounded_all_together(engine: str) -> None:
     assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60]
 
 
-def test_answers_that_nobody_takes_are_bounded(engine: str) -> None:
+def test_the_total_size_of_unread_responses_is_limited(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(queued_bytes=100))
     wire.answer_body = bytes(90)
     wire.feed(settings((4, 0)), headers(1), headers(3), headers(5))
@@ -377,7 +377,7 @@ def stalled(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
     return wire
 
 
-def test_streams_that_nobody_reads_cost_the_connection(engine: str) -> None:
+def test_too_much_unread_stream_data_closes_the_connection(engine: str) -> None:
     wire = stalled(engine, 1, 3, 5, 7, streamed_bytes=3 * (100 + PIECE_BYTES))
     for stream_id in (1, 3, 5):
         wire.server.send_data(stream_id, bytes(100))
@@ -393,7 +393,7 @@ def test_streams_that_nobody_reads_cost_the_connection(engine: str) -> None:
     assert (wire.tick(2.0), wire.feed(headers(9)), wire.collect()) == ([], [], [])
 
 
-def test_streams_that_are_read_may_go_on_for_ever(engine: str) -> None:
+def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
     wire = stalled(engine, 1, streamed_bytes=2 * (100 + PIECE_BYTES))
     for round_number in range(20):
         other, third = 4 * round_number + 3, 4 * round_number + 5
@@ -412,7 +412,7 @@ def test_streams_that_are_read_may_go_on_for_ever(engine: str) -> None:
     assert (wire.ended, wire.server.open_streams) == (None, 1)
 
 
-def test_many_small_pieces_count_for_what_they_cost(engine: str) -> None:
+def test_small_chunks_count_with_their_overhead(engine: str) -> None:
     wire = stalled(engine, 1, streamed_bytes=10 * PIECE_BYTES)
     for _ in range(10):
         wire.server.send_data(1, b"x")
@@ -442,7 +442,7 @@ def response(stream_id: int, status: bytes = b"200", end: bool = False) -> bytes
     return frame(HEADERS, END_HEADERS | (END_STREAM if end else 0), stream_id, block((b":status", status)))
 
 
-def test_a_call_of_the_client(engine: str) -> None:
+def test_a_unary_client_call(engine: str) -> None:
     server = Client(engine)
     assert server.client.open_stream(REQUEST, b"question", end=True) == 1
     events = server.feed(response(1, b"103"), response(1), data(1, b"answer"), trailers(1, (b"grpc-status", b"0")))
@@ -454,7 +454,7 @@ def test_a_call_of_the_client(engine: str) -> None:
     assert server.client.open_streams == 0
 
 
-def test_a_call_of_the_client_both_ways(engine: str) -> None:
+def test_a_bidirectional_client_call(engine: str) -> None:
     server = Client(engine)
     server.client.open_stream(REQUEST)
     server.client.send_data(1, b"one")
@@ -477,7 +477,7 @@ def test_a_malformed_response(engine: str) -> None:
     assert events == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
-def test_streams_the_server_will_not_take(engine: str) -> None:
+def test_streams_above_the_goaway_id_are_refused(engine: str) -> None:
     server = Client(engine)
     server.client.open_stream(REQUEST, end=True)
     server.client.open_stream(REQUEST, end=True)

@@ -97,7 +97,7 @@ def test_case(engine: str, case: Case) -> None:
 
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
-def test_a_header_list_that_is_too_large_costs_its_call_alone(engine: str) -> None:
+def test_an_oversized_header_list_resets_only_its_stream(engine: str) -> None:
     """Other streams go on, and the table is as the client believes."""
     wire = Wire(engine, options=Http2Options(header_list_bytes=1000))
     large = HEAD_BLOCK + literal(b"a", b"v" * 100) * 10 + literal(b"x", b"y", 0x40)
@@ -110,7 +110,7 @@ def test_a_header_list_that_is_too_large_costs_its_call_alone(engine: str) -> No
 
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
-def test_a_long_header_block_in_many_frames_costs_its_call_alone(engine: str) -> None:
+def test_an_oversized_header_block_in_many_frames_resets_only_its_stream(engine: str) -> None:
     wire = Wire(engine)
     piece = b"\x00\x01a\x7f\x81\x7f" + b"v" * 16_384
     whole = HEAD_BLOCK + piece * 20
@@ -132,7 +132,7 @@ def test_a_value_may_have_outer_spaces_and_no_line_break(engine: str) -> None:
 
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
-def test_answers_but_those_of_grpc_have_a_date(engine: str) -> None:
+def test_responses_other_than_grpc_have_a_date(engine: str) -> None:
     wire = Wire(engine, options=Http2Options(date=lambda: b"today"), answers=False)
     wire.feed(*blocks(HEAD_BLOCK, HEAD_BLOCK, HEAD_BLOCK))
     json = Fields((b":status", b"200"), (b"content-type", b"application/json"))
@@ -154,7 +154,7 @@ def test_the_smallest_of_several_table_sizes_counts(engine: str) -> None:
     assert answer.payload[:1] == b"\x20"
 
 
-def test_the_table_lives_across_blocks_whatever_becomes_of_their_streams() -> None:
+def test_the_dynamic_table_is_updated_even_by_rejected_requests() -> None:
     """A refused or malformed request has still changed the compression state (RFC 9113 section 4.3)."""
     wire = Wire()
     wire.feed(*blocks(block(PSEUDO[0]) + literal(b"x", b"y", 0x40), HEAD_BLOCK + b"\xbe"))

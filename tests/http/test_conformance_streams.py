@@ -132,7 +132,7 @@ CLOSED = [
 
 
 @pytest.mark.parametrize(("engine", "case"), parameters(CLOSED))
-def test_closed_by_both(engine: str, case: Case) -> None:
+def test_frames_on_a_stream_closed_by_both_ends(engine: str, case: Case) -> None:
     opened = Case(case.clause, case.what, (headers(1), *case.frames), case.outcome)
     run_in_two_reads(engine, opened)
 

@@ -194,7 +194,7 @@ PAIRS = [("native", "h2"), ("h2", "native"), ("native", "native")]
         ("respond", 2, 1, True),
     ]
 )
-def test_the_same_actions_tell_the_same_story(client: str, server: str, actions: list[Any]) -> None:
+def test_the_same_actions_cause_the_same_events(client: str, server: str, actions: list[Any]) -> None:
     assert play(actions, client, server) == play(actions, "h2", "h2")
 
 

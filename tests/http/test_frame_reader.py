@@ -19,16 +19,16 @@ def read(pieces: list[bytes]) -> list[tuple[int, int, int, bytes]]:
 
 
 @pytest.mark.parametrize("at", range(1, len(STREAM)))
-def test_cut_in_two(at: int) -> None:
+def test_input_split_in_two(at: int) -> None:
     assert read([STREAM[:at], STREAM[at:]]) == FRAMES
 
 
-def test_cut_into_bytes() -> None:
+def test_input_split_into_single_bytes() -> None:
     assert read([STREAM[at : at + 1] for at in range(len(STREAM))]) == FRAMES
 
 
 @given(st.lists(st.integers(1, 40), min_size=1))
-def test_cut_anywhere(sizes: list[int]) -> None:
+def test_input_split_at_arbitrary_points(sizes: list[int]) -> None:
     pieces, rest = [], STREAM
     for size in sizes:
         pieces.append(rest[:size])
@@ -36,7 +36,7 @@ def test_cut_anywhere(sizes: list[int]) -> None:
     assert read([piece for piece in [*pieces, rest] if piece]) == FRAMES
 
 
-def test_a_frame_in_many_pieces_is_joined_once() -> None:
+def test_a_frame_in_many_chunks_is_joined_once() -> None:
     """A megabyte frame in pieces of a hundred bytes: linear work, not ten thousand joins of a growing buffer."""
     reader = FrameReader(1 << 20, b"")
     whole = frame(0, 0, 1, bytes(1 << 20))
@@ -56,7 +56,7 @@ def test_a_frame_that_is_too_long_is_refused_by_its_header() -> None:
     assert reader.error is not None
 
 
-def test_since_when_a_frame_is_incomplete() -> None:
+def test_the_start_time_of_an_incomplete_frame_is_tracked() -> None:
     reader = FrameReader(100, b"")
     whole = frame(0, 0, 1, b"abc")
 

@@ -102,14 +102,14 @@ def test_whole_requests_are_one_event() -> None:
     assert [type(event) for event in later] == [DataReceived, StreamEnded]
 
 
-def test_every_cut_of_requests() -> None:
+def test_requests_split_in_two_match_streaming() -> None:
     expected = requests_told(STREAMED, [REQUESTS])
     for cut in range(len(REQUESTS) + 1):
         assert requests_told(WHOLE_OR_STREAMED, pieces_of(REQUESTS, [cut])) == expected, cut
 
 
 @given(st.lists(st.integers(0, len(REQUESTS)), max_size=8))
-def test_any_cuts_of_requests(cuts: list[int]) -> None:
+def test_requests_split_at_arbitrary_points_match_streaming(cuts: list[int]) -> None:
     assert requests_told(WHOLE_OR_STREAMED, pieces_of(REQUESTS, cuts)) == requests_told(STREAMED, [REQUESTS])
 
 
@@ -163,7 +163,7 @@ def answers_told(gathers: bool, pieces: list[bytes]) -> dict[int, list[Any]]:
     return said
 
 
-def test_whole_answers_are_one_event() -> None:
+def test_whole_responses_are_one_event() -> None:
     client = client_with_questions(True)
     events: Any = client.receive(ANSWERS, 0.0)
     assert [type(event) for event in events] == [ResponseReceived] * 6 + [StreamReset]
@@ -177,19 +177,19 @@ def test_whole_answers_are_one_event() -> None:
     assert events[4].flow_bytes == 6
 
 
-def test_every_cut_of_answers() -> None:
+def test_responses_split_in_two_match_streaming() -> None:
     expected = answers_told(False, [ANSWERS])
     for cut in range(len(ANSWERS) + 1):
         assert answers_told(True, pieces_of(ANSWERS, [cut])) == expected, cut
 
 
 @given(st.lists(st.integers(0, len(ANSWERS)), max_size=8))
-def test_any_cuts_of_answers(cuts: list[int]) -> None:
+def test_responses_split_at_arbitrary_points_match_streaming(cuts: list[int]) -> None:
     assert answers_told(True, pieces_of(ANSWERS, cuts)) == answers_told(False, [ANSWERS])
 
 
 @pytest.mark.parametrize("body_bytes", [0, 8, 16_384, 16_385, 70_000])
-def test_a_question_is_the_same_bytes_whichever_way_it_leaves(body_bytes: int) -> None:
+def test_a_request_is_the_same_bytes_on_the_fast_and_the_general_path(body_bytes: int) -> None:
     """At once when nothing is in the way; else head and body go by the windows."""
     head = Fields((b":method", b"POST"), (b":path", b"/"))
     client = ClientConnection(Http2Options())

@@ -132,7 +132,7 @@ def test_forms_of_the_target(line: bytes, method: bytes, authority: bytes, path:
         (b"POST /x HTTP/1.1\r\nHost: here\r\nContent-Length: 0\r\n\r\n", b""),
     ],
 )
-def test_bodies_in_any_cut(raw: bytes, body: bytes) -> None:
+def test_bodies_are_parsed_however_they_are_split(raw: bytes, body: bytes) -> None:
     for at in range(len(raw)):
         wire = Wire()
         wire.feed(raw[:at] or raw)
@@ -174,7 +174,7 @@ def test_a_streamed_request() -> None:
     ]
 
 
-def test_continue() -> None:
+def test_expect_100_continue() -> None:
     wire = Wire()
     head = b"POST /x HTTP/1.1\r\nHost: here\r\nExpect: 100-continue\r\nContent-Length: 5\r\n\r\n"
     wire.feed(head)
@@ -248,7 +248,7 @@ def test_head_and_bodiless_statuses() -> None:
         assert not wire.server.is_finished
 
 
-def test_a_status_of_our_own() -> None:
+def test_a_non_standard_status_has_no_reason_phrase() -> None:
     wire = Wire(answers=False)
     wire.feed(GET)
     wire.server.respond(1, Fields((b":status", b"499")), b"")
@@ -258,7 +258,7 @@ def test_a_status_of_our_own() -> None:
 @pytest.mark.parametrize(
     "raw", [GET.replace(b"\r\n\r\n", b"\r\nConnection: close\r\n\r\n"), b"GET /x HTTP/1.0\r\n\r\n"]
 )
-def test_the_client_may_ask_for_the_end(raw: bytes) -> None:
+def test_the_client_may_request_connection_close(raw: bytes) -> None:
     wire = Wire()
     wire.feed(raw + GET)
     assert wire.server.is_finished
@@ -266,7 +266,7 @@ def test_the_client_may_ask_for_the_end(raw: bytes) -> None:
     assert len(wire.events) == 1
 
 
-def test_an_answer_before_the_end_of_the_request_closes() -> None:
+def test_a_response_before_the_end_of_the_request_closes_the_connection() -> None:
     wire = Wire(body_limit=STREAMED, answers=False)
     wire.feed(POST[:-2])
     wire.server.respond(1, HEAD, b"early")
@@ -285,7 +285,7 @@ def test_a_body_over_its_limit() -> None:
         assert wire.server.is_finished
 
 
-def test_closing_lets_the_request_in_hand_finish() -> None:
+def test_closing_lets_the_current_request_finish() -> None:
     wire = Wire(answers=False)
     wire.feed(GET + GET)
     wire.server.close()
@@ -300,7 +300,7 @@ def test_closing_lets_the_request_in_hand_finish() -> None:
     assert idle.feed(GET) == []
 
 
-def test_reset_is_the_end_of_the_connection() -> None:
+def test_a_reset_closes_the_connection() -> None:
     wire = Wire(answers=False)
     wire.feed(GET)
     wire.server.start_response(1, HEAD)
@@ -309,7 +309,7 @@ def test_reset_is_the_end_of_the_connection() -> None:
     assert not wire.server.take_output().endswith(b"0\r\n\r\n")
 
 
-def test_calls_on_requests_that_are_gone_are_ignored() -> None:
+def test_calls_on_finished_requests_are_ignored() -> None:
     wire = Wire()
     wire.feed(GET)
     before = len(wire.output)
@@ -393,7 +393,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("status", "raw"), [pytest.param(status, raw, id=what) for what, status, raw in REFUSED])
-def test_refused(status: int, raw: bytes) -> None:
+def test_an_invalid_request_gets_an_error_response(status: int, raw: bytes) -> None:
     for cut in (len(raw), 1 if len(raw) < 1000 else 1000):
         wire = Wire()
         for at in range(0, len(raw), cut):
@@ -410,14 +410,14 @@ def test_refused(status: int, raw: bytes) -> None:
 
 
 @pytest.mark.parametrize("raw", [b"hello\r\n\r\n", b"GET /\r\n\r\n", b"INVALID CONNECTION PREFACE\r\n\r\n"])
-def test_who_does_not_speak_http_1_gets_no_page(raw: bytes) -> None:
+def test_input_that_is_not_http_1_gets_no_response(raw: bytes) -> None:
     wire = Wire()
     assert [type(event) for event in wire.feed(raw)] == [ConnectionEnded]
     assert wire.server.is_finished
     assert wire.output == b""
 
 
-def test_a_fault_within_a_body_that_is_being_answered() -> None:
+def test_a_malformed_body_during_a_response_closes_the_connection() -> None:
     wire = Wire(body_limit=STREAMED, answers=False)
     wire.feed(CHUNKED)
     wire.server.start_response(1, HEAD)
@@ -425,7 +425,7 @@ def test_a_fault_within_a_body_that_is_being_answered() -> None:
     assert wire.output.count(b"HTTP/1.1") == 1
 
 
-def test_too_much_sent_ahead() -> None:
+def test_too_much_pipelined_input_closes_the_connection() -> None:
     wire = Wire(answers=False)
     wire.feed(GET)
     while wire.server.wants_input:
@@ -456,7 +456,7 @@ def test_an_idle_connection_wants_input() -> None:
 # --- Ends and timers -----------------------------------------------------------------------------------------------
 
 
-def test_who_closes_its_half_gets_its_answers() -> None:
+def test_a_half_closed_client_gets_its_responses() -> None:
     """As probes made of a shell do: `printf 'GET /health ...' | nc`."""
     wire = Wire(answers=False)
     wire.feed(GET + GET)
@@ -472,7 +472,7 @@ def test_who_closes_its_half_gets_its_answers() -> None:
     assert wire.responses(b"GET", b"GET") == [(200, b"first"), (200, b"second")]
 
 
-def test_who_has_closed_its_half_for_long_may_be_gone() -> None:
+def test_a_client_that_stays_half_closed_is_presumed_gone() -> None:
     wire = Wire(answers=False)
     wire.feed(GET)
     assert wire.server.is_awaited(1, 100.0)
@@ -486,7 +486,7 @@ def test_who_has_closed_its_half_for_long_may_be_gone() -> None:
 
 
 @pytest.mark.parametrize("body_limit", [1000, STREAMED])
-def test_who_closes_its_half_does_not_wait_for_ever(body_limit: int) -> None:
+def test_a_half_closed_connection_times_out(body_limit: int) -> None:
     wire = Wire(body_limit, answers=False)
     wire.feed(GET)
     wire.feed(b"")
@@ -495,7 +495,7 @@ def test_who_closes_its_half_does_not_wait_for_ever(body_limit: int) -> None:
     assert wire.server.tick(HALF_CLOSED_SECONDS) == ended
 
 
-def test_half_a_request_and_the_end() -> None:
+def test_eof_within_a_pipelined_request_closes_the_connection() -> None:
     wire = Wire(answers=False)
     wire.feed(GET + GET[:-1])
     wire.feed(b"")
@@ -503,7 +503,7 @@ def test_half_a_request_and_the_end() -> None:
     assert wire.server.tick(0.0) == [ConnectionEnded("", 0)]
 
 
-def test_answers_have_a_date() -> None:
+def test_responses_have_a_date() -> None:
     server = Http1ServerConnection(lambda head: 0, date=lambda: b"today")
     for _ in range(2):  # the second head is known, and takes the short way
         (event,) = server.receive(GET, 0.0)
@@ -525,7 +525,7 @@ def test_an_upgrade_needs_the_connection_option() -> None:
         assert event.head.get(b"upgrade") == asked
 
 
-def test_the_end_of_the_input() -> None:
+def test_eof_ends_the_connection() -> None:
     assert Wire().feed(b"") == [ConnectionEnded("", 0)]
     wire = Wire(body_limit=STREAMED, answers=False)
     wire.feed(GET)
@@ -538,7 +538,7 @@ def test_the_end_of_the_input() -> None:
     assert half.feed(b"") == [ConnectionEnded("", 0)]
 
 
-def test_a_head_that_does_not_come() -> None:
+def test_a_missing_request_head_times_out() -> None:
     silent = Wire()
     assert silent.server.tick(HEADER_TIMEOUT_SECONDS - 0.1) == []
     assert silent.server.tick(HEADER_TIMEOUT_SECONDS) == [ConnectionEnded("", 0)]
@@ -551,14 +551,14 @@ def test_a_head_that_does_not_come() -> None:
     assert slow.server.take_output().startswith(b"HTTP/1.1 408 Request Timeout\r\n")
 
 
-def test_an_idle_connection() -> None:
+def test_an_idle_connection_times_out() -> None:
     wire = Wire()
     wire.feed(GET, now=10.0)
     assert wire.server.tick(9.0 + HTTP1_IDLE_TIMEOUT_SECONDS) == []
     assert wire.server.tick(10.0 + HTTP1_IDLE_TIMEOUT_SECONDS) == [ConnectionEnded("", 0)]
 
 
-def test_a_body_that_stops() -> None:
+def test_a_stalled_body_times_out() -> None:
     wire = Wire()
     wire.feed(POST[:-3], now=10.0)
     wire.feed(POST[-3:-2], now=20.0)
@@ -567,7 +567,7 @@ def test_a_body_that_stops() -> None:
     assert wire.server.take_output().startswith(b"HTTP/1.1 408 ")
 
 
-def test_a_request_in_hand_has_all_the_time_it_needs() -> None:
+def test_a_request_being_served_does_not_time_out() -> None:
     wire = Wire(answers=False)
     wire.feed(GET)
     assert wire.server.tick(1e6) == []
@@ -588,7 +588,7 @@ PIECES = st.one_of(
 
 @settings(max_examples=300)
 @given(st.lists(PIECES, max_size=8), st.sampled_from([0, 4, STREAMED]), st.booleans())
-def test_garbage_only_makes_events(pieces: list[bytes], body_limit: int, answers: bool) -> None:
+def test_garbage_produces_events_and_no_exceptions(pieces: list[bytes], body_limit: int, answers: bool) -> None:
     wire = Wire(body_limit=body_limit, answers=answers)
     for piece in pieces:
         if piece:
@@ -600,7 +600,7 @@ def test_garbage_only_makes_events(pieces: list[bytes], body_limit: int, answers
 
 @settings(max_examples=100)
 @given(st.lists(st.sampled_from([GET, POST, CHUNKED + b"5\r\nhello\r\n0\r\n\r\n"]), min_size=1, max_size=4), st.data())
-def test_any_cut_of_pipelined_requests(requests: list[bytes], drawn: Any) -> None:
+def test_pipelined_requests_are_served_however_they_are_split(requests: list[bytes], drawn: Any) -> None:
     raw = b"".join(requests)
     cuts = sorted(drawn.draw(st.sets(st.integers(1, len(raw)), max_size=6)))
     wire = Wire()

@@ -98,13 +98,13 @@ def the_long_way(pieces: list[bytes]) -> tuple[list[Any], bytes]:
 
 
 @pytest.mark.parametrize("name", REQUESTS)
-def test_the_second_time_is_as_the_first(name: str) -> None:
+def test_a_cached_head_gives_the_same_result_as_parsing(name: str) -> None:
     pieces = [REQUESTS[name]] * 3
     assert talk(pieces) == the_long_way(pieces)
 
 
 @pytest.mark.parametrize("name", ["put", "streamed answer", "trailers", "head"])
-def test_every_cut_of_two(name: str) -> None:
+def test_two_requests_give_the_same_result_at_every_split(name: str) -> None:
     whole = REQUESTS[name] * 2
     expected = the_long_way([whole])
     for cut in range(1, len(whole)):
@@ -113,14 +113,14 @@ def test_every_cut_of_two(name: str) -> None:
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.lists(st.sampled_from(GOING_ON), max_size=8), st.sampled_from([*REQUESTS]), st.lists(st.integers(0, 3000)))
-def test_any_conversation_in_any_pieces(names: list[str], last: str, cuts: list[int]) -> None:
+def test_arbitrary_requests_and_splits_match_the_general_path(names: list[str], last: str, cuts: list[int]) -> None:
     whole = b"".join(REQUESTS[name] for name in (*names, last))
     places = [0, *sorted(cut for cut in cuts if cut < len(whole)), len(whole)]
     pieces = [whole[start:end] for start, end in itertools.pairwise(places) if start < end]
     assert talk(pieces) == the_long_way(pieces)
 
 
-def test_what_is_remembered_is_bounded() -> None:
+def test_the_head_cache_is_bounded() -> None:
     server = Http1ServerConnection(lambda head: 1000)
     server.start(0.0)
     for number in range(3 * HTTP1_CACHED_HEADS):
@@ -134,7 +134,7 @@ def test_what_is_remembered_is_bounded() -> None:
     assert all(len(head) <= HTTP1_CACHED_HEAD_BYTES for head in known)
 
 
-def test_the_short_way_is_taken() -> None:
+def test_a_cached_head_takes_the_fast_path() -> None:
     server = Http1ServerConnection(lambda head: 1000)
     server.start(0.0)
     parsers = []

@@ -25,7 +25,7 @@ LISTS = st.lists(st.tuples(NAMES, VALUES), max_size=8)
 STATIC = [b":authority", b":path", b"user-agent", b"via", b"www-authenticate", b"accept"]
 
 
-def test_what_is_encoded_is_constant_and_understood() -> None:
+def test_an_encoded_block_is_cached_and_decodable_by_hpack() -> None:
     fields = Fields((b":status", b"200"), (b":status", b"299"), (b"content-type", b"application/grpc"), (b"x", b"y"))
     first = block_of(fields)
     assert block_of(fields) is first
@@ -37,7 +37,7 @@ def test_what_is_encoded_is_constant_and_understood() -> None:
 
 
 @given(LISTS)
-def test_encoded_lists_come_back(pairs: list[tuple[bytes, bytes]]) -> None:
+def test_header_lists_round_trip(pairs: list[tuple[bytes, bytes]]) -> None:
     encoded = block_of(Fields(*pairs))
     assert [tuple(pair) for pair in hpack.Decoder().decode(encoded, raw=True)] == pairs
     assert HeaderDecoder(1 << 20).decode(encoded) == (tuple(pairs), True)
@@ -86,7 +86,7 @@ def size_updates_at_the_start(block: bytes) -> int:
 @example(blocks=[b"\x20\x3f\x00\x20"])
 @settings(max_examples=300)
 @given(st.lists(st.lists(PIECES, max_size=6).map(b"".join), max_size=5))
-def test_any_bytes_mean_the_same_as_to_hpack(blocks: list[bytes]) -> None:
+def test_arbitrary_bytes_decode_as_with_hpack(blocks: list[bytes]) -> None:
     """Whatever is accepted is what hpack says, with the same table after it; whatever is refused is refused by both
     (but for three size updates in a row, which only we mind)."""
     theirs, ours = hpack.Decoder(200), HeaderDecoder(200)
@@ -108,7 +108,7 @@ def test_any_bytes_mean_the_same_as_to_hpack(blocks: list[bytes]) -> None:
         assert list(ours._table.dynamic_entries) == list(theirs.header_table.dynamic_entries)
 
 
-def test_what_leaves_the_table_alone_is_told() -> None:
+def test_the_decoder_reports_whether_a_block_changes_the_table() -> None:
     decoder = HeaderDecoder(1000)
     assert decoder.decode(b"\x82")[1]
     assert decoder.decode(b"\x00\x01x\x01y")[1]
@@ -133,7 +133,7 @@ def test_a_first_block_means_the_same_to_every_connection() -> None:
         HeaderDecoder(100).decode(encoded)
 
 
-def test_first_blocks_are_remembered_within_bounds() -> None:
+def test_the_cache_of_first_blocks_is_bounded() -> None:
     blocks = FirstBlocks(most=3)
     for name in (b"a", b"b", b"c", b"d", b"v" * HTTP2_REMEMBERED_BLOCK_BYTES):
         HeaderDecoder(1 << 20, first_blocks=blocks).decode(block_of(Fields((name, b""))))
@@ -150,7 +150,7 @@ def test_first_blocks_are_remembered_within_bounds() -> None:
         (b"\xff", ErrorCode.COMPRESSION_ERROR),
     ],
 )
-def test_faults(encoded: bytes, code: ErrorCode) -> None:
+def test_invalid_blocks_raise_the_right_error(encoded: bytes, code: ErrorCode) -> None:
     """`:method GET` counts 42 bytes; the limit is 150 for the whole list, whoever decodes which part of it."""
     with pytest.raises((Http2ConnectionError, Http2StreamError)) as caught:
         HeaderDecoder(150).decode(encoded)
@@ -158,7 +158,7 @@ def test_faults(encoded: bytes, code: ErrorCode) -> None:
     assert isinstance(caught.value, Http2StreamError) == (code == ErrorCode.ENHANCE_YOUR_CALM)
 
 
-def test_a_list_that_is_too_large_is_read_to_its_end() -> None:
+def test_an_oversized_list_is_decoded_to_its_end() -> None:
     """What it puts into the table is there for the blocks behind it, whoever reads which part."""
     long = b"\x40\x01a\x7f\x10" + bytes(143)
     for encoded in (b"\x82" * 4 + b"\x40\x01x\x01y", long + b"\x40\x01x\x01y", b"\x82" * 4 + long + b"\x40\x01x\x01y"):
@@ -168,20 +168,20 @@ def test_a_list_that_is_too_large_is_read_to_its_end() -> None:
         assert decoder.decode(b"\xbe") == (((b"x", b"y"),), True)
 
 
-def test_a_list_that_nobody_makes_by_mistake_ends_the_connection() -> None:
+def test_a_grossly_oversized_list_is_a_connection_error() -> None:
     for encoded in (b"\x82" * 100, b"\x20" + b"\x82" * 100):
         with pytest.raises(Http2ConnectionError, match="too large"):
             HeaderDecoder(150).decode(encoded)
 
 
-def test_memory_is_emptied_when_full() -> None:
+def test_the_cache_is_cleared_when_full() -> None:
     decoder: HeaderDecoder[int] = HeaderDecoder(100, most_remembered=2)
     for encoded in (b"1", b"2", b"3"):
         decoder.remember(encoded, 7, ())
     assert decoder.memory == {b"3": 7}
 
 
-def test_long_blocks_and_lists_are_not_remembered() -> None:
+def test_long_blocks_and_lists_are_not_cached() -> None:
     decoder: HeaderDecoder[int] = HeaderDecoder(100)
     decoder.remember(bytes(HTTP2_REMEMBERED_BLOCK_BYTES + 1), 7, ())
     decoder.remember(b"1", 7, ((b"a", b"b"),) * (HTTP2_REMEMBERED_FIELDS + 1))

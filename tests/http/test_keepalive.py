@@ -26,12 +26,14 @@ def strikes(times: list[float], has_streams: bool = True, **options: object) -> 
         ([0, 0, 0, 0, 0], False, {"keepalive_min_time_seconds": 0}, None),
     ],
 )
-def test_strikes(times: list[float], has_streams: bool, options: dict[str, object], too_many: int | None) -> None:
+def test_early_pings_count_as_strikes(
+    times: list[float], has_streams: bool, options: dict[str, object], too_many: int | None
+) -> None:
     found = strikes(times, has_streams, **options)
     assert found.index(True) == too_many if too_many is not None else not any(found)
 
 
-def test_what_we_send_forgives_all_strikes() -> None:
+def test_sending_resets_the_strikes() -> None:
     enforcement = PingEnforcement(Http2Options())
     for _ in range(3):
         for now in range(1 + GRPC_PING_STRIKES):
@@ -39,7 +41,7 @@ def test_what_we_send_forgives_all_strikes() -> None:
         enforcement.forgiven = True
 
 
-def test_a_silent_peer_is_pinged_and_given_up() -> None:
+def test_a_silent_peer_is_pinged_and_then_abandoned() -> None:
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
     assert [keepalive.look(now, True) for now in (9, 10, 11, 12, 13)] == [
         Due.NOTHING,
@@ -50,7 +52,7 @@ def test_a_silent_peer_is_pinged_and_given_up() -> None:
     ]
 
 
-def test_anything_heard_counts_as_an_answer() -> None:
+def test_any_received_data_counts_as_a_ping_response() -> None:
     keepalive = Keepalive(Http2Options(keepalive_interval_seconds=10, keepalive_timeout_seconds=3))
     assert keepalive.look(10, True) is Due.PING
     keepalive.last_received_at = 11

@@ -115,7 +115,7 @@ def test_equal_blocks_are_decoded_once() -> None:
         assert all(map(operator.is_, found, meanings)), "what is decoded again is remembered anew"
 
 
-def test_a_remembered_block_loses_its_meaning_with_the_table() -> None:
+def test_a_cached_block_is_invalidated_when_the_table_changes() -> None:
     """The second block is one index of the dynamic table: what stands there changes with every entry."""
     server = Server()
     encoder = hpack.Encoder()
@@ -131,7 +131,7 @@ def test_a_remembered_block_loses_its_meaning_with_the_table() -> None:
 @pytest.mark.parametrize(
     "blocks", [[response(1), response(1, end=True)], [trailing(1, (b"a", b"b"))]], ids=["two heads", "no head"]
 )
-def test_a_known_block_in_the_wrong_place(is_known: bool, blocks: list[bytes]) -> None:
+def test_a_cached_block_in_the_wrong_place_is_a_protocol_error(is_known: bool, blocks: list[bytes]) -> None:
     server = Server()
     server.client.open_stream(REQUEST)
     server.client.open_stream(REQUEST)
@@ -245,7 +245,7 @@ def test_the_servers_reset() -> None:
     assert server.client.open_streams == 0
 
 
-def test_our_own_resets_of_faulty_streams_are_bounded_and_forgiven() -> None:
+def test_local_resets_of_invalid_streams_have_a_refilling_budget() -> None:
     server = Server()
     for _ in range(limits.HTTP2_RESET_BUDGET):
         server.client.open_stream(GET, end=True)
@@ -294,7 +294,7 @@ def test_the_servers_limit_on_streams() -> None:
     assert not client.can_open_stream()
 
 
-def test_numbers_run_out() -> None:
+def test_no_stream_can_be_opened_once_ids_are_exhausted() -> None:
     server = Server()
     server.client._table.highest = 2**31 - 3
     assert server.client.open_stream(GET, end=True) == 2**31 - 1
@@ -341,13 +341,13 @@ def test_keepalive_only_with_streams_unless_allowed() -> None:
     assert [each.kind for each in eager.collect()] == [PING]
 
 
-def test_a_server_may_ping_as_it_likes() -> None:
+def test_server_pings_are_not_limited() -> None:
     server = Server()
     server.feed(frame(PING, 0, 0, bytes(8)) * 100)
     assert len(server.collect()) == 100
 
 
-def test_a_server_that_begins_with_something_else() -> None:
+def test_an_invalid_server_preface_ends_the_connection() -> None:
     client = ClientConnection()
     client.start(0.0)
     (event,) = client.receive(b"HTTP/1.1 400 Bad Request\r\n\r\n", 0.0)

@@ -101,7 +101,7 @@ def test_no_window_update_for_the_default_window() -> None:
 # --- Requests ------------------------------------------------------------------------------------------------------
 
 
-def test_a_unary_call_is_one_event_and_one_answer() -> None:
+def test_a_unary_call_is_one_event_and_one_response() -> None:
     wire = Wire()
     (event,) = wire.feed(OPEN, data(1, b"hello", end=True))
     assert isinstance(event, RequestReceived)
@@ -129,7 +129,7 @@ def test_a_body_in_many_frames_is_gathered() -> None:
 
 
 @pytest.mark.parametrize("pieces", [(b"123456",), (b"123", b"456"), (b"123", b"4", b"56")])
-def test_a_body_over_its_limit_is_told_once_and_the_rest_dropped(pieces: tuple[bytes, ...]) -> None:
+def test_an_oversized_body_is_reported_once_and_the_rest_dropped(pieces: tuple[bytes, ...]) -> None:
     wire = Wire(body_limit=5, answers=False)
     wire.feed(OPEN, *(data(1, piece) for piece in pieces), data(1, b"x"), data(1, b"y", end=True))
     (told,) = wire.events_of(BodyTooLarge)
@@ -139,7 +139,7 @@ def test_a_body_over_its_limit_is_told_once_and_the_rest_dropped(pieces: tuple[b
     assert wire.server.open_streams == 0
 
 
-def test_what_comes_behind_an_answered_body_is_dropped_with_its_trailers() -> None:
+def test_the_rest_of_an_answered_body_is_dropped_with_its_trailers() -> None:
     wire = Wire(body_limit=1)
     wire.feed(OPEN, data(1, b"123"))
     assert not wire.of_kind(RST_STREAM)
@@ -172,7 +172,7 @@ def test_a_streamed_request_without_a_body() -> None:
     assert [type(event) for event in wire.feed(headers(1))] == [RequestStarted, StreamEnded]
 
 
-def test_what_many_clients_are_sent_is_one_frame() -> None:
+def test_identical_data_frames_are_shared_between_connections() -> None:
     """The very same bytes, as long as everything about the frame is the same."""
     wires = [Wire(body_limit=STREAMED, answers=False) for _ in range(3)]
     event = b"something has changed"
@@ -219,7 +219,7 @@ def test_equal_blocks_share_one_head_and_one_classification() -> None:
     assert len(asked) == 2
 
 
-def test_the_memory_is_lost_when_the_table_changes() -> None:
+def test_the_header_cache_is_invalidated_when_the_table_changes() -> None:
     """The same bytes mean something else after another entry was added: the attack that a wrong memory invites."""
     wire = Wire()
     base = block(*PSEUDO)
@@ -238,7 +238,7 @@ def test_the_memory_is_lost_when_the_table_changes() -> None:
     assert users == [b"alice", b"alice", b"alice", b"bob", b"bob", None, b"eve", b"eve"]
 
 
-def test_the_memory_is_bounded() -> None:
+def test_the_header_cache_is_bounded() -> None:
     wire = Wire()
     for number in range(limits.HTTP2_REMEMBERED_BLOCKS + 10):
         wire.feed(headers(1 + 2 * number, (b"n", b"%d" % number)))
@@ -251,7 +251,7 @@ def test_the_memory_is_bounded() -> None:
 # --- Answers and windows -------------------------------------------------------------------------------------------
 
 
-def test_an_answer_without_trailers_and_without_a_body() -> None:
+def test_a_response_without_trailers_and_without_a_body() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1), headers(3))
     wire.server.respond(1, HEAD, b"")
@@ -263,7 +263,7 @@ def test_an_answer_without_trailers_and_without_a_body() -> None:
     ]
 
 
-def test_the_answer_to_head_has_no_body() -> None:
+def test_a_response_to_head_has_no_body() -> None:
     wire = Wire(answers=False)
     get_head = ((b":method", b"HEAD"), *PSEUDO[1:])
     wire.feed(headers(1, pseudo=get_head), headers(3, pseudo=get_head))
@@ -275,7 +275,7 @@ def test_the_answer_to_head_has_no_body() -> None:
     assert wire.server.open_streams == 0
 
 
-def test_a_streamed_answer() -> None:
+def test_a_streamed_response() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1))
     wire.server.start_response(1, HEAD)
@@ -289,7 +289,7 @@ def test_a_streamed_answer() -> None:
     ]
 
 
-def test_calls_on_streams_that_are_gone_are_ignored() -> None:
+def test_calls_on_closed_streams_are_ignored() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1), reset(1))
     for stream_id in (1, 99):
@@ -303,7 +303,7 @@ def test_calls_on_streams_that_are_gone_are_ignored() -> None:
     assert wire.collect() == []
 
 
-def test_an_answer_that_has_ended_takes_no_more() -> None:
+def test_a_finished_response_accepts_no_more_data() -> None:
     wire = Wire(answers=False)
     wire.feed(settings((4, 0)), headers(1))
     wire.server.respond(1, HEAD, b"waits", TRAILERS)
@@ -395,7 +395,7 @@ def test_data_waits_for_the_connections_window_and_streams_take_turns() -> None:
     assert wire.server.open_streams == 0
 
 
-def test_a_stream_that_goes_leaves_its_turn() -> None:
+def test_a_closed_stream_leaves_the_send_queue() -> None:
     wire = Wire(answers=False)
     wire.feed(settings((4, 1 << 20)), headers(1), headers(3))
     for stream_id in (1, 3):
@@ -419,7 +419,7 @@ def test_a_stream_whose_window_shrank_loses_its_turn_until_it_is_credited() -> N
     assert wire.server.open_streams == 0
 
 
-def test_the_driver_hears_when_little_is_left() -> None:
+def test_the_driver_is_notified_at_the_low_water_mark() -> None:
     wire = Wire(answers=False)
     low = HTTP2_LOW_WATER_BYTES
     wire.feed(settings((4, 0)), headers(1))
@@ -433,7 +433,7 @@ def test_the_driver_hears_when_little_is_left() -> None:
     assert wire.feed(window_update(1, 1 << 20)) == [StreamDrained(1)]
 
 
-def test_the_peers_greater_frames_are_used_up_to_a_bound() -> None:
+def test_the_peers_larger_frame_size_is_used_up_to_a_limit() -> None:
     wire = Wire()
     wire.answer_body = bytes(HTTP2_SENT_FRAME_BYTES + 1)
     wire.feed(settings((5, 2**24 - 1), (4, 1 << 24)), window_update(0, 1 << 24), headers(1))
@@ -464,14 +464,14 @@ def test_streamed_bodies_are_credited_when_they_are_acknowledged() -> None:
     assert updates == [(0, 3 * 16_384), (1, 3 * 16_384)]
 
 
-def test_a_streams_window_holds() -> None:
+def test_the_stream_window_is_enforced() -> None:
     wire = Wire(body_limit=STREAMED, options=Http2Options(stream_window_bytes=65_535), answers=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 4, 0.0)
     (last,) = wire.collect()
     assert (last.kind, last.code) == (RST_STREAM, ErrorCode.FLOW_CONTROL_ERROR)
 
 
-def test_the_connections_window_holds() -> None:
+def test_the_connection_window_is_enforced() -> None:
     wire = Wire(body_limit=STREAMED, options=Http2Options(connection_window_bytes=65_535), answers=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 4, 0.0)
     (last,) = wire.collect()
@@ -479,7 +479,7 @@ def test_the_connections_window_holds() -> None:
 
 
 @pytest.mark.parametrize("end", [reset(1), b""])
-def test_what_a_stream_held_is_credited_to_the_connection_when_it_goes(end: bytes) -> None:
+def test_a_closed_streams_buffered_data_is_credited_to_the_connection(end: bytes) -> None:
     options = Http2Options(connection_window_bytes=65_535)
     wire = Wire(body_limit=STREAMED, options=options, answers=False)
     wire.server.receive(OPEN + data(1, bytes(16_384)) * 3, 0.0)
@@ -492,7 +492,7 @@ def test_what_a_stream_held_is_credited_to_the_connection_when_it_goes(end: byte
     assert updates == [(0, 3 * 16_384)]
 
 
-def test_data_out_of_place_is_credited_to_the_connection() -> None:
+def test_unexpected_data_is_credited_to_the_connection() -> None:
     wire = Wire(options=Http2Options(connection_window_bytes=65_535), answers=False)
     wire.feed(OPEN)
     wire.server.reset_stream(1, ErrorCode.CANCEL)
@@ -500,7 +500,7 @@ def test_data_out_of_place_is_credited_to_the_connection() -> None:
     assert [int.from_bytes(each.payload, "big") for each in wire.of_kind(WINDOW_UPDATE)] == [3 * 16_384]
 
 
-def test_a_window_below_the_default_holds_once_it_is_acknowledged() -> None:
+def test_a_window_below_the_default_is_enforced_once_acknowledged() -> None:
     wire = Wire(options=Http2Options(stream_window_bytes=10), handshake=False, body_limit=STREAMED, answers=False)
     wire.server.receive(PREFACE + settings() + OPEN + data(1, bytes(100)), 0.0)
     wire.server.acknowledge(1, 100)
@@ -513,24 +513,24 @@ def test_a_window_below_the_default_holds_once_it_is_acknowledged() -> None:
 # --- Ends ----------------------------------------------------------------------------------------------------------
 
 
-def test_the_peers_reset_is_told() -> None:
+def test_the_peers_reset_is_reported() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1))
     assert wire.feed(reset(1, 5)) == [StreamReset(1, 5, by_peer=True)]
 
 
-def test_a_reset_of_what_was_not_delivered_is_silent() -> None:
+def test_a_reset_of_an_undelivered_request_causes_no_event() -> None:
     wire = Wire()
     assert wire.feed(OPEN, data(1, b"x"), reset(1)) == []
 
 
-def test_our_own_reset_of_a_faulty_stream_is_told() -> None:
+def test_a_local_reset_of_an_invalid_stream_is_reported() -> None:
     wire = Wire(body_limit=STREAMED, answers=False)
     events = wire.feed(OPEN, window_update(1, 0))
     assert events[1:] == [StreamReset(1, ErrorCode.PROTOCOL_ERROR, by_peer=False)]
 
 
-def test_the_end_of_the_input_ends_everything() -> None:
+def test_eof_resets_streams_and_ends_the_connection() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1), headers(3, end=False))
     assert wire.feed(b"") == [StreamReset(1, ErrorCode.CANCEL, by_peer=True), ConnectionEnded("", 0)]
@@ -541,7 +541,7 @@ def test_the_end_of_the_input_ends_everything() -> None:
     assert wire.collect() == []
 
 
-def test_a_fault_ends_everything() -> None:
+def test_a_connection_error_resets_streams_and_ends_the_connection() -> None:
     wire = Wire(answers=False)
     events = wire.feed(headers(1), data(0, b"x"), headers(3))
     assert events[1:] == [
@@ -554,7 +554,7 @@ def test_a_fault_ends_everything() -> None:
     assert wire.collect() == []
 
 
-def test_draining_takes_what_is_on_its_way() -> None:
+def test_draining_accepts_requests_in_flight() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1))
     wire.server.close()
@@ -573,7 +573,7 @@ def test_draining_takes_what_is_on_its_way() -> None:
     assert wire.server.is_finished
 
 
-def test_draining_does_not_wait_for_ever_for_the_ping() -> None:
+def test_draining_finishes_without_a_ping_acknowledgement() -> None:
     wire = Wire()
     wire.server.close()
     wire.tick(limits.HTTP2_GOAWAY_GRACE_SECONDS)
@@ -601,7 +601,7 @@ def test_header_blocks_of_ignored_streams_are_still_decoded() -> None:
     assert wire.events[-1] == StreamEnded(1, ((b"x", b"y"),))
 
 
-def test_the_peers_goaway_is_told_and_ends_when_nothing_is_left() -> None:
+def test_the_peers_goaway_is_reported_and_closes_after_the_last_stream() -> None:
     wire = Wire(answers=False)
     wire.feed(headers(1))
     assert wire.feed(frame(GOAWAY, 0, 0, u32(0) + u32(2) + b"why")) == [GoawayReceived(0, 2, b"why")]
@@ -613,7 +613,7 @@ def test_the_peers_goaway_is_told_and_ends_when_nothing_is_left() -> None:
 # --- Timers --------------------------------------------------------------------------------------------------------
 
 
-def test_settings_that_are_not_acknowledged() -> None:
+def test_unacknowledged_settings_time_out() -> None:
     wire = Wire(handshake=False)
     wire.feed(PREFACE + settings())
     assert wire.tick(HTTP2_SETTINGS_TIMEOUT_SECONDS - 0.1) == []
@@ -625,7 +625,7 @@ def test_settings_that_are_not_acknowledged() -> None:
 @pytest.mark.parametrize(
     "begun", [headers(1)[:5], headers(1)[:12], frame(HEADERS, 0, 1, b""), frame(HEADERS, 0, 1, b"") + b"\0"]
 )
-def test_the_slow_trickle(begun: bytes) -> None:
+def test_a_trickled_frame_times_out(begun: bytes) -> None:
     wire = Wire()
     wire.now = 100.0
     wire.feed(begun)
@@ -635,13 +635,13 @@ def test_the_slow_trickle(begun: bytes) -> None:
     assert wire.tick(100.0 + HTTP2_FRAME_TIMEOUT_SECONDS) != []
 
 
-def test_a_preface_that_does_not_come() -> None:
+def test_a_missing_preface_times_out() -> None:
     wire = Wire(handshake=False, options=Http2Options(settings_timeout_seconds=1000))
     wire.feed(PREFACE[:10])
     assert wire.tick(HTTP2_FRAME_TIMEOUT_SECONDS) != []
 
 
-def test_a_busy_connection_is_never_incomplete_for_long() -> None:
+def test_a_busy_connection_does_not_hit_the_frame_timeout() -> None:
     """Every read ends within a frame, but each time within another one."""
     wire = Wire()
     stream = b"".join(headers(1 + 2 * number) for number in range(100))
@@ -683,7 +683,7 @@ def test_too_many_pings() -> None:
     assert (goaway.code, goaway.payload[8:]) == (ErrorCode.ENHANCE_YOUR_CALM, b"too_many_pings")
 
 
-def test_pings_are_forgiven_when_we_send() -> None:
+def test_sending_resets_the_ping_strikes() -> None:
     wire = Wire()
     for number in range(10):
         wire.each([PING_FRAME] * 3)
@@ -708,7 +708,7 @@ def test_rapid_reset() -> None:
     assert_calm_down(wire)
 
 
-def test_resets_that_we_are_made_to_send() -> None:
+def test_resets_provoked_by_the_client_are_limited() -> None:
     """CVE-2025-8671: each call is begun, then broken so that we reset it."""
     wire = Wire(answers=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):
@@ -746,7 +746,7 @@ def test_finished_calls_and_time_refill_the_reset_budget() -> None:
         reset(3),
     ],
 )
-def test_frames_that_carry_nothing(idle: bytes) -> None:
+def test_a_flood_of_empty_frames_closes_the_connection(idle: bytes) -> None:
     wire = Wire(answers=False)
     wire.feed(OPEN, headers(3), reset(3), headers(5, end=False), data(5, b"x"))
     wire.feed(idle * HTTP2_IDLE_FRAMES_BUDGET)
@@ -788,13 +788,13 @@ def test_continuation_flood() -> None:
     assert_calm_down(wire)
 
 
-def test_a_header_block_that_is_too_long_before_it_is_decoded() -> None:
+def test_an_oversized_header_block_is_refused_before_decoding() -> None:
     wire = Wire()
     wire.feed(frame(HEADERS, 0, 1, bytes(16_384)), *[frame(CONTINUATION, 0, 1, bytes(16_384))] * 64)
     assert_calm_down(wire)
 
 
-def test_a_short_block_that_unfolds_to_too_much() -> None:
+def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
     """An entry of 4,000 bytes in the table, referred to three hundred times in as many bytes."""
     big = b"\x40\x01x\x7f\xa1\x1e" + b"y" * 4000
     bomb = block(*PSEUDO) + big + b"\xbe" * 300
@@ -807,7 +807,7 @@ def test_a_short_block_that_unfolds_to_too_much() -> None:
     assert_calm_down(wire)
 
 
-def test_half_sent_bodies_are_bounded_all_together() -> None:
+def test_the_total_size_of_incomplete_bodies_is_limited() -> None:
     wire = Wire(options=Http2Options(gathered_bytes=100))
     wire.feed(OPEN, data(1, bytes(60)), headers(3, end=False), data(3, bytes(40)), headers(5, end=False))
     wire.feed(data(5, b"x"))
@@ -816,7 +816,7 @@ def test_half_sent_bodies_are_bounded_all_together() -> None:
     assert [len(event.body) for event in wire.events_of(RequestReceived)] == [60, 91]
 
 
-def test_what_waits_is_counted_exactly() -> None:
+def test_queued_bytes_are_counted_exactly() -> None:
     wire = Wire(answers=False)
     wire.feed(settings((4, 10)), headers(1), headers(3), headers(5))
     for stream_id in (1, 3, 5):

@@ -15,14 +15,14 @@ ALL = range(len(states.NAMES))
 
 
 @pytest.mark.parametrize("state", ALL)
-def test_every_frame_has_a_verdict(state: int) -> None:
+def test_every_state_has_a_rule_for_every_frame_type(state: int) -> None:
     assert set(states.RECEIVED[state]) == set(KINDS)
     for scope, _ in states.RECEIVED[state].values():
         assert scope in {"accept", "ignore", "stream", "connection"}
 
 
 @pytest.mark.parametrize("state", [states.OPEN, states.HALF_CLOSED_LOCAL, states.HALF_CLOSED_REMOTE])
-def test_the_hot_path_asks_the_same_question(state: int) -> None:
+def test_the_hot_path_comparison_agrees_with_the_table(state: int) -> None:
     may_send = states.RECEIVED[state][DATA] == states.ACCEPT
     assert may_send == (state <= states.HALF_CLOSED_LOCAL)
 
@@ -41,7 +41,7 @@ def table(state: int) -> StreamTable:
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("state", ALL)
-def test_the_verdict_is_carried_out(state: int, kind: int) -> None:
+def test_the_rule_for_each_state_is_applied(state: int, kind: int) -> None:
     stream_id = 9 if state == states.IDLE else 5
     made = table(state)
     assert made.state_of(stream_id) == state
@@ -59,7 +59,7 @@ def test_the_verdict_is_carried_out(state: int, kind: int) -> None:
         assert made.judge(kind, stream_id) == (scope == "accept")
 
 
-def test_numbers_left_out_are_told_from_closed_ones() -> None:
+def test_skipped_stream_ids_are_distinguished_from_closed_ones() -> None:
     made = table(states.CLOSED)
     with pytest.raises(Http2ConnectionError, match="opened after"):
         made.judge(HEADERS, 3)

@@ -14,7 +14,7 @@ METHOD, SCHEME, AUTHORITY, PATH = PSEUDO
 
 
 @pytest.mark.parametrize("length", [1, 100, 128, 129, 5000])
-def test_verdicts_do_not_depend_on_what_is_remembered(length: int) -> None:
+def test_validation_does_not_depend_on_the_cache(length: int) -> None:
     """Short fields are judged once and remembered, long ones each time."""
     good, bad = b"/" + b"a" * length, b"/" + b"a" * length + b"\x7f"
     for _ in range(2):
@@ -36,12 +36,12 @@ def test_verdicts_do_not_depend_on_what_is_remembered(length: int) -> None:
         ((b":method", b"CONNECT"), (b":authority", b"")),
     ],
 )
-def test_malformed(pairs: Pairs) -> None:
+def test_malformed_fields_are_rejected(pairs: Pairs) -> None:
     with pytest.raises(MalformedError):
         request_head(pairs)
 
 
-def test_odd_but_lawful_authorities() -> None:
+def test_unusual_but_valid_authorities_are_accepted() -> None:
     """etcd's own client has sent these (3.5.0), and upper case is the same host."""
     for authority in (b"#initially=[localhost:2379]", b"", b"etcd-endpoints://0xc000/x"):
         assert request_head((METHOD, SCHEME, (b":authority", authority), PATH))[0].authority == authority
@@ -58,7 +58,7 @@ def test_content_length() -> None:
 
 
 @given(st.lists(st.tuples(st.binary(max_size=6), st.binary(max_size=6)), max_size=4))
-def test_what_passes_can_be_written_into_http_1(pairs: list[tuple[bytes, bytes]]) -> None:
+def test_accepted_fields_are_safe_to_write_as_http_1(pairs: list[tuple[bytes, bytes]]) -> None:
     """No accepted field can end its line, begin another one, or be taken for a pseudo-header."""
     try:
         fields = trailer_fields(tuple(pairs))

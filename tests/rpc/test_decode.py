@@ -9,11 +9,11 @@ from dualmode.errors import Code, RpcError
 from dualmode.rpc.decode import decode
 
 
-def test_a_message() -> None:
+def test_a_valid_message_is_decoded() -> None:
     assert decode(pb.PutRequest, b"\x0a\x01a").key == b"a"
 
 
-def test_what_is_none() -> None:
+def test_a_malformed_message_is_refused() -> None:
     with pytest.raises(RpcError, match="error unmarshalling request") as caught:
         decode(pb.PutRequest, b"\xff")
     assert caught.value.code is Code.INTERNAL
@@ -30,7 +30,7 @@ def test_what_is_none() -> None:
         (pb.TxnRequest, "0801", "0 for field Compare"),
     ],
 )
-def test_a_field_of_a_wrong_type_is_not_passed_over(message_class: Any, data: str, field: str) -> None:
+def test_a_field_with_the_wrong_wire_type_is_refused(message_class: Any, data: str, field: str) -> None:
     with pytest.raises(RpcError) as caught:
         decode(message_class, bytes.fromhex(data))
     assert caught.value.code is Code.INTERNAL
@@ -38,7 +38,7 @@ def test_a_field_of_a_wrong_type_is_not_passed_over(message_class: Any, data: st
 
 
 @pytest.mark.parametrize("data", ["0a0161 1200", "0a0161 9a0600", "0a0162 0a0161", "0a0161 a3060801a406"])
-def test_what_other_serialisers_and_later_releases_write(data: str) -> None:
+def test_messages_from_other_serialisers_and_later_releases_are_accepted(data: str) -> None:
     assert decode(pb.PutRequest, bytes.fromhex(data)).key == b"a"
     inner = bytes.fromhex(data)
     operation = b"\x12" + bytes((len(inner),)) + inner

@@ -9,7 +9,7 @@ OTHER_OF_ANN = Party("ann", "2")
 BOB = Party("bob", "1")
 
 
-def test_who_asks_for_more_gets_no_more() -> None:
+def test_a_user_with_more_requests_gets_no_more_turns() -> None:
     queue = FairQueue[str]()
     for number in range(3):
         queue.add(MANY, f"many {number}")
@@ -20,7 +20,7 @@ def test_who_asks_for_more_gets_no_more() -> None:
     assert order == ["many 0", "bob 0", "other", "bob 1", "many 1", "many 2", None]
 
 
-def test_what_does_not_wait_any_more_has_no_turn() -> None:
+def test_a_removed_request_gets_no_turn() -> None:
     queue = FairQueue[str]()
     queue.add(MANY, "a")
     queue.add(MANY, "b")

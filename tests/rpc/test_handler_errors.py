@@ -71,7 +71,7 @@ def test_a_unary_call() -> None:
 
 
 @pytest.mark.parametrize("is_cut", [False, True])
-async def test_a_stream_that_is_refused_or_cut(nursery: trio.Nursery, is_cut: bool) -> None:
+async def test_a_refused_or_aborted_stream(nursery: trio.Nursery, is_cut: bool) -> None:
     (path, route), *_ = grpc_routes(MethodTable([WATCH])).items()
     link = FakeLink(nursery)
     sink: Any = route.serve(link, 1, RequestHead(b"POST", b"http", b"h", path, GRPC, b"2"), b"")
@@ -85,7 +85,7 @@ async def test_a_stream_that_is_refused_or_cut(nursery: trio.Nursery, is_cut: bo
     assert_let_go()
 
 
-async def test_a_call_of_this_process() -> None:
+async def test_an_in_process_call() -> None:
     with pytest.raises(RpcError) as caught:
         await call_unary(wrapped, b"")
     status_of(caught.value, "x")

@@ -90,7 +90,7 @@ def test_cors(origins: list[str], origin: bytes | None, allowed: bytes | None) -
         (((b"origin", b"http://127.0.0.1:8080"),), b"/v3/kv/put", False),
     ],
 )
-def test_pages_of_other_sites_change_nothing(fields: Pairs, path: bytes, is_refused: bool) -> None:
+def test_cross_origin_writes_are_refused_unless_allowed(fields: Pairs, path: bytes, is_refused: bool) -> None:
     """Unless `--cors` says that all may; to name one site lets no other one in."""
     request = RequestHead(b"POST", b"http", b"127.0.0.1:2379", path, fields)
     for origins, refused in (((), is_refused), (("http://named",), is_refused), (("*",), False)):
@@ -98,7 +98,7 @@ def test_pages_of_other_sites_change_nothing(fields: Pairs, path: bytes, is_refu
         assert (refusal is not None and refusal.status == 403) == refused
 
 
-def test_pages_of_a_site_that_is_named_may_change_things() -> None:
+def test_an_allowed_origin_may_write() -> None:
     rules = AccessRules([], ["http://named"])
     for fields in (((b"sec-fetch-site", b"cross-site"),), ()):
         request = RequestHead(b"POST", b"http", b"h", b"/v3/kv/put", (*fields, (b"origin", b"http://named")))
@@ -125,7 +125,7 @@ class Everything:
         link.respond(stream_id, Fields((b":status", b"413")), b"")
 
 
-def test_cors_headers_come_with_every_answer() -> None:
+def test_cors_headers_come_with_every_response() -> None:
     link = FakeLink(peer=PLAIN)
     link.unsent = 9
     route = AccessGuard(AccessRules([], []))(head(), PLAIN, Everything())
@@ -157,7 +157,7 @@ async def test_tasks_pass_through() -> None:
     assert ran == [5]
 
 
-def test_what_the_guard_lets_through_as_it_is() -> None:
+def test_requests_that_need_no_check_bypass_the_guard() -> None:
     guard = AccessGuard(AccessRules(["good"], ["http://a"]))
     route = Everything()
     assert guard(grpc_head(b"/a/b"), PLAIN, route) is route

@@ -69,7 +69,7 @@ def contents(descriptor: Any, depth: int = 3) -> st.SearchStrategy[dict[str, Any
 @settings(max_examples=25)
 @pytest.mark.parametrize("message_class", MESSAGES, ids=lambda message_class: message_class.DESCRIPTOR.name)
 @given(data=st.data())
-def test_it_is_what_json_format_says(message_class: Any, data: st.DataObject) -> None:
+def test_the_codec_agrees_with_json_format(message_class: Any, data: st.DataObject) -> None:
     message = message_class(**data.draw(contents(message_class.DESCRIPTOR)))
     text = encode(message)
     assert json.loads(text) == json_format.MessageToDict(message, preserving_proto_field_name=True)
@@ -99,7 +99,7 @@ def test_it_is_what_json_format_says(message_class: Any, data: st.DataObject) ->
         (pb.Compare(version=0), '{"version":"0"}'),
     ],
 )
-def test_how_messages_look(message: Any, text: str) -> None:
+def test_messages_are_encoded_to_the_expected_text(message: Any, text: str) -> None:
     assert encode(message) == text
 
 
@@ -136,11 +136,11 @@ def test_how_messages_look(message: Any, text: str) -> None:
         (b'{"serializable":true}', pb.RangeRequest(serializable=True)),
     ],
 )
-def test_what_is_understood(text: bytes, message: Any) -> None:
+def test_accepted_input_is_decoded(text: bytes, message: Any) -> None:
     assert decode(pb.RangeRequest, text) == message
 
 
-def test_an_empty_object_is_there() -> None:
+def test_an_empty_object_sets_its_field() -> None:
     assert decode(pb.WatchRequest, b'{"progress_request":{}}').WhichOneof("request_union") == "progress_request"
 
 
@@ -183,7 +183,7 @@ def test_an_empty_object_is_there() -> None:
         (pb.RangeRequest, b'{"x":' + b"[" * 100_000, "json: nested too deeply"),
     ],
 )
-def test_what_is_refused(message_class: Any, text: bytes, complaint: str) -> None:
+def test_invalid_input_is_refused(message_class: Any, text: bytes, complaint: str) -> None:
     with pytest.raises(RpcError) as caught:
         decode(message_class, text)
     assert caught.value.code is Code.INVALID_ARGUMENT
@@ -194,7 +194,7 @@ def test_what_is_refused(message_class: Any, text: bytes, complaint: str) -> Non
 @pytest.mark.parametrize(
     "text", [b"{", b'{"key', b'{"key"', b'{"key":', b'{"key":"YQ==', b'{"key":"YQ=="', b'{"key":"YQ==",', b" {"]
 )
-def test_what_stops_in_the_middle_is_refused_as_etcd_does(text: bytes) -> None:
+def test_truncated_input_is_refused_as_by_etcd(text: bytes) -> None:
     with pytest.raises(RpcError) as caught:
         decode(pb.PutRequest, text)
     assert (caught.value.code, caught.value.message) == (Code.INVALID_ARGUMENT, "unexpected EOF")
@@ -204,7 +204,7 @@ def txns_within(levels: int) -> bytes:
     return b'{"success":[{"request_txn":' * levels + b"{}" + b"}]}" * levels
 
 
-def test_transactions_in_transactions_have_a_bottom() -> None:
+def test_transaction_nesting_is_limited() -> None:
     """Where the method could not read them any more: 50 levels are 101 messages."""
     deepest = decode(pb.TxnRequest, txns_within(50))
     assert pb.TxnRequest.FromString(deepest.SerializeToString()) == deepest
@@ -215,6 +215,6 @@ def test_transactions_in_transactions_have_a_bottom() -> None:
 
 
 @given(st.binary(max_size=40))
-def test_no_bytes_do_more_than_be_refused(text: bytes) -> None:
+def test_arbitrary_bytes_are_decoded_or_refused(text: bytes) -> None:
     with contextlib.suppress(RpcError):
         assert isinstance(decode(authpb.Role, text), authpb.Role)

@@ -37,7 +37,7 @@ def held_up() -> tuple[FakeLink, Body, LargeResponse]:
     return link, Body(), LargeResponse(link, 1)
 
 
-async def test_nothing_is_sent_that_the_client_does_not_take(autojump_clock: trio.testing.MockClock) -> None:
+async def test_sending_waits_for_the_client_to_read(autojump_clock: trio.testing.MockClock) -> None:
     link, body, reply = held_up()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reply.send, body, iter(PIECES), trio.lowlevel.checkpoint)
@@ -49,7 +49,7 @@ async def test_nothing_is_sent_that_the_client_does_not_take(autojump_clock: tri
     assert body.sent == len(PIECES)
 
 
-async def test_who_is_woken_before_anything_is_taken_goes_on_waiting(autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_spurious_wakeup_does_not_end_the_wait(autojump_clock: trio.testing.MockClock) -> None:
     link, body, reply = held_up()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(reply.send, body, iter(PIECES), trio.lowlevel.checkpoint)
@@ -62,7 +62,7 @@ async def test_who_is_woken_before_anything_is_taken_goes_on_waiting(autojump_cl
 
 
 @pytest.mark.parametrize("is_woken", [False, True])
-async def test_who_takes_nothing_at_all_is_given_up(autojump_clock: trio.testing.MockClock, is_woken: bool) -> None:
+async def test_a_client_that_never_reads_times_out(autojump_clock: trio.testing.MockClock, is_woken: bool) -> None:
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
     reply = LargeResponse(link, 1)
@@ -82,7 +82,7 @@ async def test_who_takes_nothing_at_all_is_given_up(autojump_clock: trio.testing
     assert trio.current_time() - began == pytest.approx(READER_TIMEOUT_SECONDS)
 
 
-async def test_it_ends_with_its_client() -> None:
+async def test_sending_stops_when_the_client_disconnects() -> None:
     _, body, reply = held_up()
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:

@@ -24,7 +24,7 @@ class Loop:
         self.turns.before_io_wait(0)
 
 
-def test_the_longest_of_late_is_told() -> None:
+def test_the_longest_recent_iteration_is_reported() -> None:
     loop = Loop()
     loop.turn(5.0)  # nobody waits before there are clients
     loop.turns.begin()
@@ -40,7 +40,7 @@ def test_the_longest_of_late_is_told() -> None:
     assert loop.turns.longest_seconds() == 0
 
 
-def test_the_log_names_what_was_long_and_not_each_time() -> None:
+def test_slow_iterations_are_logged_with_their_method_and_rate_limited() -> None:
     loop = Loop()
     loop.turns.begin()
     with structlog.testing.capture_logs() as logged:

@@ -8,7 +8,7 @@ from dualmode.rpc.metadata import CallMetadata, metadata_of
 from tests.rpc.fake_link import grpc_head
 
 
-def test_nothing_said() -> None:
+def test_empty_metadata_has_defaults() -> None:
     metadata = CallMetadata(())
     assert not metadata.has_leader
     assert metadata.token is None
@@ -19,7 +19,7 @@ def test_nothing_said() -> None:
     assert metadata.refusal is None
 
 
-def test_everything_said() -> None:
+def test_all_known_fields_are_parsed() -> None:
     metadata = CallMetadata(
         (
             (b"hasleader", b"true"),

@@ -189,7 +189,7 @@ async def test_a_stream_that_fails_after_messages(engine: str) -> None:
 
 
 @engines
-async def test_a_stream_of_answers(engine: str) -> None:
+async def test_a_stream_of_responses(engine: str) -> None:
     def use(channel: grpc.Channel) -> list[int]:
         call = channel.unary_stream("/etcdserverpb.KV/RangeStream")
         answers = call(pb.RangeRequest(limit=2000).SerializeToString(), timeout=10)

@@ -25,11 +25,11 @@ from dualmode.rpc.resolved_paths import resolved
         "/v3/kv/put/http://a/../..",
     ],
 )
-def test_all_ways_to_write_one_path(written: str) -> None:
+def test_all_spellings_of_a_path_resolve_to_it(written: str) -> None:
     assert resolved(written.encode()) == b"/v3/kv/put"
 
 
-def test_others_stay_what_they_are() -> None:
+def test_other_paths_stay_distinct() -> None:
     assert resolved(b"/health") == b"/health"
     assert resolved(b"/") == b"/"
     assert resolved(b"*") == b"/*"

@@ -22,7 +22,9 @@ def test_the_text_names_the_limit_and_the_time() -> None:
 @pytest.mark.parametrize(
     ("seconds", "pushback", "retry_after"), [(None, b"-1", None), (0.0301, b"31", b"1"), (2.5, b"2500", b"3")]
 )
-def test_programs_hear_when_to_come_back(seconds: float | None, pushback: bytes, retry_after: bytes | None) -> None:
+def test_a_rate_limit_error_has_retry_headers(
+    seconds: float | None, pushback: bytes, retry_after: bytes | None
+) -> None:
     error = LimitReached("max-range-keys", "a range may read 1000 keys", seconds)
     assert error_only(error).get(b"grpc-retry-pushback-ms") == pushback
     assert error_trailers(error).get(b"grpc-retry-pushback-ms") == pushback
@@ -31,6 +33,6 @@ def test_programs_hear_when_to_come_back(seconds: float | None, pushback: bytes,
     assert json.loads(error_body(error))["code"] == 8
 
 
-def test_other_errors_say_nothing_of_it() -> None:
+def test_other_errors_have_no_retry_headers() -> None:
     assert error_only(errors.NO_SPACE).get(b"grpc-retry-pushback-ms") is None
     assert error_head(errors.NO_SPACE).get(b"retry-after") is None

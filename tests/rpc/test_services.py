@@ -143,7 +143,7 @@ async def test_a_reply_is_awaited() -> None:
         assert reply.is_over
 
 
-async def test_handlers_may_be_called_from_within() -> None:
+async def test_handlers_can_be_called_in_process() -> None:
     async def later(call: UnaryCall, message: bytes) -> None:
         await trio.lowlevel.checkpoint()
         if message == b"raise":

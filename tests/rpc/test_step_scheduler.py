@@ -22,7 +22,7 @@ class Turns(trio.abc.Instrument):
         self.number += 1
 
 
-async def test_there_is_one_step_in_a_turn_and_nobody_starves() -> None:
+async def test_one_step_runs_per_iteration_and_no_task_starves() -> None:
     work, turns, steps, done = StepScheduler(), Turns(), Counter[int](), list[str]()
     trio.lowlevel.add_instrument(turns)
 
@@ -41,7 +41,7 @@ async def test_there_is_one_step_in_a_turn_and_nobody_starves() -> None:
     assert done[0] == "modest"
 
 
-async def test_who_gives_up_leaves_the_turn_to_others() -> None:
+async def test_a_cancelled_task_passes_its_turn_on() -> None:
     work, party = StepScheduler(places=1), Party("", "")
     with trio.fail_after(20):
         for _ in range(3):
@@ -52,7 +52,7 @@ async def test_who_gives_up_leaves_the_turn_to_others() -> None:
         await work.step(party)
 
 
-async def test_it_gives_way_before_each_step_and_nobody_else_has_the_turn_meanwhile() -> None:
+async def test_the_before_step_hook_runs_while_the_turn_is_held() -> None:
     events: list[str] = []
 
     async def before_step() -> None:
@@ -78,7 +78,7 @@ async def test_it_gives_way_before_each_step_and_nobody_else_has_the_turn_meanwh
         await work.step(Party("", ""))
 
 
-async def test_more_than_there_is_room_for_wait_for_a_place() -> None:
+async def test_concurrency_is_limited_to_the_number_of_places() -> None:
     work, inside, most = StepScheduler(places=2), 0, 0
 
     async def do(number: int) -> None:

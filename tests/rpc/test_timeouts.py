@@ -10,12 +10,12 @@ from dualmode.rpc.timeouts import Deadlines, error_when_late, parse_timeout
     ("value", "seconds"),
     [(b"2H", 7200), (b"3M", 180), (b"5S", 5), (b"250m", 0.25), (b"1u", 1e-6), (b"99999999n", 0.099999999), (b"0S", 0)],
 )
-def test_a_timeout(value: bytes, seconds: float) -> None:
+def test_a_valid_timeout_is_parsed(value: bytes, seconds: float) -> None:
     assert parse_timeout(value) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize("value", [b"", b"S", b"5", b"5s", b"-1S", b"1.5S", b"123456789S", b" 5S", "٣S".encode()])
-def test_no_timeout(value: bytes) -> None:
+def test_an_invalid_timeout_is_refused(value: bytes) -> None:
     with pytest.raises(ValueError, match="digits"):
         parse_timeout(value)
 
@@ -29,7 +29,7 @@ class Call:
         self.is_over = True
 
 
-def test_a_parked_call_ends_after_its_deadline_and_never_before() -> None:
+def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
     deadlines = Deadlines()
     deadlines.tick(100.0)
     call, other = Call(), Call()
@@ -44,7 +44,7 @@ def test_a_parked_call_ends_after_its_deadline_and_never_before() -> None:
     assert len(deadlines) == 1
 
 
-def test_a_call_has_its_time_however_late_the_tick_comes() -> None:
+def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
     deadlines, call = Deadlines(), Call()
     deadlines.tick(100.0)
     deadlines.park(call, 0.2)  # at 107.9: the loop was held up
@@ -56,7 +56,7 @@ def test_a_call_has_its_time_however_late_the_tick_comes() -> None:
     assert call.is_over
 
 
-def test_who_takes_over_has_what_is_left_of_the_time() -> None:
+def test_a_replacement_call_inherits_the_remaining_time() -> None:
     deadlines, call, other = Deadlines(), Call(), Call()
     deadlines.park(call, 1.0)
     deadlines.tick(5000.0)
@@ -75,7 +75,7 @@ def test_an_answered_call_is_forgotten() -> None:
     assert not call.is_over
 
 
-def test_only_what_reads_ends_in_a_way_that_clients_repeat() -> None:
+def test_only_reads_time_out_with_a_code_that_clients_retry() -> None:
     assert error_when_late(b"/etcdserverpb.KV/Range") == errors.DEADLINE_EXCEEDED
     for writing in (b"/etcdserverpb.KV/Put", b"/etcdserverpb.KV/Txn", b"/of.a.later.release/Method"):
         assert error_when_late(writing) == errors.TIMEOUT

@@ -166,13 +166,13 @@ def test_it(etcd):
 @pytest.mark.parametrize(
     ("text", "count"), [(USES, 3), (USES_LOOPS, 4), (USES_MORE, 6), (USES_UP, 5), (USES_SPACE, 6), (USES_NOTHING, 1)]
 )
-def test_a_project(text: str, count: int, tmp_path: Path) -> None:
+def test_a_project_that_uses_the_plugin_passes(text: str, count: int, tmp_path: Path) -> None:
     said = _run(text, tmp_path)
     assert f"{count} passed" in said, said
 
 
 @pytest.mark.slow
-def test_an_etcd_that_runs_already(tmp_path: Path) -> None:
+def test_the_plugin_can_use_an_already_running_etcd(tmp_path: Path) -> None:
     with dualmode.Member() as member, member.client() as etcd:
         said = _run(USES, tmp_path, "--etcd-endpoints", member.url)
         assert "2 passed, 1 skipped" in said, said

@@ -57,7 +57,7 @@ class Door:
         return self.ask(head, address).answer().body == b"answer"
 
 
-def test_over_grpc() -> None:
+def test_grpc_requests_are_rate_limited() -> None:
     door = Door(requests_per_second=2)
     assert [door.is_served(grpc_head(RANGE)) for _ in range(3)] == [True, True, False]
     answer = door.ask(grpc_head(RANGE)).answer()
@@ -73,7 +73,7 @@ def test_over_grpc() -> None:
     assert refused == {("max-requests-per-second",): 2, ("max-bytes-per-second",): 0}
 
 
-def test_over_json() -> None:
+def test_json_requests_are_rate_limited() -> None:
     door = Door(requests_per_second=1)
     assert door.is_served(json_head(b"/v3/kv/range"))
     answer = door.ask(json_head(b"/v3beta//kv/range")).answer()
@@ -81,7 +81,7 @@ def test_over_json() -> None:
     assert "--max-requests-per-second" in json.loads(answer.body)["message"]
 
 
-def test_bytes_that_were_sent_are_owed() -> None:
+def test_response_bytes_count_toward_the_limit() -> None:
     door = Door(bytes_per_second=1000)
     door.ask(grpc_head(RANGE), answer=b"x" * 4000)
     answer = door.ask(grpc_head(RANGE)).answer()
@@ -89,7 +89,7 @@ def test_bytes_that_were_sent_are_owed() -> None:
     assert door.is_served(grpc_head(RANGE), "192.0.2.2:1")
 
 
-def test_events_are_not() -> None:
+def test_watch_events_do_not_count_toward_the_limit() -> None:
     door = Door(bytes_per_second=1000)
     for head in (grpc_head(b"/etcdserverpb.Watch/Watch"), json_head(b"/v3/watch")):
         door.ask(head, answer=b"x" * 4000)
@@ -112,7 +112,7 @@ def test_events_are_not() -> None:
     ],
     ids=lambda head: f"{head.method.decode()} {head.path.decode()}",
 )
-def test_what_keeps_clients_and_the_cluster_alive_does_not_count(head: RequestHead) -> None:
+def test_keep_alive_and_cluster_requests_are_exempt(head: RequestHead) -> None:
     door = Door(requests_per_second=1)
     assert all(door.is_served(head) for _ in range(5))
 
@@ -120,6 +120,6 @@ def test_what_keeps_clients_and_the_cluster_alive_does_not_count(head: RequestHe
 @pytest.mark.parametrize(
     "path", [b"/etcdserverpb.Auth/Authenticate", b"/etcdserverpb.Watch/Watch", b"/later.Service/New"]
 )
-def test_what_costs_does(path: bytes) -> None:
+def test_expensive_requests_count_toward_the_limit(path: bytes) -> None:
     door = Door(requests_per_second=1)
     assert [door.is_served(grpc_head(path)) for _ in range(2)] == [True, False]

@@ -14,7 +14,7 @@ from dualmode.throttling.guard import ClientLimits
 from dualmode.throttling.paced_watches import paced
 
 
-async def test_they_wait(autojump_clock: trio.testing.MockClock) -> None:
+async def test_watch_requests_above_the_rate_are_delayed(autojump_clock: trio.testing.MockClock) -> None:
     limits = ClientLimits(RateSettings(10, 0), lambda metadata, peer: "a", trio.current_time)
     times = []
 
@@ -33,7 +33,7 @@ async def test_they_wait(autojump_clock: trio.testing.MockClock) -> None:
     assert times == [0.0] * 11 + [0.1, 0.2], "the first was counted with the call"
 
 
-def test_other_streams_do_not() -> None:
+def test_other_streams_are_not_paced() -> None:
     limits = ClientLimits(RateSettings(10, 0), lambda metadata, peer: "a", trio.current_time)
     method = Method("etcdserverpb.Lease", "LeaseKeepAlive", Kind.BIDI, None, None, lambda stream: None)
     assert paced(method, limits) is method

@@ -7,7 +7,7 @@ from structlog.testing import capture_logs
 from dualmode.throttling.refusal_log import RefusalLog
 
 
-def test_what_was_not_told_is_counted_for_each_by_itself() -> None:
+def test_suppressed_lines_are_counted_per_client() -> None:
     clock = [0.0]
     limits = RefusalLog("met", lambda: clock[0])
     with capture_logs() as lines:
@@ -28,7 +28,7 @@ def test_what_was_not_told_is_counted_for_each_by_itself() -> None:
     assert lines[0] == {"event": "met", "client": "a", "limit": "--max", "untold": 0, "log_level": "warning"}
 
 
-def test_nobody_in_particular() -> None:
+def test_a_refusal_without_a_client_omits_the_field() -> None:
     with capture_logs() as lines:
         RefusalLog("met").record("max")
     assert lines == [{"event": "met", "limit": "--max", "untold": 0, "log_level": "warning"}]

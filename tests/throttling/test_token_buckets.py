@@ -13,7 +13,7 @@ def served(buckets: TokenBuckets, name: str, times: list[float]) -> int:
     return sum(buckets.take(name, now) is None for now in times)
 
 
-def test_a_second_may_be_asked_for_at_once() -> None:
+def test_the_burst_is_one_second_of_requests() -> None:
     buckets = TokenBuckets(100, 0)
     assert served(buckets, "user a", [5.0] * 200) == 100
     assert served(buckets, "user b", [5.0] * 200) == 100, "who asks for much takes nothing from the others"
@@ -21,7 +21,7 @@ def test_a_second_may_be_asked_for_at_once() -> None:
     assert buckets.refusals["max-requests-per-second"] == 350
 
 
-def test_who_comes_back_when_told_is_served() -> None:
+def test_a_client_that_retries_after_the_hinted_delay_is_served() -> None:
     buckets, now = TokenBuckets(7, 0), 100.0
     served(buckets, "a", [now] * 7)
     for _ in range(20):
@@ -33,7 +33,7 @@ def test_who_comes_back_when_told_is_served() -> None:
         assert buckets.take("a", now) is None
 
 
-def test_a_long_answer_is_paid_back() -> None:
+def test_a_large_response_delays_later_requests() -> None:
     buckets = TokenBuckets(0, 1000)
     assert buckets.take("a", 0.0) is None
     buckets.charge("a", 5000, 0.0)
@@ -44,7 +44,7 @@ def test_a_long_answer_is_paid_back() -> None:
     assert buckets.take("a", 4.0) is None
 
 
-def test_what_can_wait_is_served_in_turn() -> None:
+def test_reservations_are_spaced_at_the_rate() -> None:
     buckets = TokenBuckets(10, 0)
     assert [buckets.reserve("a", 0.0) for _ in range(12)] == pytest.approx([0.0] * 10 + [0.1, 0.2])
     assert TokenBuckets(0, 10).reserve("a", 0.0) == 0.0
@@ -54,7 +54,7 @@ def test_what_can_wait_is_served_in_turn() -> None:
     rate=st.integers(1, 50),
     pauses=st.lists(st.floats(0, 0.5), min_size=1, max_size=300),
 )
-def test_nobody_gets_more_than_their_rate_and_one_second_ahead(rate: int, pauses: list[float]) -> None:
+def test_no_client_exceeds_its_rate_plus_the_burst(rate: int, pauses: list[float]) -> None:
     buckets, now, count = TokenBuckets(rate, 0), 1000.0, 0
     for pause in pauses:
         now += pause
@@ -64,7 +64,7 @@ def test_nobody_gets_more_than_their_rate_and_one_second_ahead(rate: int, pauses
         assert count == len(pauses), "who keeps to the rate is never refused"
 
 
-def test_few_are_remembered() -> None:
+def test_the_number_of_buckets_is_bounded() -> None:
     buckets = TokenBuckets(1, 0, most=3)
     for number in range(10):
         buckets.take(str(number), 0.0)

@@ -92,7 +92,7 @@ def test_an_endpoint_is_skipped_after_a_failed_write() -> None:
 
 
 @pytest.mark.slow
-def test_streams_that_read_once_go_on_elsewhere_and_with_a_new_token(etcd: Server, tmp_path: Path) -> None:
+def test_one_shot_streams_fail_over_and_refresh_their_token(etcd: Server, tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         nobody = address_of(listener)
     with dualmode.Client(etcd.target) as client:
@@ -168,7 +168,7 @@ class ServerThatForgot(FakeLink):
         return b"done"
 
 
-def test_no_call_goes_without_a_token_while_another_asks_for_one() -> None:
+def test_no_call_is_sent_without_a_token_during_a_login() -> None:
     async def program() -> list[bytes]:
         endpoint = Endpoint(parse_address("http://127.0.0.1:1"), None)
         cluster = Cluster(ServerThatForgot(), [endpoint], "root", "secret", 10)
@@ -196,7 +196,7 @@ class ServerThatRefusesItsOwnTokens(FakeLink):
         raise CallError(errors.INVALID_AUTH_TOKEN.code, errors.INVALID_AUTH_TOKEN.message)
 
 
-def test_new_tokens_are_not_asked_for_without_a_pause() -> None:
+def test_repeated_logins_back_off() -> None:
     """Each costs the server a password check."""
     link = ServerThatRefusesItsOwnTokens()
     cluster = Cluster(link, [Endpoint(parse_address("http://127.0.0.1:1"), None)], "root", "secret", 0.5)
@@ -234,7 +234,7 @@ class MachinesThatAreOff:
 
 
 @pytest.mark.parametrize("endpoints", [1, 2, 5])
-def test_all_tries_together_have_the_time_of_one_call(monkeypatch: pytest.MonkeyPatch, endpoints: int) -> None:
+def test_all_attempts_share_one_timeout(monkeypatch: pytest.MonkeyPatch, endpoints: int) -> None:
     link = MachinesThatAreOff()
     monkeypatch.setattr("dualmode.client.core.cluster.monotonic", link.monotonic)
     servers = [Endpoint(parse_address(f"http://127.0.0.1:{port}"), None) for port in range(1, endpoints + 1)]
@@ -257,7 +257,7 @@ def unreachable() -> Iterator[str]:
 
 
 @everywhere
-def test_a_machine_that_is_off_is_passed_over(run, etcd: Server) -> None:
+def test_an_unreachable_host_is_skipped(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         with unreachable() as off:
             async with open_client(off, etcd.target) as client:

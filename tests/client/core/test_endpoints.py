@@ -27,7 +27,7 @@ def test_scheme(endpoint, tls_files, insecure_transport, url):
     assert endpoint_url(endpoint, tls_files, insecure_transport) == url
 
 
-def test_a_client_of_a_program_keeps_to_it(certificates):
+def test_the_python_client_follows_the_same_scheme_rules(certificates):
     bare, named = servers_of(("a:1, http://b:1",), certificates.authority, "", "", "", False)
     assert (str(bare.url), str(named.url)) == ("https://a:1", "http://b:1")
     assert bare.tls is not None

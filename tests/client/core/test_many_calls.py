@@ -39,7 +39,7 @@ def member() -> Iterator[dualmode.Member]:
 
 
 @LOOPS
-def test_each_is_answered(run: Callable[[Program], None], member: dualmode.Member) -> None:
+def test_every_call_gets_a_response(run: Callable[[Program], None], member: dualmode.Member) -> None:
     answers = []
 
     async def program() -> None:
@@ -56,7 +56,7 @@ def test_each_is_answered(run: Callable[[Program], None], member: dualmode.Membe
 
 
 @LOOPS
-def test_watches_leave_room_for_calls(run: Callable[[Program], None], member: dualmode.Member) -> None:
+def test_watches_leave_streams_free_for_calls(run: Callable[[Program], None], member: dualmode.Member) -> None:
     async def program() -> None:
         async with member.async_client(timeout=5) as client, AsyncExitStack() as watches:
             for _ in range(CALLS * 2):

@@ -69,7 +69,7 @@ def test_a_deadline(server: Server) -> None:
     assert late.value.code == Code.DEADLINE_EXCEEDED
 
 
-def test_whether_a_lost_call_may_have_been_carried_out() -> None:
+def test_a_lost_call_reports_whether_it_may_have_been_sent() -> None:
     """Only a request that provably was not sent may be retried."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         server = Server(parse_address(f"http://127.0.0.1:{listener.getsockname()[1]}"), None)
@@ -92,7 +92,7 @@ def test_whether_a_lost_call_may_have_been_carried_out() -> None:
     assert (refused.value.code, refused.value.may_have_left) == (Code.UNAVAILABLE, False)
 
 
-def test_a_server_that_hangs_up_without_a_word() -> None:
+def test_a_silent_disconnect_suggests_https() -> None:
     """A server that expects TLS behaves this way."""
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(1) as pool:
         address = f"http://127.0.0.1:{listener.getsockname()[1]}"

@@ -161,7 +161,7 @@ def test_threads_share_the_events_of_a_watch(etcd: Server) -> None:
     assert sorted(told) == sorted(f"threads/{number}" for number in range(20))
 
 
-def test_what_a_signal_handler_raises_takes_no_events_with_it(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_exception_from_a_signal_handler_loses_no_events(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     """The exception arrives while the second of three events in one response is being converted."""
     names = [f"signal/{number}" for number in range(3)]
     interruptions = [KeyboardInterrupt(), None]
@@ -214,7 +214,7 @@ def test_a_reader_that_polls_receives_events(timeout: float, run: Callable[[Prog
 
 
 @LOOPS
-def test_a_server_that_never_says_a_word_is_waited_for(run: Callable[[Program], None]) -> None:
+def test_a_watch_keeps_waiting_for_a_silent_server(run: Callable[[Program], None]) -> None:
     async def program() -> None:
         with socket.create_server(("127.0.0.1", 0)) as silent:
             async with dualmode.AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}") as client:

@@ -14,7 +14,7 @@ from tests.client.programs import LOOPS, Program
 from tests.interop.servers import Certificates, Server
 
 
-def test_what_a_blocking_client_does(etcd: Server) -> None:
+def test_basic_operations_of_the_blocking_client(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         first = client.put("sync/a", "1")
         client.put("sync/b", b"\xff")
@@ -61,7 +61,7 @@ def test_threads_share_a_client(etcd: Server) -> None:
         assert client.count("shared-client/") == 160
 
 
-def test_a_lock_is_held_by_one(etcd: Server) -> None:
+def test_a_lock_has_one_holder(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         with client.lock("lock", ttl=5) as lock:
             assert lock.is_held
@@ -76,7 +76,7 @@ def test_a_lock_is_held_by_one(etcd: Server) -> None:
 
 
 @LOOPS
-def test_what_an_asynchronous_client_does(run: Callable[[Program], None], etcd: Server) -> None:
+def test_basic_operations_of_the_asynchronous_client(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
             start = (await client.put("async", "1")).revision
@@ -96,7 +96,7 @@ def test_what_an_asynchronous_client_does(run: Callable[[Program], None], etcd: 
 
 
 @LOOPS
-def test_an_error_comes_out_as_it_is(run: Callable[[Program], None], etcd: Server) -> None:
+def test_an_error_propagates_unchanged(run: Callable[[Program], None], etcd: Server) -> None:
     async def program() -> None:
         async with dualmode.AsyncClient(etcd.target) as client:
             await client.compact(10**9)
@@ -112,7 +112,7 @@ def test_over_tls(tls_etcd: Server, certificates: Certificates) -> None:
         assert client.count("tls") == 1
 
 
-def test_a_watch_goes_on_when_its_member_is_back() -> None:
+def test_a_watch_resumes_after_its_member_restarts() -> None:
     with dualmode.Member() as member, member.client() as client:
         events = client.watch("a")
         for number in range(3):
@@ -124,7 +124,7 @@ def test_a_watch_goes_on_when_its_member_is_back() -> None:
             assert event.text == str(number)
 
 
-def test_a_server_that_is_not_there() -> None:
+def test_an_unreachable_server_is_unavailable() -> None:
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         nobody = f"127.0.0.1:{bound.getsockname()[1]}"

@@ -42,7 +42,7 @@ def test_keys(run, etcd: Server) -> None:
 
 @everywhere
 @pytest.mark.parametrize("timeout", [None, float("inf")])
-def test_a_range_from_the_first_key_to_the_last_without_a_limit_of_time(run, timeout, etcd: Server) -> None:
+def test_an_unbounded_range_without_a_timeout(run, timeout, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target, timeout=timeout) as client:
             await client.delete_prefix("")
@@ -58,7 +58,7 @@ def test_a_range_from_the_first_key_to_the_last_without_a_limit_of_time(run, tim
 
 
 @everywhere
-def test_pages_are_of_one_revision(run, etcd: Server) -> None:
+def test_all_pages_are_read_at_one_revision(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             await client.delete_prefix("pages/")
@@ -139,7 +139,7 @@ def test_an_election_is_observed(run, etcd: Server) -> None:
 
 
 @everywhere
-def test_a_lock_without_a_block(run, etcd: Server) -> None:
+def test_a_lock_works_without_a_with_block(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             lock, other = client.lock("free"), client.lock("free")
@@ -156,7 +156,7 @@ def test_a_lock_without_a_block(run, etcd: Server) -> None:
 
 
 @everywhere
-def test_looking_after_a_cluster(run, etcd: Server, tmp_path: Path) -> None:
+def test_maintenance_methods(run, etcd: Server, tmp_path: Path) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:
             await client.put("saved", "x" * 100_000)
@@ -200,7 +200,7 @@ def test_each_call_is_traced(run, etcd: Server) -> None:
 
 
 @pytest.mark.parametrize("run", [on_asyncio, on_trio])
-def test_a_closed_client_opens_again_with_another_block(run, etcd: Server) -> None:
+def test_a_closed_client_reopens_in_another_with_block(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         client = open_client(etcd.target)
         for _ in range(2):
@@ -212,7 +212,7 @@ def test_a_closed_client_opens_again_with_another_block(run, etcd: Server) -> No
     run(program)
 
 
-def test_a_closed_blocking_client_opens_again_with_another_block(etcd: Server) -> None:
+def test_a_closed_blocking_client_reopens_in_another_with_block(etcd: Server) -> None:
     client = dualmode.Client(etcd.target)
     for _ in range(2):
         with client:
@@ -238,7 +238,7 @@ def test_a_scan_may_be_left_early(run, etcd: Server) -> None:
 
 
 @pytest.mark.parametrize("run", [on_asyncio, on_trio])
-def test_an_asynchronous_client_without_a_block(run, etcd: Server) -> None:
+def test_an_asynchronous_client_works_without_a_with_block(run, etcd: Server) -> None:
     client = dualmode.AsyncClient(etcd.target)
 
     async def use(_: Open) -> None:
@@ -255,7 +255,7 @@ def test_an_asynchronous_client_without_a_block(run, etcd: Server) -> None:
     run(close)
 
 
-def test_without_a_loop_it_says_what_to_use() -> None:
+def test_use_without_an_event_loop_suggests_the_blocking_client() -> None:
     with pytest.raises(RuntimeError, match=r"use dualmode\.Client"):
         dualmode.AsyncClient().watch("a")
 
@@ -271,7 +271,7 @@ def test_a_lock_decorates_a_function(etcd: Server) -> None:
         assert client.count("decorated/") == 0
 
 
-def test_a_client_of_the_environment(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_client_is_configured_from_the_environment(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ETCDCTL_ENDPOINTS", etcd.target)
     monkeypatch.setenv("ETCDCTL_COMMAND_TIMEOUT", "7s")
     with dualmode.Client.from_env() as client:
@@ -294,7 +294,7 @@ def test_a_client_of_the_environment(etcd: Server, monkeypatch: pytest.MonkeyPat
         ((["h:1", "h:2"],), {}, TypeError),
     ],
 )
-def test_an_argument_is_in_force_or_refused(endpoints, options, kind) -> None:
+def test_an_argument_that_cannot_take_effect_is_refused(endpoints, options, kind) -> None:
     with pytest.raises(kind):
         dualmode.Client(*endpoints, **options)
 
@@ -319,14 +319,14 @@ def test_a_traceback_has_a_remedy_and_no_internal_frames(etcd: Server) -> None:
         dualmode.CompactedError(7),
     ],
 )
-def test_an_error_comes_out_of_another_process(error: dualmode.EtcdError) -> None:
+def test_an_error_can_be_passed_between_processes(error: dualmode.EtcdError) -> None:
     found = pickle.loads(pickle.dumps(error))
     assert (type(found), found.code, found.message) == (type(error), error.code, error.message)
     assert getattr(found, "revision", 0) == getattr(error, "revision", 0)
     assert found.retry_after_seconds == error.retry_after_seconds
 
 
-def test_tries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
+def test_retries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO, "dualmode")
     with dualmode.Member() as member, member.client() as client, client.watch("a") as events:
         member.kill()
@@ -338,7 +338,7 @@ def test_tries_are_logged(caplog: pytest.LogCaptureFixture) -> None:
     assert any("a watch was interrupted" in record.message for record in caplog.records)
 
 
-def test_all_shows_what_it_is() -> None:
+def test_public_objects_have_informative_reprs() -> None:
     member = dualmode.Member()
     client = dualmode.Client("h:1")
     shown = [

@@ -15,7 +15,7 @@ from tests.interop.servers import Server
 
 
 @everywhere
-def test_nothing_that_a_leader_has_said_is_passed_over(run, etcd: Server) -> None:
+def test_no_proclaimed_value_is_skipped(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client, client.observe("talkative") as leaders:
             for name in ("a", "b"):
@@ -64,7 +64,7 @@ class Interrupting:
 
 
 @pytest.mark.slow
-def test_what_a_signal_handler_raises_takes_no_leader_with_it(etcd: Server) -> None:
+def test_an_exception_from_a_signal_handler_loses_no_leader(etcd: Server) -> None:
     with dualmode.Client(etcd.target) as client:
         for number in range(1, 100):
             name = f"interrupted/{number}"

@@ -53,7 +53,7 @@ def exchange(client: TlsSession, server: TlsSession, piece: int = 1 << 20) -> tu
 
 
 @pytest.mark.parametrize("piece", [1, 7, 1000, 1 << 20])
-def test_bytes_cross_in_every_cutting(certs: Certificates, piece: int) -> None:
+def test_data_is_exchanged_with_any_chunk_size(certs: Certificates, piece: int) -> None:
     client, server = ends(certs)
     client.start()
     client.send(b"early")  # waits for the handshake
@@ -84,7 +84,7 @@ def test_h2_is_chosen_and_a_client_without_alpn_gets_none(certs: Certificates) -
         assert server.alpn == chosen
 
 
-def test_close_notify_is_heard_and_truncation_is_an_end_too(certs: Certificates) -> None:
+def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> None:
     client, server = ends(certs)
     server.close()  # before the handshake there is nothing to say
     assert server.take_output() == b""
@@ -102,7 +102,7 @@ def test_close_notify_is_heard_and_truncation_is_an_end_too(certs: Certificates)
     assert server.is_closed_by_peer
 
 
-def test_noise_is_the_peers_fault_and_an_alert_says_so(certs: Certificates) -> None:
+def test_garbage_raises_a_peer_error_and_sends_an_alert(certs: Certificates) -> None:
     _, server = ends(certs)
     with pytest.raises(PeerError, match="TLS handshake"):
         server.receive(b"\x16\x03\x01\x00\x05hello")
@@ -193,9 +193,7 @@ def test_a_revoked_client_is_refused(certs: Certificates, tmp_path: Path, encodi
     server_tls.check_client(server, 5.0)
 
 
-def test_a_list_of_revoked_certificates_counts_for_the_authorities_between_too(
-    certs: Certificates, tmp_path: Path
-) -> None:
+def test_a_crl_also_applies_to_intermediate_cas(certs: Certificates, tmp_path: Path) -> None:
     issuing = certs.authority.create_child_ca()
     leaf = issuing.issue_cert("carol@example.org", common_name="carol")
     cert, key, between, crl = (str(tmp_path / name) for name in ("carol.pem", "carol-key.pem", "issuing.pem", "crl"))
@@ -211,7 +209,7 @@ def test_a_list_of_revoked_certificates_counts_for_the_authorities_between_too(
         server_tls.check_client(server, 0.0)
 
 
-def test_a_file_may_hold_the_lists_of_several_authorities(certs: Certificates, tmp_path: Path) -> None:
+def test_a_file_may_contain_the_crls_of_several_cas(certs: Certificates, tmp_path: Path) -> None:
     lists = [
         certificates.revocation_list(certs, file).public_bytes(serialization.Encoding.PEM)
         for file in (certs.cert, certs.client_cert)
@@ -219,7 +217,7 @@ def test_a_file_may_hold_the_lists_of_several_authorities(certs: Certificates, t
     assert len(revoked_numbers(b"first\n" + b"second\n".join(lists))) == 2
 
 
-def test_a_list_of_revoked_certificates_alone_locks_nobody_out(certs: Certificates, tmp_path: Path) -> None:
+def test_a_crl_alone_does_not_require_a_client_certificate(certs: Certificates, tmp_path: Path) -> None:
     crl = tmp_path / "crl"
     crl.write_bytes(certificates.revocation_list(certs, certs.client_cert).public_bytes(serialization.Encoding.PEM))
     server_tls = ServerTls(server_settings(certs, crl_file=str(crl)), print)
@@ -229,7 +227,7 @@ def test_a_list_of_revoked_certificates_alone_locks_nobody_out(certs: Certificat
     server_tls.check_client(server, 0.0)
 
 
-def test_an_issuing_authority_is_enough(certs: Certificates, tmp_path: Path) -> None:
+def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: Path) -> None:
     """Without the root above it, for both ends, as in Go."""
     issuing = certs.authority.create_child_ca()
     anchor, cert, key = (str(tmp_path / name) for name in ("issuing.pem", "leaf.pem", "leaf-key.pem"))
@@ -310,7 +308,7 @@ def test_allowed_names_need_a_certificate(certs: Certificates) -> None:
         ),
     ],
 )
-def test_versions_and_ciphers_bind(
+def test_tls_versions_and_cipher_suites_are_enforced(
     certs: Certificates, server: dict[str, object], client: dict[str, object], works: bool
 ) -> None:
     client_end, server_end = ends(certs, server_settings(certs, **server), client_settings(certs, **client))
@@ -359,12 +357,12 @@ def test_files_that_cannot_be_used_are_named(certs: Certificates, tmp_path: Path
             ServerTls(settings, print)
 
 
-def test_a_client_with_a_key_alone_is_told_what_is_missing(certs: Certificates) -> None:
+def test_a_client_key_without_a_certificate_is_reported(certs: Certificates) -> None:
     with pytest.raises(StartError, match=f"{certs.client_key}: a key was given without its certificate"):
         ClientTls(ClientTlsOptions(key_file=certs.client_key))
 
 
-def test_each_mistake_with_the_two_files_has_its_own_words(certs: Certificates, tmp_path: Path) -> None:
+def test_each_certificate_and_key_mistake_has_its_own_message(certs: Certificates, tmp_path: Path) -> None:
     def file(name: str, data: bytes) -> str:
         (tmp_path / name).write_bytes(data)
         return str(tmp_path / name)
@@ -410,7 +408,7 @@ def _self_signed(key: rsa.RSAPrivateKey) -> bytes:
     return builder.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
 
 
-def test_an_encrypted_key_does_not_ask_at_the_terminal(certs: Certificates, tmp_path: Path) -> None:
+def test_an_encrypted_key_does_not_prompt_for_a_password(certs: Certificates, tmp_path: Path) -> None:
     key = serialization.load_pem_private_key(Path(certs.key).read_bytes(), None)
     locked = tmp_path / "locked.pem"
     locked.write_bytes(
@@ -470,7 +468,7 @@ def test_files_that_do_not_load_leave_the_old_ones_in_use(tmp_path: Path) -> Non
     assert "were loaded" in told[2]
 
 
-def test_the_authority_can_be_rotated_too(tmp_path: Path) -> None:
+def test_the_ca_can_be_rotated_too(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path / "a")
     server_tls = ServerTls(server_settings(certs, trusted_ca_file=certs.ca), print)
     newer = trustme.CA()

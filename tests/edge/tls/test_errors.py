@@ -22,5 +22,5 @@ def error(reason: str) -> ssl.SSLError:
         ("NO_SHARED_CIPHER", "no shared cipher"),
     ],
 )
-def test_what_a_reason_means(reason: str, words: str) -> None:
+def test_openssl_reasons_are_explained(reason: str, words: str) -> None:
     assert describe_error(error(reason)).startswith(words)

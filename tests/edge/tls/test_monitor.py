@@ -32,12 +32,12 @@ def expiry_times(pem: bytes) -> list[datetime]:
 
 
 @pytest.mark.parametrize("year", [1999, 2030, 2049, 2050, 9999])
-def test_the_last_day_of_a_certificate(year: int) -> None:
+def test_expiry_times_are_read_from_a_pem_file(year: int) -> None:
     end = datetime(year, 12, 31, 23, 59, 58, tzinfo=UTC)
     assert expiry_times(b"a comment\n" + certificate(end) * 2) == [end, end]
 
 
-def test_what_is_no_certificate_is_passed_over() -> None:
+def test_invalid_certificates_are_skipped() -> None:
     whole = certificate(NOW)
     cut = whole[:200] + b"\n-----END CERTIFICATE-----\n"
     rubbish = b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
@@ -45,7 +45,7 @@ def test_what_is_no_certificate_is_passed_over() -> None:
     assert expiry_times(b"") == []
 
 
-async def test_it_is_told_weeks_before_and_each_day(tmp_path: Path, autojump_clock: Any) -> None:
+async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path, autojump_clock: Any) -> None:
     """A chain ends with its first certificate, a bundle of authorities with its last."""
     chain, bundle, missing = tmp_path / "server.pem", tmp_path / "ca.pem", str(tmp_path / "missing.pem")
     ends = certificate(NOW + timedelta(days=31)), certificate(NOW + timedelta(days=400))

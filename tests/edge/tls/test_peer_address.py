@@ -40,7 +40,9 @@ def names(*sans: str) -> tuple[tuple[str, str], ...]:
         (["dns a.example", "dns *.b.example"], "10.0.0.1", ("a.example", "*.b.example")),
     ],
 )
-def test_what_a_certificate_says_of_an_address(sans: list[str], host: str, asked: tuple[str, ...] | None) -> None:
+def test_a_certificate_is_checked_against_the_peer_address(
+    sans: list[str], host: str, asked: tuple[str, ...] | None
+) -> None:
     certificate = {"subjectAltName": names(*sans)}
     if asked is not None:
         assert names_to_verify(certificate, host) == asked
@@ -61,7 +63,7 @@ def test_what_a_certificate_says_of_an_address(sans: list[str], host: str, asked
         ("*.example", "anexample", False),
     ],
 )
-def test_names_of_an_address_are_held_against_the_certificate(pattern: str, name: str, is_it: bool) -> None:
+def test_reverse_dns_names_are_matched_against_the_certificate(pattern: str, name: str, is_it: bool) -> None:
     assert is_one_of(["other.example", pattern], ["unknown.test", name]) == is_it
 
 
@@ -70,7 +72,7 @@ def dns(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
     return PeerNameVerifier(lambda asked: table.get(asked, ()), lambda asked: table.get(asked, ()))
 
 
-async def test_a_name_counts_by_either_way_of_dns() -> None:
+async def test_a_name_matches_by_forward_or_reverse_dns() -> None:
     await dns({"10.0.0.1": ["a.example"]}).check("10.0.0.1", ["a.example"])
     await dns({"a.example": ["10.0.0.9", "10.0.0.1"]}).check("10.0.0.1", ["b.example", "a.example"])
     for table in ({"*.example": ["10.0.0.1"]}, {"a.example": ["10.0.0.9"]}, {}):
@@ -109,7 +111,7 @@ def options(certs: Certificates, callers: PeerNameVerifier | None = None, *, che
         (["elsewhere.example"], True, False),
     ],
 )
-async def test_a_member_is_served_where_its_certificate_is_for(
+async def test_a_member_is_served_only_from_an_address_in_its_certificate(
     certs: Certificates, tmp_path: Path, hosts: list[str], checks: bool, is_served: bool
 ) -> None:
     context = trusting(certs)
@@ -128,7 +130,7 @@ async def test_a_member_is_served_where_its_certificate_is_for(
     )
 
 
-async def test_others_are_served_while_dns_is_silent(certs: Certificates, tmp_path: Path) -> None:
+async def test_other_peers_are_served_while_a_dns_lookup_hangs(certs: Certificates, tmp_path: Path) -> None:
     """And who waits for it is served when it speaks, or cut with the time that a handshake may take."""
     is_asked, speaks = trio.Event(), threading.Event()
     token = trio.lowlevel.current_trio_token()

@@ -15,7 +15,7 @@ from tests.edge.tls.test_contexts import exchange
 NOW = datetime.datetime.now(datetime.UTC)
 
 
-def test_it_is_made_once_and_reused(tmp_path: Path) -> None:
+def test_the_certificate_is_generated_once_and_reused(tmp_path: Path) -> None:
     directory = tmp_path / "fixtures" / "client"
     pair = self_signed_pair(directory, ["127.0.0.1"], NOW)
     contents = [Path(file).read_bytes() for file in pair]
@@ -27,7 +27,7 @@ def test_it_is_made_once_and_reused(tmp_path: Path) -> None:
     assert Path(pair[0]).read_bytes() != contents[0]
 
 
-def test_a_client_that_trusts_it_may_use_the_listen_hosts(tmp_path: Path) -> None:
+def test_the_certificate_is_valid_for_the_listen_hosts(tmp_path: Path) -> None:
     cert, key = self_signed_pair(tmp_path, ["127.0.0.1", "localhost", "127.0.0.1"], NOW, validity_years=3)
     for host in ("127.0.0.1", "localhost"):
         client = ClientTls(ClientTlsOptions(cert)).session(0.0, host)
@@ -39,7 +39,7 @@ def test_a_client_that_trusts_it_may_use_the_listen_hosts(tmp_path: Path) -> Non
     assert lifetime.days in (3 * 365 - 1, 3 * 365)
 
 
-def test_what_cannot_be_made_is_said(tmp_path: Path) -> None:
+def test_generation_errors_are_reported(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="at least one year"):
         self_signed_pair(tmp_path, ["localhost"], NOW, validity_years=0)
     (tmp_path / "file").write_text("")

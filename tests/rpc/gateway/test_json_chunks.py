@@ -30,7 +30,7 @@ def some_txn(dice: Random) -> Any:
 
 
 @pytest.mark.parametrize("make", [some_range, some_txn])
-def test_it_is_the_json_of_the_whole(make: Any) -> None:
+def test_chunked_conversion_matches_converting_the_whole_message(make: Any) -> None:
     dice = Random(1)
     for _ in range(200):
         message = make(dice)

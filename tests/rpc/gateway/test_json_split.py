@@ -24,7 +24,7 @@ def drain(splitter: JsonSplitter) -> list[bytes]:
 
 @pytest.mark.slow
 @given(st.lists(st.dictionaries(st.text(max_size=3), VALUES, max_size=3), max_size=4), st.data())
-def test_objects_come_out_whatever_the_cuts(objects: list[object], data: st.DataObject) -> None:
+def test_objects_are_split_correctly_for_any_chunking(objects: list[object], data: st.DataObject) -> None:
     space = data.draw(st.sampled_from(["", "\n", " \r\n\t "]))
     wire = space + space.join(json.dumps(value, ensure_ascii=data.draw(st.booleans())) for value in objects) + space
     rest = wire.encode()
@@ -39,7 +39,7 @@ def test_objects_come_out_whatever_the_cuts(objects: list[object], data: st.Data
     assert [json.loads(text) for text in received] == objects
 
 
-def test_every_cut_of_two_objects() -> None:
+def test_two_objects_are_split_correctly_at_every_chunk_boundary() -> None:
     wire = rb'{"a\\":["}\"",{}]} {"b":"\u007d"}'
     for cut in range(len(wire) + 1):
         splitter = JsonSplitter(LIMIT)
@@ -50,7 +50,7 @@ def test_every_cut_of_two_objects() -> None:
         assert splitter.buffered_bytes == 0
 
 
-def test_many_small_objects_cost_no_more_than_their_bytes() -> None:
+def test_many_small_objects_take_linear_time() -> None:
     """Taking one must not copy the rest: with a window full of them that would hold the loop for minutes."""
     count = 300_000
     splitter = JsonSplitter(LIMIT)
@@ -61,14 +61,14 @@ def test_many_small_objects_cost_no_more_than_their_bytes() -> None:
 
 
 @pytest.mark.parametrize("wire", [b"[1]", b"5", b"null", b'"{}"', b"}", b",{}"])
-def test_only_objects(wire: bytes) -> None:
+def test_values_other_than_objects_are_refused(wire: bytes) -> None:
     splitter = JsonSplitter(LIMIT)
     splitter.feed(wire)
     with pytest.raises(RpcError, match="an object is expected"):
         splitter.take()
 
 
-def test_an_end_within_an_object() -> None:
+def test_eof_within_an_object_is_an_error() -> None:
     splitter = JsonSplitter(LIMIT)
     splitter.feed(b'{"a":1')
     assert splitter.take() is None
@@ -77,7 +77,7 @@ def test_an_end_within_an_object() -> None:
 
 
 @pytest.mark.parametrize("wire", [b'{"a":"' + b"x" * LIMIT, b'{"a":"' + b"x" * LIMIT + b'"}'])
-def test_an_object_without_end_is_refused(wire: bytes) -> None:
+def test_an_oversized_unterminated_object_is_refused(wire: bytes) -> None:
     splitter = JsonSplitter(LIMIT)
     splitter.feed(wire)
     with pytest.raises(RpcError) as caught:

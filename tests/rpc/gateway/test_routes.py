@@ -54,7 +54,7 @@ def test_a_put() -> None:
     assert answer.trailers is None
 
 
-def test_a_timeout_that_nobody_can_keep_ends_the_call_before_it_begins() -> None:
+def test_an_already_expired_timeout_fails_the_call_immediately() -> None:
     answer = call(answer_with_lease, b'{"key":"YQ=="}', (b"grpc-timeout", b"1n")).answer()
     assert answer.field(b":status") == b"504"
     assert json.loads(answer.body)["message"].endswith("context deadline exceeded")
@@ -93,7 +93,7 @@ def test_a_method_may_name_its_own_paths() -> None:
 
 
 @pytest.mark.parametrize("code", [code for code in Code if code is not Code.OK])
-def test_errors_suit_readers_of_both_generations(code: Code) -> None:
+def test_errors_have_the_fields_of_both_gateway_versions(code: Code) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise RpcError(code, 'say "why"')
 
@@ -114,19 +114,19 @@ def test_bad_json_reaches_no_handler() -> None:
     assert json.loads(answer.body)["code"] == Code.INVALID_ARGUMENT
 
 
-def test_a_fault_of_a_handler() -> None:
+def test_a_handler_exception_is_an_internal_error() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         raise ZeroDivisionError
 
     assert json.loads(call(handler, b"{}").answer().body)["message"] == "internal error"
 
 
-def test_an_answer_that_is_no_message() -> None:
+def test_a_malformed_response_is_an_internal_error() -> None:
     answer = call(lambda call, message: call.reply(b"\xff"), b"{}").answer()
     assert answer.field(b":status") == b"500"
 
 
-def test_the_first_answer_counts() -> None:
+def test_only_the_first_response_counts() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         call.reply(b"")
         call.reply(b"")
@@ -135,7 +135,7 @@ def test_the_first_answer_counts() -> None:
     assert call(handler, b"{}").answer().body == b"{}"
 
 
-def test_only_post() -> None:
+def test_only_post_is_allowed() -> None:
     link = FakeLink()
     for route in json_routes(put_table(answer_with_lease)).values():
         link = FakeLink()
@@ -159,7 +159,7 @@ def test_large_requests() -> None:
 
 
 @pytest.mark.parametrize(("announced", "size"), [(b"99", 99), (b"7", 13), (b"x", 13), (None, 13)])
-def test_the_size_of_a_text_that_was_dropped(announced: bytes | None, size: int) -> None:
+def test_the_error_for_a_dropped_body_states_its_size(announced: bytes | None, size: int) -> None:
     fields = () if announced is None else ((b"content-length", announced),)
     error = refusal_of_size(json_head(b"/v3/kv/put", *fields), 12)
     assert error.message == f"grpc: received message larger than max ({size} vs. 12)"
@@ -195,14 +195,14 @@ def test_headers_become_metadata() -> None:
         (b"foo", None, "invalid grpc-timeout: foo"),
     ],
 )
-def test_the_timeout_of_a_request_as_the_gateway_has_it(timeout, seconds, refusal) -> None:
+def test_the_timeout_is_parsed_as_by_etcds_gateway(timeout, seconds, refusal) -> None:
     metadata = json_metadata(RequestHead(b"POST", b"http", b"h", b"/v3/kv/range", ((b"grpc-timeout", timeout),)))
     assert metadata.timeout_seconds == seconds
     told = metadata.refusal
     assert (told and (told.code, told.message)) == (refusal and (Code.INVALID_ARGUMENT, refusal))
 
 
-def test_bad_metadata_and_the_hook_refuse() -> None:
+def test_invalid_metadata_or_the_hook_refuses_a_call() -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise errors.NO_LEADER
 
@@ -211,7 +211,7 @@ def test_bad_metadata_and_the_hook_refuse() -> None:
     assert call(handler, b"{}", shared=Shared(before_call=refuse)).answer().field(b":status") == b"503"
 
 
-def test_a_parked_call_is_late() -> None:
+def test_a_parked_call_times_out() -> None:
     shared = Shared()
     link = call(lambda call, message: None, b"{}", (b"grpc-timeout", b"1S"), shared=shared)
     shared.deadlines.tick(100.0)
@@ -219,7 +219,7 @@ def test_a_parked_call_is_late() -> None:
     assert link.answer().field(b":status") == b"504"
 
 
-def test_nothing_here() -> None:
+def test_an_unknown_path_is_not_found() -> None:
     link = FakeLink()
     JsonNotFoundRoute().serve(link, 1, json_head(b"/v3/nothing"), b"")
     JsonNotFoundRoute().refuse_body(link, 3, json_head(b"/v3/nothing"), b"")
@@ -260,7 +260,7 @@ async def test_a_stream_of_objects_both_ways(nursery: trio.Nursery) -> None:
     assert link.answer().trailers is None
 
 
-async def test_a_stream_that_says_nothing(nursery: trio.Nursery) -> None:
+async def test_a_stream_without_messages_has_an_empty_body(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     present(stream_route(echo).serve(link, 1, json_head(b"/v3/watch"), b"")).on_end(())
     await settle()
@@ -308,7 +308,7 @@ async def test_an_error_before_messages(nursery: trio.Nursery, error: RpcError, 
     assert body["error"]["code"] == body["code"] == error.code
 
 
-async def test_an_answer_that_is_no_message_ends_its_stream_only(nursery: trio.Nursery) -> None:
+async def test_a_malformed_response_ends_only_its_stream(nursery: trio.Nursery) -> None:
     async def handler(stream: ServerStream) -> None:
         stream.send_now(b"")
         stream.send_now(b"\xff")
@@ -321,7 +321,7 @@ async def test_an_answer_that_is_no_message_ends_its_stream_only(nursery: trio.N
 
 
 @pytest.mark.parametrize("body", [b"", b"{}", b'{"create_request":{}}'])
-async def test_a_request_of_one_message(nursery: trio.Nursery, body: bytes) -> None:
+async def test_a_server_streaming_call_takes_one_request_message(nursery: trio.Nursery, body: bytes) -> None:
     link = FakeLink(nursery)
     route = stream_route(echo, Kind.SERVER_STREAM, Shared(receive_limit_bytes=11))
     assert route.body_limit == 22
@@ -334,7 +334,7 @@ async def test_a_request_of_one_message(nursery: trio.Nursery, body: bytes) -> N
     assert link.answer(5).field(b":status") == b"501"
 
 
-async def test_a_message_larger_than_grpc_would_take(nursery: trio.Nursery) -> None:
+async def test_a_message_above_the_grpc_size_limit_is_refused(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     sink = present(stream_route(echo, shared=Shared(receive_limit_bytes=20)).serve(link, 1, json_head(), b""))
     sink.on_data(b'{"create_request":{"key":"' + b"YWFh" * 8, 60)

@@ -107,7 +107,7 @@ def told(key: str) -> dict[str, Any]:
 A, B = ask("QQ=="), ask("Qg==")
 
 
-async def test_the_answer_to_a_handshake(nursery: trio.Nursery) -> None:
+async def test_the_handshake_response(nursery: trio.Nursery) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     head = client.link.answer().head
     assert head is not None
@@ -119,7 +119,7 @@ async def test_the_answer_to_a_handshake(nursery: trio.Nursery) -> None:
 
 
 @pytest.mark.parametrize("cut", range(1, 40))
-async def test_each_message_is_a_request_and_each_line_an_answer(nursery: trio.Nursery, cut: int) -> None:
+async def test_each_message_is_a_request_and_each_line_a_response(nursery: trio.Nursery, cut: int) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     half = TextMessage(data=A[:7], message_finished=False)
     rest = TextMessage(data=A[7:])
@@ -129,7 +129,7 @@ async def test_each_message_is_a_request_and_each_line_an_answer(nursery: trio.N
     assert not client.link.answer().is_ended
 
 
-async def test_the_call_ends_the_socket(nursery: trio.Nursery) -> None:
+async def test_the_end_of_the_call_closes_the_socket(nursery: trio.Nursery) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     client.send(TextMessage(data=ask("QQ==", 9)), TextMessage(data=A))
     await settle()
@@ -147,7 +147,7 @@ async def test_an_error_is_the_last_message(nursery: trio.Nursery) -> None:
     assert client.link.answer().is_ended
 
 
-async def test_what_is_no_json_is_refused(nursery: trio.Nursery) -> None:
+async def test_invalid_json_is_refused(nursery: trio.Nursery) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     client.send(TextMessage(data="[1]"))
     await settle()
@@ -201,7 +201,7 @@ async def test_a_unary_call_takes_one_message(nursery: trio.Nursery) -> None:
     assert client.link.answer().is_ended
 
 
-def test_an_unknown_path_is_told_so() -> None:
+def test_an_unknown_path_is_not_found() -> None:
     client = Client(FakeLink(), upgrade_head(path=b"/v3/nothing"), JsonNotFoundRoute())
     assert [answer["code"] for answer in client.texts()] == [Code.NOT_FOUND]
 
@@ -217,7 +217,7 @@ def test_an_unknown_path_is_told_so() -> None:
         (b"\x81\x81\0\0\0\0\xff", 1007),  # no UTF-8
     ],
 )
-async def test_frames_that_are_none(nursery: trio.Nursery, data: bytes, code: int) -> None:
+async def test_invalid_frames_close_the_socket(nursery: trio.Nursery, data: bytes, code: int) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     assert client.sink is not None
     client.sink.on_data(data, len(data))
@@ -225,7 +225,7 @@ async def test_frames_that_are_none(nursery: trio.Nursery, data: bytes, code: in
     assert client.link.answer().is_ended
 
 
-async def test_a_message_that_is_too_long(nursery: trio.Nursery) -> None:
+async def test_an_oversized_message_closes_the_socket(nursery: trio.Nursery) -> None:
     client = Client(FakeLink(nursery), upgrade_head())
     piece = TextMessage(data="x" * (WEBSOCKET_MESSAGE_BYTES // 4), message_finished=False)
     client.send(*[piece] * 4)
@@ -268,7 +268,7 @@ async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> N
         RequestHead(b"GET", b"http", b"h", b"/v3/watch", (*HANDSHAKE[:2], (b"sec-websocket-key", b"\xff")), b"1.1"),
     ],
 )
-def test_handshakes_that_are_none(head: RequestHead) -> None:
+def test_invalid_handshakes_are_refused(head: RequestHead) -> None:
     client = Client(FakeLink(), head)
     answer = client.link.answer()
     assert answer.field(b":status") == b"400"
@@ -289,7 +289,7 @@ PLAIN = PeerIdentity("192.0.2.1:1000", is_tls=False)
         (["http://page"], ((b"origin", b"http://other"),), "403"),
     ],
 )
-async def test_the_origin_of_a_page_is_looked_at(
+async def test_the_origin_header_is_checked(
     nursery: trio.Nursery, cors: list[str], fields: tuple[tuple[bytes, bytes], ...], status: str
 ) -> None:
     guard = AccessGuard(AccessRules([], cors), upgraded)
@@ -309,7 +309,7 @@ async def test_the_host_whitelist_and_other_routes(nursery: trio.Nursery) -> Non
     assert link.answer().field(b":status") == b"404"
 
 
-def test_what_is_an_upgrade() -> None:
+def test_upgrade_requests_are_recognised() -> None:
     assert wants_websocket(upgrade_head())
     assert wants_websocket(RequestHead(b"GET", b"", b"", b"/", ((b"upgrade", b"h2c, WebSocket"),), b"1.1"))
     assert not wants_websocket(RequestHead(b"GET", b"", b"", b"/", ((b"upgrade", b"h2c"),), b"1.1"))
@@ -332,7 +332,7 @@ def test_what_is_an_upgrade() -> None:
         (((b"cookie", b"token=t"), (b"origin", b"http://evil")), None),
     ],
 )
-def test_who_asks(fields: tuple[tuple[bytes, bytes], ...], token: bytes | None) -> None:
+def test_the_token_is_taken_from_the_handshake(fields: tuple[tuple[bytes, bytes], ...], token: bytes | None) -> None:
     head = as_post(upgrade_head(*fields))
     assert head.method == b"POST"
     assert head.get(b"authorization") == token
@@ -340,7 +340,7 @@ def test_who_asks(fields: tuple[tuple[bytes, bytes], ...], token: bytes | None) 
     assert head.get(b"sec-websocket-key") is None
 
 
-async def test_a_bearer_is_answered_in_kind(nursery: trio.Nursery) -> None:
+async def test_the_bearer_subprotocol_is_echoed(nursery: trio.Nursery) -> None:
     seen: list[CallMetadata] = []
 
     async def look(stream: ServerStream) -> None:

@@ -34,7 +34,7 @@ def test_a_frame_is_flag_length_message() -> None:
         (compressed(b""), b"gzip", b""),
     ],
 )
-def test_the_only_message(body: bytes, encoding: bytes | None, message: bytes) -> None:
+def test_a_single_message_body_is_unframed(body: bytes, encoding: bytes | None, message: bytes) -> None:
     assert only_message(body, encoding, LIMIT) == message
 
 
@@ -57,14 +57,16 @@ def test_the_only_message(body: bytes, encoding: bytes | None, message: bytes) -
         (b"\1\0\0\0\x0a" + gzip.compress(b"abc", mtime=0)[:10], b"gzip", Code.INTERNAL, "unexpected EOF"),
     ],
 )
-def test_what_is_no_only_message(body: bytes, encoding: bytes | None, code: Code, text: str) -> None:
+def test_a_body_that_is_not_one_valid_message_is_refused(
+    body: bytes, encoding: bytes | None, code: Code, text: str
+) -> None:
     with pytest.raises(RpcError, match=text) as caught:
         only_message(body, encoding, LIMIT)
     assert caught.value.code is code
 
 
 @given(st.lists(st.binary(max_size=LIMIT), max_size=8), st.data())
-def test_messages_come_out_whatever_the_cuts(messages: list[bytes], data: st.DataObject) -> None:
+def test_messages_are_unframed_for_any_chunking(messages: list[bytes], data: st.DataObject) -> None:
     wire = b"".join(frame(message) if len(message) % 2 else compressed(message) for message in messages)
     unframer = Unframer(b"gzip", 2 * LIMIT)
     received = []
@@ -94,12 +96,12 @@ def outcome(pieces: list[bytes]) -> list[bytes | str]:
 
 
 @given(st.lists(st.binary(max_size=8) | st.sampled_from([frame(b"ab"), b"\0\0\0\0"]), max_size=6), st.integers(0, 60))
-def test_what_comes_out_of_any_bytes_does_not_depend_on_the_cut(parts: list[bytes], cut: int) -> None:
+def test_the_result_for_arbitrary_bytes_does_not_depend_on_the_split(parts: list[bytes], cut: int) -> None:
     wire = b"".join(parts)
     assert outcome([wire[:cut], wire[cut:]]) == outcome([wire])
 
 
-def test_pieces_that_are_whole_messages() -> None:
+def test_chunks_of_whole_messages_are_unframed_directly() -> None:
     wire = frame(b"") + frame(b"four") + frame(b"")
     assert Unframer(None, 4).whole(wire) == [b"", b"four", b""]
     assert Unframer(None, 4).whole(b"") == []
@@ -108,7 +110,7 @@ def test_pieces_that_are_whole_messages() -> None:
     assert Unframer(None, 3).whole(wire) == [], "the long way says what is wrong"
 
 
-def test_every_cut_of_two_messages() -> None:
+def test_two_messages_are_unframed_at_every_split() -> None:
     wire = frame(b"one") + frame(b"two")
     for cut in range(len(wire) + 1):
         unframer = Unframer(None, LIMIT)
@@ -118,14 +120,14 @@ def test_every_cut_of_two_messages() -> None:
         assert first + list(iter(unframer.take, None)) == [b"one", b"two"]
 
 
-def test_too_large_a_message_is_refused_at_its_prefix() -> None:
+def test_an_oversized_message_is_refused_at_its_prefix() -> None:
     unframer = Unframer(None, LIMIT)
     unframer.feed(frame(b"x" * 101)[:5])
     with pytest.raises(RpcError, match=r"101 vs\. 100"):
         unframer.take()
 
 
-def test_an_end_within_a_message() -> None:
+def test_eof_within_a_message_is_an_error() -> None:
     unframer = Unframer(None, LIMIT)
     unframer.feed(b"\0\0")
     assert unframer.take() is None
@@ -148,7 +150,7 @@ def test_known_encodings_pass() -> None:
         (b"", "larger than max (101 vs. 100)"),
     ],
 )
-def test_what_the_start_of_a_dropped_body_says(start: bytes, text: str) -> None:
+def test_the_size_error_is_derived_from_the_start_of_a_dropped_body(start: bytes, text: str) -> None:
     assert text in refusal_of_size(start, LIMIT).message
 
 
@@ -162,7 +164,9 @@ def test_messages_that_differ_in_their_middle(head: bytes, middles: list[bytes],
 
 
 @given(st.binary(max_size=20), st.lists(st.lists(st.binary(max_size=3), min_size=1, max_size=5)), st.binary(max_size=9))
-def test_a_message_for_many_is_what_each_would_be_sent(head: bytes, audiences: list[list[bytes]], tail: bytes) -> None:
+def test_a_shared_message_matches_individually_framed_ones(
+    head: bytes, audiences: list[list[bytes]], tail: bytes
+) -> None:
     shared = framing.SharedMessage(head, tail)
     for middles in audiences:
         alike = framing.by_length(middles)
@@ -172,7 +176,7 @@ def test_a_message_for_many_is_what_each_would_be_sent(head: bytes, audiences: l
 
 
 @pytest.mark.parametrize(("behind", "is_lent"), [(b"", True), (frame(b""), False), (b"\0", False)])
-def test_a_long_message_that_is_all_there_is_is_lent_and_not_copied(behind: bytes, is_lent: bool) -> None:
+def test_a_large_message_that_fills_the_buffer_is_lent_without_a_copy(behind: bytes, is_lent: bool) -> None:
     unframer, long = Unframer(None, 1 << 20), bytes(range(256)) * 4
     data = frame(long)
     for start in range(0, len(data), 100):

@@ -32,7 +32,7 @@ def test_each_method_has_a_route_of_its_kind() -> None:
     }
 
 
-def test_a_method_is_in_a_table_once() -> None:
+def test_a_duplicate_method_is_refused() -> None:
     method = Method("a.B", "C", Kind.UNARY, None, None, nothing)
     with pytest.raises(AssertionError, match="twice"):
         MethodTable([method, method])
@@ -63,7 +63,9 @@ def test_a_method_is_in_a_table_once() -> None:
         ),
     ],
 )
-def test_what_no_method_takes(head: RequestHead, http_status: bytes, status: tuple[int, str]) -> None:
+def test_a_request_for_an_unknown_method_is_refused(
+    head: RequestHead, http_status: bytes, status: tuple[int, str]
+) -> None:
     link = FakeLink()
     assert UnknownMethodRoute(TABLE).serve(link, 1, head, b"") is None
     assert link.answer().field(b":status") == http_status

@@ -24,7 +24,7 @@ def test_messages_are_percent_encoded(text: str, wire: bytes) -> None:
 
 
 @given(st.text())
-def test_a_message_survives(text: str) -> None:
+def test_a_message_round_trips(text: str) -> None:
     text = text.encode("utf-8", "replace").decode()
     assert decode_message(encode_message(text)) == text
 

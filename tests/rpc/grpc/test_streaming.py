@@ -61,7 +61,7 @@ async def test_messages_go_both_ways_until_the_client_ends(nursery: trio.Nursery
     assert (counters.received_bytes, counters.sent_bytes) == (8, 8)
 
 
-async def test_what_can_be_answered_at_once_wakes_no_task(nursery: trio.Nursery) -> None:
+async def test_a_message_answered_inline_wakes_no_task(nursery: trio.Nursery) -> None:
     received: list[bytes] = []
     offered: list[list[bytes]] = []
 
@@ -98,7 +98,7 @@ async def test_what_can_be_answered_at_once_wakes_no_task(nursery: trio.Nursery)
 
 
 @pytest.mark.parametrize("cut", range(1, 16))
-async def test_what_comes_in_pieces_is_received_in_order(nursery: trio.Nursery, cut: int) -> None:
+async def test_split_messages_are_received_in_order(nursery: trio.Nursery, cut: int) -> None:
     """Nothing is offered while a message is incomplete, and nothing overtakes it."""
 
     async def handler(stream: ServerStream) -> None:
@@ -117,7 +117,7 @@ async def test_what_comes_in_pieces_is_received_in_order(nursery: trio.Nursery, 
     assert link.acknowledged_bytes == len(wire) + 9
 
 
-async def test_a_stream_without_answers_ends_in_one_block(nursery: trio.Nursery) -> None:
+async def test_a_stream_without_responses_ends_in_one_block(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     sink = present(route_of(echo).serve(link, 1, grpc_head(PATH), b""))
     sink.on_end(())
@@ -160,7 +160,7 @@ async def test_bad_frames_end_the_stream(nursery: trio.Nursery, data: bytes, cod
     assert link.answer().grpc_status[0] == code
 
 
-async def test_an_end_within_a_message(nursery: trio.Nursery) -> None:
+async def test_eof_within_a_message_is_an_error(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     sink = present(route_of(echo).serve(link, 1, grpc_head(PATH), b""))
     sink.on_data(b"\0\0", 2)
@@ -169,7 +169,7 @@ async def test_an_end_within_a_message(nursery: trio.Nursery) -> None:
     assert link.answer().grpc_status[0] == Code.INTERNAL
 
 
-async def test_a_request_of_one_message_comes_as_a_whole(nursery: trio.Nursery) -> None:
+async def test_a_server_streaming_request_is_buffered_whole(nursery: trio.Nursery) -> None:
     async def count(stream: ServerStream) -> None:
         assert await stream.receive() == b"\3"
         assert await stream.receive() is None
@@ -186,7 +186,7 @@ async def test_a_request_of_one_message_comes_as_a_whole(nursery: trio.Nursery) 
     assert link.answer(3).grpc_status == (8, "grpc: received message larger than max (101 vs. 100)")
 
 
-async def test_what_a_handler_raises_becomes_the_status(nursery: trio.Nursery) -> None:
+async def test_a_handler_exception_becomes_the_status(nursery: trio.Nursery) -> None:
     async def in_nursery(stream: ServerStream) -> None:
         async with trio.open_nursery() as inner:
             inner.start_soon(trio.sleep_forever)
@@ -209,7 +209,7 @@ async def test_what_a_handler_raises_becomes_the_status(nursery: trio.Nursery) -
     assert link.answer(3).messages == [b"m"]
 
 
-async def test_the_handler_ends_with_its_client(nursery: trio.Nursery) -> None:
+async def test_the_handler_is_cancelled_when_its_client_disconnects(nursery: trio.Nursery) -> None:
     told: list[Any] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -235,7 +235,7 @@ async def test_the_handler_ends_with_its_client(nursery: trio.Nursery) -> None:
     assert route.entry.counters.handled(Code.CANCELLED) == 1
 
 
-async def test_whoever_asks_late_hears_at_once_that_the_client_has_gone(nursery: trio.Nursery) -> None:
+async def test_a_disconnect_callback_registered_late_runs_immediately(nursery: trio.Nursery) -> None:
     told: list[str] = []
     streams: list[ServerStream] = []
 
@@ -250,7 +250,7 @@ async def test_whoever_asks_late_hears_at_once_that_the_client_has_gone(nursery:
     assert told == ["gone"]
 
 
-async def test_a_client_that_goes_before_the_task_has_started(nursery: trio.Nursery) -> None:
+async def test_a_client_may_disconnect_before_the_task_starts(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     present(route_of(echo).serve(link, 1, grpc_head(PATH), b"")).on_reset(8)
     await settle()
@@ -280,7 +280,7 @@ async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) ->
     assert link.answer().is_ended
 
 
-async def test_whoever_pushes_hears_of_each_drain(nursery: trio.Nursery) -> None:
+async def test_a_pushing_handler_is_notified_of_each_drain(nursery: trio.Nursery) -> None:
     drains: list[int] = []
 
     async def handler(stream: ServerStream) -> None:
@@ -336,7 +336,7 @@ async def test_the_hook_and_bad_metadata_refuse_before_a_task(fields: tuple[tupl
     assert link.answer().grpc_status[0] in (Code.FAILED_PRECONDITION, Code.INTERNAL)
 
 
-async def test_the_end_of_the_server_is_said(nursery: trio.Nursery) -> None:
+async def test_server_shutdown_is_reported_to_the_client(nursery: trio.Nursery) -> None:
     link = FakeLink(nursery)
     async with trio.open_nursery() as inner:
         inner_link = FakeLink(inner)

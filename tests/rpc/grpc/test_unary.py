@@ -110,7 +110,7 @@ def raising(fault: Exception) -> UnaryHandler:
         (ZeroDivisionError("secret"), (13, "internal error")),
     ],
 )
-def test_what_a_handler_raises_becomes_the_status(fault: Exception, status: tuple[int, str]) -> None:
+def test_a_handler_exception_becomes_the_status(fault: Exception, status: tuple[int, str]) -> None:
     link = FakeLink()
     route = route_of(raising(fault))
     route.serve(link, 1, grpc_head(PATH), frame(b""))
@@ -120,7 +120,7 @@ def test_what_a_handler_raises_becomes_the_status(fault: Exception, status: tupl
     assert route.entry.counters.handled(Code(status[0])) == 1
 
 
-def test_a_fault_after_the_answer_changes_nothing() -> None:
+def test_an_exception_after_the_response_changes_nothing() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         call.reply(b"fine")
         raise ZeroDivisionError
@@ -141,7 +141,7 @@ def test_a_fault_after_the_answer_changes_nothing() -> None:
         (((b"client-api-version", b"\xff"),), frame(b""), Code.INVALID_ARGUMENT),
     ],
 )
-def test_requests_that_no_handler_sees(fields: tuple[tuple[bytes, bytes], ...], body: bytes, code: Code) -> None:
+def test_invalid_requests_reach_no_handler(fields: tuple[tuple[bytes, bytes], ...], body: bytes, code: Code) -> None:
     link = FakeLink()
     handler = Parking()
     route_of(handler).serve(link, 1, grpc_head(PATH, *fields), body)
@@ -162,7 +162,7 @@ def test_an_uncompressed_request_of_a_client_that_could_compress() -> None:
     assert link.answer().messages == [b"hello"]
 
 
-def test_too_large_a_request() -> None:
+def test_an_oversized_request_is_refused() -> None:
     link = FakeLink()
     route = route_of(echo, Shared(receive_limit_bytes=10))
     assert route.body_limit == 15
@@ -171,7 +171,7 @@ def test_too_large_a_request() -> None:
     assert route.entry.counters.handled(Code.RESOURCE_EXHAUSTED) == route.entry.counters.started == 1
 
 
-def test_the_hook_is_asked_before_the_handler() -> None:
+def test_the_hook_runs_before_the_handler() -> None:
     def refuse(metadata: object, method: Method) -> None:
         raise RpcError(Code.UNAVAILABLE, f"not now, {method.name}")
 
@@ -182,7 +182,7 @@ def test_the_hook_is_asked_before_the_handler() -> None:
     assert handler.calls == []
 
 
-def test_a_parked_call_is_late() -> None:
+def test_a_parked_call_times_out() -> None:
     link = FakeLink()
     handler = Parking()
     shared = Shared()
@@ -208,7 +208,7 @@ def test_an_answered_call_needs_no_deadline() -> None:
     assert len(shared.deadlines) == 0
 
 
-def test_a_handler_may_hear_that_its_client_has_gone() -> None:
+def test_a_handler_can_be_notified_of_a_disconnect() -> None:
     heard: list[str] = []
     link = FakeLink()
     route = route_of(Parking(lambda call: call.on_disconnect(lambda: heard.append("gone"))))
@@ -248,7 +248,7 @@ async def test_a_task_that_raises_or_forgets_to_answer(nursery: trio.Nursery) ->
     assert link.answer(5).grpc_status == (13, "the handler returned without a response")
 
 
-async def test_a_task_ends_with_its_client(nursery: trio.Nursery) -> None:
+async def test_a_task_is_cancelled_when_its_client_disconnects(nursery: trio.Nursery) -> None:
     ended: list[str] = []
 
     async def wait() -> None:
@@ -267,7 +267,9 @@ async def test_a_task_ends_with_its_client(nursery: trio.Nursery) -> None:
     assert link.answers == {}
 
 
-async def test_a_task_ends_at_the_deadline(nursery: trio.Nursery, autojump_clock: trio.testing.MockClock) -> None:
+async def test_a_task_is_cancelled_at_the_deadline(
+    nursery: trio.Nursery, autojump_clock: trio.testing.MockClock
+) -> None:
     link = FakeLink(nursery)
     route = route_of(lambda call, message: call.spawn(trio.sleep_forever))
     route.serve(link, 1, grpc_head(PATH, (b"grpc-timeout", b"2S")), frame(b""))
