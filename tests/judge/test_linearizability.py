@@ -84,7 +84,7 @@ def put_and_read(number: int) -> Any:
     return pb.TxnRequest(success=both)
 
 
-def test_what_is_right() -> None:
+def test_a_linearizable_history_is_accepted() -> None:
     scene = Scene()
     scene.act(read())
     scene.act(put())
@@ -101,7 +101,7 @@ def test_what_is_right() -> None:
     assert scene.judge.counts == {"calls done": 8, "calls unknown": 3}
 
 
-def test_a_write_may_take_effect_after_it_was_given_up() -> None:
+def test_a_write_may_take_effect_after_it_was_abandoned() -> None:
     scene = Scene()
     late = scene.lose(put(), has_effect=False)
     scene.act(put())
@@ -112,7 +112,7 @@ def test_a_write_may_take_effect_after_it_was_given_up() -> None:
     assert (scene.judge.makers.found, scene.judge.makers.latest_effect_seconds) == (1, 2.5)
 
 
-def test_an_answer_may_be_heard_before_the_revision() -> None:
+def test_a_response_may_arrive_before_its_watch_event() -> None:
     scene = Scene()
     hear, scene.judge.hear = scene.judge.hear, lambda revision, changes: None  # type: ignore[method-assign]
     scene.act(put())
@@ -131,7 +131,7 @@ def newest_two(scene: Scene, swap: Callable[[Any], None]) -> None:
     scene.answer(newest, swap)
 
 
-def test_what_is_sorted_comes_in_any_order_among_equals() -> None:
+def test_ties_in_a_sorted_range_may_be_in_any_order() -> None:
     def swap(response: Any) -> None:
         assert [kv.key for kv in response.kvs] == [b"k1", b"k2"]
         response.kvs.reverse()
@@ -303,14 +303,14 @@ def told_otherwise(scene: Scene) -> None:
         (told_otherwise, "elsewhere"),
     ],
 )
-def test_what_is_wrong(spoil: Callable[[Scene], None], fault: str) -> None:
+def test_invalid_histories_are_violations(spoil: Callable[[Scene], None], fault: str) -> None:
     scene = Scene()
     with pytest.raises(Violation, match=fault):  # noqa: PT012 - some faults are seen at once, some in the end
         spoil(scene)
         scene.judge.finish()
 
 
-def test_deletions_find_their_requests_even_if_the_first_choice_was_wrong() -> None:
+def test_deletions_are_rematched_to_requests_after_a_wrong_first_match() -> None:
     scene = Scene()
     scene.act(put(b"k1"))
     narrow = scene.lose(delete(b"k1"), has_effect=False)
@@ -321,7 +321,7 @@ def test_deletions_find_their_requests_even_if_the_first_choice_was_wrong() -> N
     scene.judge.finish()
 
 
-def test_the_end_of_a_lease_is_told() -> None:
+def test_the_end_time_of_a_lease_is_recorded() -> None:
     scene = Scene()
     scene.act(put(b"l/1", lease=7))
     scene.now = 12.5

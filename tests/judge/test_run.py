@@ -14,7 +14,7 @@ pytestmark = pytest.mark.interop
 
 @pytest.mark.slow
 @pytest.mark.parametrize("members", [1, 3])
-def test_clients_of_failing_members_are_told_what_happened(members: int, tmp_path: Path) -> None:
+def test_a_short_run_with_failing_members_is_linearizable(members: int, tmp_path: Path) -> None:
     figures = run(tmp_path, Plan(seconds=8.0, members=members))
     assert figures["calls done"]
 
@@ -25,7 +25,7 @@ def test_clients_of_failing_members_are_told_what_happened(members: int, tmp_pat
     ("fault", "accidents", "found"),
     [("late-header", (), "answered key|has other values"), ("early-deadline", ("busy",), "too|nobody asked")],
 )
-def test_a_fault_is_found(fault: str, accidents: tuple[str, ...], found: str, tmp_path: Path) -> None:
+def test_an_injected_bug_is_detected(fault: str, accidents: tuple[str, ...], found: str, tmp_path: Path) -> None:
     plan = Plan(seconds=600.0, members=1, programs=(fault,), calls_a_second=20.0, accidents=accidents)
     with pytest.raises(Violation, match=found):
         run(tmp_path, plan)

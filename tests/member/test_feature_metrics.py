@@ -6,7 +6,7 @@ from dualmode.config.settings import MemberSettings
 from dualmode.member.metric_bindings import features
 
 
-def test_the_gates_that_were_opened() -> None:
+def test_enabled_feature_gates_are_reported() -> None:
     line = ["--feature-gates=SetMemberLocalAddr=true,InitialCorruptCheck=false", "--initial-corrupt-check=false"]
     settings = load("", line, {}).settings(Mode.MEMBER)
     assert isinstance(settings, MemberSettings)

@@ -79,7 +79,7 @@ class GrpcClient:
 
 
 @pytest.mark.parametrize("others", [0, 5])
-async def test_what_came_with_its_end_in_one_read_is_not_done(
+async def test_a_write_read_together_with_its_cancellation_is_not_applied(
     tmp_path: Path, start_member: StartMember, others: int
 ) -> None:
     """As when the loop was held up, and the client has given up meanwhile."""
@@ -108,7 +108,7 @@ def json_put(port: int, key: bytes) -> socket.socket:
     return client
 
 
-async def test_json_writes_whose_clients_went_while_the_member_was_frozen_are_not_done(
+async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
     tmp_path: Path, start_member: StartMember
 ) -> None:
     """Their ends look like that of a shell, which closes its half and reads. That one has just asked, though."""
@@ -133,7 +133,9 @@ async def test_json_writes_whose_clients_went_while_the_member_was_frozen_are_no
         late.close()
 
 
-async def test_what_is_given_up_while_the_disk_is_full_is_not_done(tmp_path: Path, start_member: StartMember) -> None:
+async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(
+    tmp_path: Path, start_member: StartMember
+) -> None:
     disk = TestedDisk()
     async with start_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member, serving(member) as port:
         await ask(member, requests.PUT, pb.PutRequest(key=b"a"))

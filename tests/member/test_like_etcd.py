@@ -285,7 +285,7 @@ def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
 
 
 @pytest.mark.parametrize("conversation", SCRIPTS, ids=lambda one: one.__name__)
-def test_like_etcd(clients: tuple[Client, Client], conversation: Script) -> None:
+def test_responses_match_etcd(clients: tuple[Client, Client], conversation: Script) -> None:
     start = reset_servers(*clients)
     watchings = [Watching(client) for client in clients]
     try:

@@ -9,7 +9,7 @@ from tests.member.conftest import StartMember
 
 
 @pytest.mark.parametrize(("quota_bytes", "shown"), [(1000, 1000), (None, -1)])
-async def test_a_quota_that_is_off_is_no_full_store(
+async def test_a_disabled_quota_is_not_reported_as_a_full_store(
     tmp_path: Path, start_member: StartMember, quota_bytes: int | None, shown: int
 ) -> None:
     """Alerts divide the size by it: by 0 that would be more than any bound."""

@@ -31,7 +31,7 @@ async def put_many(member: object, first: int, last: int) -> None:
 
 
 @pytest.mark.slow
-async def test_a_copy_is_a_cluster_of_its_own_and_has_everything(tmp_path: Path) -> None:
+async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) -> None:
     """Of a member that was killed, had others beside it, and reads its log from a log snapshot on."""
     running, killed, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"
     datadir.claim(running, Mode.MEMBER)
@@ -66,7 +66,7 @@ async def test_a_copy_is_a_cluster_of_its_own_and_has_everything(tmp_path: Path)
             revision += 1
 
 
-async def test_defragmentation_gives_back_what_was_deleted(tmp_path: Path) -> None:
+async def test_defragmentation_reclaims_deleted_data(tmp_path: Path) -> None:
     datadir.claim(tmp_path, Mode.MEMBER)
     async with running_member(tmp_path) as member:
         for number in range(10):
@@ -82,7 +82,7 @@ async def test_defragmentation_gives_back_what_was_deleted(tmp_path: Path) -> No
         assert member.store.revision == newest + 1
 
 
-def test_what_is_no_data_dir_of_ours(tmp_path: Path) -> None:
+def test_an_invalid_data_dir_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(StartError, match="there is no member in"):
         offline.defragment(tmp_path / "none")
     (tmp_path / "etcd" / "member" / "snap").mkdir(parents=True)
@@ -112,7 +112,7 @@ async def test_an_export_is_refused_while_the_member_runs_and_inside_its_directo
     assert offline.export(data_dir, file, None, lambda *_: None) == Exported(4, 3, 0, 0)
 
 
-async def test_an_export_notices_that_the_end_of_the_log_is_missing(tmp_path: Path) -> None:
+async def test_an_export_detects_a_truncated_log(tmp_path: Path) -> None:
     running, killed = tmp_path / "running", tmp_path / "killed"
     datadir.claim(running, Mode.MEMBER)
     async with running_member(running, segment_bytes=SMALL_SEGMENTS) as member:

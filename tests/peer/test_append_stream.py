@@ -52,13 +52,13 @@ def a_leaders_appends(draw: st.DrawFn) -> list[Message]:
 
 @pytest.mark.slow
 @given(a_leaders_appends(), st.lists(st.integers(1, 40), min_size=1, max_size=20))
-def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[int]) -> None:
+def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], cuts: list[int]) -> None:
     encoder, decoder = AppendEncoder(), AppendDecoder(ME, PEER)
     data = b"".join(encoder.encode(message) + encoder.heartbeat for message in messages)
     assert fed(decoder, data, cuts) == messages
 
 
-def test_who_goes_on_says_only_what_is_new() -> None:
+def test_a_consecutive_append_uses_the_short_form() -> None:
     encoder = AppendEncoder()
     whole = append(2, 1, 4, [3], 4)
     assert encoder.encode(whole) == b"\x02" + len(encode_message(whole)).to_bytes(8, "big") + encode_message(whole)
@@ -88,7 +88,7 @@ def a_leaders_turns() -> list[Message]:
     ]
 
 
-def test_entries_that_a_peer_caught_up_with_do_not_keep_their_bytes() -> None:
+def test_catch_up_entries_do_not_retain_their_encoded_bytes() -> None:
     """A log of thousands of entries would be held twice."""
     blocks = EntryBlocks()
     old, new = append(2, 2, 5, [9, 9], 5).entries, append(2, 2, 7, [9], 5).entries
@@ -98,12 +98,12 @@ def test_entries_that_a_peer_caught_up_with_do_not_keep_their_bytes() -> None:
     assert new[0].encoded == encode_entry(new[0])
 
 
-def test_only_what_is_new_is_said() -> None:
+def test_the_short_form_is_used_whenever_possible() -> None:
     encoder = AppendEncoder()
     assert [encoder.encode(message)[0] for message in a_leaders_turns()] == [2, 1, 1, 1, 2, 1, 2, 1]
 
 
-def test_a_leaders_turns_in_every_cut() -> None:
+def test_leader_appends_decode_at_every_split_point() -> None:
     encoder = AppendEncoder()
     data = encoder.heartbeat.join([b"", *(encoder.encode(message) for message in a_leaders_turns()), b""])
     for cut in range(len(data) + 1):
@@ -112,14 +112,14 @@ def test_a_leaders_turns_in_every_cut() -> None:
     assert fed(AppendDecoder(ME, PEER), data, [1]) == a_leaders_turns()
 
 
-def test_a_term_between_message_and_log_is_never_guessed() -> None:
+def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
     """The short form says that the entry before is of the sender's own term."""
     encoder = AppendEncoder()
     encoder.encode(append(3, 3, 10, [6], 0))
     assert encoder.encode(append(3, 2, 11, [6], 0))[0] == 2
 
 
-def test_an_append_without_entries_says_how_far_is_committed() -> None:
+def test_an_empty_append_carries_the_commit_index() -> None:
     encoder, decoder = AppendEncoder(), AppendDecoder(ME, PEER)
     [first] = decoder.feed(encoder.encode(append(3, 3, 5, [6], 0)))
     [second] = decoder.feed(encoder.encode(append(3, 3, 6, [], 6)))
@@ -127,7 +127,7 @@ def test_an_append_without_entries_says_how_far_is_committed() -> None:
     assert first.entries[0].type is EntryType.NORMAL
 
 
-def test_a_capture_in_every_cut() -> None:
+def test_an_etcd_capture_decodes_at_every_split_point() -> None:
     begin = encode_message(append(2, 2, 5, [1], 6))
     data = b"\x00\x02" + len(begin).to_bytes(8, "big") + begin + b"\x00" + captures.APPENDED
     for first in range(len(data) + 1):
@@ -152,7 +152,9 @@ def test_a_capture_in_every_cut() -> None:
     st.lists(st.sampled_from([0, 1, 126, 127, 128, 129, 0x3FFF, 0x4000]), min_size=1, max_size=5),
     st.sampled_from(EntryType),
 )
-def test_what_is_read_quickly_is_what_protobuf_reads(index: int, term: int, sizes: list[int], kind: EntryType) -> None:
+def test_the_fast_path_decodes_entries_as_protobuf_does(
+    index: int, term: int, sizes: list[int], kind: EntryType
+) -> None:
     """And an entry that keeps its bytes keeps the very bytes that would be written for it."""
     entries = [Entry(kind, term, number, b"d" * size) for number, size in enumerate(sizes, index + 1)]
     decoder = decoder_at(term, index)
@@ -165,7 +167,7 @@ def test_what_is_read_quickly_is_what_protobuf_reads(index: int, term: int, size
     assert keeps == [kind is EntryType.NORMAL and 0 < len(entry.data) < 0x4000 for entry in entries]
 
 
-def test_entries_of_the_newest_etcd_are_read_as_quickly() -> None:
+def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
     """It leaves out of its messages what is zero, so the type of most entries."""
     entries = [Entry(EntryType.NORMAL, 3, index, b"d" * index) for index in (7, 8, 9)]
     conf_change = Entry(EntryType.CONF_CHANGE, 3, 10, b"c")
@@ -176,7 +178,7 @@ def test_entries_of_the_newest_etcd_are_read_as_quickly() -> None:
 
 
 @given(st.integers(0, 30), st.integers(0, 255), st.integers(-2, 3))
-def test_a_changed_byte_is_read_as_protobuf_reads_it(position: int, byte: int, more: int) -> None:
+def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, more: int) -> None:
     """Whatever is not exactly what an encoder writes goes the long way, so it cannot be taken for something else."""
     good = encode_entry(Entry(EntryType.NORMAL, 3, 0x4321, b"some data to be read"))
     bad = bytearray(good)
@@ -207,7 +209,7 @@ def test_a_changed_byte_is_read_as_protobuf_reads_it(position: int, byte: int, m
         b"",
     ],
 )
-def test_odd_lengths_of_data_are_not_believed(rest: bytes) -> None:
+def test_unusual_data_lengths_are_handled_as_by_protobuf(rest: bytes) -> None:
     data = b"\x08\x00\x10\x03\x18" + varint(0x4321) + rest
     try:
         expected: Entry | None = decode_entry(data)
@@ -254,12 +256,12 @@ def unit(entries: list[bytes]) -> bytes:
         ),
     ],
 )
-def test_rubbish_is_refused(data: bytes, fault: str) -> None:
+def test_invalid_input_is_rejected(data: bytes, fault: str) -> None:
     with pytest.raises(PeerError, match=fault):
         AppendDecoder(ME, PEER).feed(data)
 
 
-def test_more_entries_than_an_append_can_hold_are_refused_before_they_have_come() -> None:
+def test_an_excessive_entry_count_is_rejected_before_the_entries_arrive() -> None:
     with pytest.raises(PeerError, match="entries"):
         AppendDecoder(ME, PEER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
     with pytest.raises(PeerError, match="entries"):
@@ -269,6 +271,6 @@ def test_more_entries_than_an_append_can_hold_are_refused_before_they_have_come(
 
 
 @given(st.binary(max_size=100))
-def test_anything_else_is_refused_or_waited_for(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_peer_errors(data: bytes) -> None:
     with contextlib.suppress(PeerError):
         AppendDecoder(ME, PEER).feed(data)

@@ -38,7 +38,7 @@ def chunked(pieces: list[bytes]) -> bytes:
     st.lists(st.integers(1, 30), min_size=1, max_size=20),
     st.booleans(),
 )
-def test_what_is_sent_arrives_in_any_cuts(pieces: list[bytes], cuts: list[int], ends: bool) -> None:
+def test_a_body_round_trips_however_it_is_split(pieces: list[bytes], cuts: list[int], ends: bool) -> None:
     data = chunked(pieces) + b"0\r\n\r\n" * ends
     body, found = ChunkedBody(), b""
     while data:
@@ -50,7 +50,7 @@ def test_what_is_sent_arrives_in_any_cuts(pieces: list[bytes], cuts: list[int], 
     assert body.is_over == ends
 
 
-def test_every_cut_of_a_body() -> None:
+def test_a_body_decodes_at_every_split_point() -> None:
     data = b"5\r\nhello\r\nB;a=b\r\n, \r\nworld\r\n\r\n1 \r\n!\r\n0\r\nDate: now\r\n\r\n"
     for first in range(len(data) + 1):
         body = ChunkedBody()
@@ -59,14 +59,14 @@ def test_every_cut_of_a_body() -> None:
     assert read_by_h11(data) == b"hello, \r\nworld\r\n!"
 
 
-def test_a_part_of_a_chunk_is_given_at_once() -> None:
+def test_a_partial_chunk_is_returned_immediately() -> None:
     body = ChunkedBody()
     assert body.feed(b"ffffffff\r\nab") == b"ab"
     assert body.feed(b"cd") == b"cd"
     assert not body.is_over
 
 
-def test_blanks_before_an_extension_are_passed_over() -> None:
+def test_whitespace_before_an_extension_is_skipped() -> None:
     assert ChunkedBody().feed(b"5 ;a=b\r\nhello\r\n") == b"hello"
 
 
@@ -87,7 +87,7 @@ def test_blanks_before_an_extension_are_passed_over() -> None:
         b"1" * 300,
     ],
 )
-def test_what_is_no_chunk_is_refused(data: bytes) -> None:
+def test_a_malformed_chunk_is_rejected(data: bytes) -> None:
     with pytest.raises(PeerError, match="invalid chunk boundary"):
         ChunkedBody().feed(data)
     body = ChunkedBody()
@@ -96,7 +96,7 @@ def test_what_is_no_chunk_is_refused(data: bytes) -> None:
 
 
 @given(st.lists(st.sampled_from([b"0", b"5", b"a", b"\r\n", b"\r", b"\n", b";", b"hello", b" ", b"g"]), max_size=12))
-def test_nothing_is_taken_that_h11_refuses(pieces: list[bytes]) -> None:
+def test_input_that_h11_rejects_is_not_accepted(pieces: list[bytes]) -> None:
     data = b"".join(pieces)
     assume(b" ;" not in data)  # RFC 9112 has blanks before an extension passed over; h11 refuses them
     body = ChunkedBody()

@@ -27,7 +27,7 @@ async def end(tmp_path: Path) -> AsyncIterator[End]:
         yield end
 
 
-async def test_what_is_answered(end: End) -> None:
+async def test_successful_responses_are_decoded(end: End) -> None:
     client, url = PeerClient(None), end.url
     assert await client.members(url) == (CLUSTER, end.service.members())
     assert (await client.version(url))["etcdcluster"] == "3.6.0"
@@ -43,7 +43,7 @@ async def test_what_is_answered(end: End) -> None:
 
 
 @pytest.mark.parametrize("refusal", [errors.MEMBER_NOT_FOUND, errors.MEMBER_NOT_LEARNER, errors.LEARNER_NOT_READY])
-async def test_refusals_of_promotions_arrive_as_what_they_were(end: End, refusal: RpcError) -> None:
+async def test_promotion_errors_are_preserved(end: End, refusal: RpcError) -> None:
     end.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).promote(end.url, 7)
@@ -54,14 +54,14 @@ async def test_refusals_of_promotions_arrive_as_what_they_were(end: End, refusal
 
 
 @pytest.mark.parametrize("refusal", [errors.COMPACTED, errors.FUTURE_REVISION])
-async def test_refusals_of_hashes_arrive_as_what_they_were(end: End, refusal: RpcError) -> None:
+async def test_hash_errors_are_preserved(end: End, refusal: RpcError) -> None:
     end.service.refusal = refusal
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).hash_kv(end.url, 7, CLUSTER)
     assert caught.value == refusal
 
 
-async def test_a_hash_of_another_cluster(end: End) -> None:
+async def test_a_hash_request_to_another_cluster_is_rejected(end: End) -> None:
     with pytest.raises(RpcError) as caught:
         await PeerClient(None).hash_kv(end.url, 7, CLUSTER + 1)
     assert caught.value == errors.CLUSTER_ID_MISMATCH
@@ -90,14 +90,14 @@ async def every_call(url: str) -> list[str]:
     return faults
 
 
-async def test_nobody_there() -> None:
+async def test_connection_errors_name_the_peer_address() -> None:
     faults = await every_call("http://127.0.0.1:1")
     assert len(faults) == 9
     assert all("127.0.0.1:1" in fault for fault in faults)
     assert all("attempts to connect" in fault or "refused" in fault for fault in faults)
 
 
-async def test_a_path_that_is_not_there(end: End) -> None:
+async def test_an_unknown_path_raises_a_peer_error(end: End) -> None:
     with pytest.raises(PeerError, match="404"):
         await PeerClient(None).members(f"{end.url}/elsewhere")
 
@@ -138,14 +138,14 @@ def answered(body: bytes, status: int = 200) -> bytes:
         answered(b"no", 301),
     ],
 )
-async def test_rubbish_is_one_clear_error(answer: bytes) -> None:
+async def test_malformed_responses_raise_errors_that_name_the_peer(answer: bytes) -> None:
     async with saying(answer) as url:
         faults = await every_call(url)
         assert len(faults) >= 5, "some rubbish is a good answer to somebody, and an empty message is one in protobuf"
         assert all(url in fault for fault in faults)
 
 
-async def test_a_promotion_at_a_client_url() -> None:
+async def test_a_learner_is_promoted_through_a_client_url() -> None:
     """As etcd's JSON gateway answers."""
     said = b'{"header":{},"members":[{"ID":"7","name":"l","peerURLs":["http://l"]},{"ID":"8","isLearner":true}]}'
     async with saying(answered(said)) as url:
@@ -159,13 +159,13 @@ async def test_a_promotion_at_a_client_url() -> None:
         assert caught.value == errors.PERMISSION_DENIED
 
 
-async def test_who_does_not_answer_is_waited_for_so_long() -> None:
+async def test_an_unresponsive_peer_times_out() -> None:
     async with saying(b"HTTP/1.1 200 OK\r\n") as url:
         with pytest.raises(PeerError, match=r"no response within 0\.05 s"):
             await PeerClient(None, timeout_seconds=0.05).members(url)
 
 
-async def test_where_nobody_has_said_whom_to_trust_a_peer_is_verified_all_the_same() -> None:
+async def test_peers_are_verified_against_system_cas_by_default() -> None:
     """By the system's authorities, which do not know this one."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     trustme.CA().issue_cert("127.0.0.1").configure_cert(context)
@@ -185,7 +185,7 @@ async def test_where_nobody_has_said_whom_to_trust_a_peer_is_verified_all_the_sa
         nursery.cancel_scope.cancel()
 
 
-async def test_an_answer_without_end_is_not_read_to_its_end() -> None:
+async def test_an_endless_response_is_aborted_at_the_size_limit() -> None:
     async with saying(b"HTTP/1.1 200 OK\r\n\r\n" + b"x" * 5000) as url:
         with pytest.raises(PeerError, match="exceeds 1000 bytes"):
             await PeerClient(None, max_response_bytes=1000).members(url)
@@ -255,7 +255,7 @@ async def test_connections_made_with_old_certificates_are_closed() -> None:
         await client.close()
 
 
-async def test_a_call_under_way_outlives_the_certificates_it_began_with() -> None:
+async def test_an_in_flight_call_survives_a_certificate_reload() -> None:
     peer, certificates = Peer(), Certificates(trustme.CA())
     async with secure_and_plain(peer, certificates.authority) as (url, _), trio.open_nursery() as nursery:
         client = PeerClient(certificates)
@@ -276,7 +276,7 @@ async def test_a_call_under_way_outlives_the_certificates_it_began_with() -> Non
         await client.close()
 
 
-async def test_peers_with_and_without_tls_take_turns_on_connections_that_stay() -> None:
+async def test_alternating_tls_and_plaintext_calls_reuse_connections() -> None:
     peer, certificates = Peer(), Certificates(trustme.CA())
     async with secure_and_plain(peer, certificates.authority) as urls:
         client = PeerClient(certificates)

@@ -19,5 +19,7 @@ from dualmode.peer.transport import clock_difference
         (b"rubbish", 0.0, 0.0),
     ],
 )
-def test_the_difference(answer: bytes, took_seconds: float, difference: float) -> None:
+def test_the_clock_difference_accounts_for_the_round_trip_time(
+    answer: bytes, took_seconds: float, difference: float
+) -> None:
     assert clock_difference(answer, 0.0, took_seconds) == pytest.approx(difference)

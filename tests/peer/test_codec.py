@@ -24,19 +24,19 @@ from tests.peer import captures, strategies
 LINK_HEARTBEAT = bytes.fromhex("08081000180020002800300040004a0a12080a0228001000180050005800")
 
 
-def test_zeros_are_written_as_etcd_writes_them() -> None:
+def test_zero_fields_are_encoded_as_by_etcd() -> None:
     assert encode_message(Message(MessageType.HEARTBEAT)) == LINK_HEARTBEAT
     assert encode_entry(Entry()) == bytes.fromhex("080010001800")
 
 
 @pytest.mark.slow
 @given(strategies.messages())
-def test_what_is_written_is_read_back(message: Message) -> None:
+def test_messages_round_trip(message: Message) -> None:
     assert decode_message(encode_message(message)) == message
 
 
 @given(strategies.messages())
-def test_protobuf_reads_the_same(message: Message) -> None:
+def test_protobuf_decodes_the_same_fields(message: Message) -> None:
     read = raftpb.Message.FromString(encode_message(message))
     assert (read.type, read.to, getattr(read, "from"), read.term) == (
         message.type,
@@ -53,7 +53,7 @@ def test_protobuf_reads_the_same(message: Message) -> None:
 
 @pytest.mark.slow
 @given(strategies.messages())
-def test_what_protobuf_writes_is_read(message: Message) -> None:
+def test_messages_encoded_by_protobuf_are_decoded(message: Message) -> None:
     """Later releases of etcd leave zeros out."""
     again = raftpb.Message.FromString(encode_message(message)).SerializeToString()
     assert decode_message(again) == message
@@ -61,19 +61,19 @@ def test_what_protobuf_writes_is_read(message: Message) -> None:
 
 @pytest.mark.slow
 @given(strategies.entries)
-def test_entries(entry: Entry) -> None:
+def test_entries_round_trip(entry: Entry) -> None:
     assert decode_entry(encode_entry(entry)) == entry
     assert raftpb.Entry.FromString(encode_entry(entry)).Data == entry.data
 
 
 @given(strategies.conf_states)
-def test_configurations(state: ConfState) -> None:
+def test_conf_states_round_trip(state: ConfState) -> None:
     assert conf_state_of(raftpb.ConfState.FromString(encode_conf_state(state))) == state
 
 
 @pytest.mark.slow
 @given(strategies.snapshots)
-def test_snapshots(snapshot: Snapshot) -> None:
+def test_protobuf_decodes_encoded_snapshots(snapshot: Snapshot) -> None:
     read = raftpb.Snapshot.FromString(encode_snapshot(snapshot))
     assert (read.data, read.metadata.index, read.metadata.term) == (
         snapshot.data,
@@ -83,37 +83,37 @@ def test_snapshots(snapshot: Snapshot) -> None:
 
 
 @given(st.binary(max_size=60))
-def test_rubbish_is_the_peer_s_fault(data: bytes) -> None:
+def test_arbitrary_bytes_raise_only_peer_errors(data: bytes) -> None:
     for decode in (decode_message, decode_entry):
         with contextlib.suppress(PeerError):
             decode(data)
 
 
 @pytest.mark.parametrize("data", [b"\x08\x08\x3a\x02\x08\x09", b"\x3a\x7f"])
-def test_kinds_that_do_not_exist_and_bytes_that_are_missing(data: bytes) -> None:
+def test_invalid_types_and_truncated_messages_are_rejected(data: bytes) -> None:
     with pytest.raises(PeerError, match="not a Raft message"):
         decode_message(data)
 
 
-def test_a_message_of_a_later_release_is_known_to_be_one() -> None:
+def test_an_unknown_message_type_raises_a_distinct_error() -> None:
     with pytest.raises(UnknownMessageError, match="type 99"):
         decode_message(b"\x08\x63\x3a\x02\x08\x09")
 
 
-def test_an_entry_of_a_kind_that_does_not_exist() -> None:
+def test_an_unknown_entry_type_is_rejected() -> None:
     with pytest.raises(PeerError, match="not a Raft entry"):
         decode_entry(b"\x08\x07")
     assert decode_entry(b"") == Entry(EntryType.NORMAL)
 
 
 @pytest.mark.parametrize("kind", sorted(LOCAL_MESSAGES))
-def test_what_a_member_says_only_to_itself_is_refused(kind: MessageType) -> None:
+def test_local_message_types_are_rejected_from_peers(kind: MessageType) -> None:
     """Raft takes such messages from the threads of its owner, whose ids anybody could claim."""
     with pytest.raises(UnknownMessageError, match="from another member"):
         decode_message(encode_message(Message(kind, sender=2**64 - 1)))
 
 
-def test_what_etcd_sends_is_read_and_written() -> None:
+def test_etcd_captures_round_trip() -> None:
     heartbeat = decode_message(captures.HEARTBEAT)
     assert (heartbeat.to, heartbeat.sender, heartbeat.term) == (captures.LEARNER, captures.LEADER, 2)
     assert encode_message(heartbeat) == captures.HEARTBEAT

@@ -31,7 +31,7 @@ def meet(one: Member, other: Member) -> tuple[Conflict | None, Conflict | None]:
 ETCD = DataDir("")
 
 
-def test_a_member_of_the_lost_cluster_is_kept_from_the_restored_one() -> None:
+def test_a_member_of_the_old_cluster_conflicts_with_the_restored_cluster() -> None:
     first, second = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0))
     assert meet(first, second) == (None, None)
     assert meet(second, first) == (None, None)
@@ -43,7 +43,7 @@ def test_a_member_of_the_lost_cluster_is_kept_from_the_restored_one() -> None:
     assert meet(restored_again, other) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
-def test_members_of_different_backups_are_kept_apart() -> None:
+def test_members_restored_from_different_backups_conflict() -> None:
     one = Member(1, DataDir("a", 41))
     assert meet(one, Member(2, DataDir("b", 44))) == (Conflict.BACKUP, Conflict.BACKUP)
     assert meet(one, Member(2, DataDir("c", 0))) == (Conflict.BACKUP, Conflict.BACKUP)
@@ -51,7 +51,7 @@ def test_members_of_different_backups_are_kept_apart() -> None:
     assert meet(one, Member(4, DataDir("e", None))) == (None, None)  # it has joined
 
 
-def test_members_with_each_others_data_dirs_are_not_taken_for_restored_ones() -> None:
+def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
     """Nobody is to delete anything for it."""
     first, second, third = members = [
         Member(number, DataDir(name, 0)) for number, name in ((1, "a"), (2, "b"), (3, "c"))
@@ -69,7 +69,7 @@ def test_members_with_each_others_data_dirs_are_not_taken_for_restored_ones() ->
     assert meet(Member(1, DataDir("d", 7)), third) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 
-def test_etcds_members_say_nothing_and_are_taken_for_what_their_ids_say() -> None:
+def test_etcd_members_send_no_header_and_cause_no_conflict() -> None:
     ours, theirs = Member(1, DataDir("a", 0)), Member(2, ETCD)
     assert theirs.says_to(ours) is None
     assert meet(ours, theirs) == (None, None)
@@ -78,7 +78,7 @@ def test_etcds_members_say_nothing_and_are_taken_for_what_their_ids_say() -> Non
     assert ours.data_dirs.conflict(3, None) is Conflict.PEER_REPLACED  # restored by etcdutl, and run by etcd
 
 
-def test_two_processes_with_one_data_dir() -> None:
+def test_two_processes_with_copies_of_one_data_dir_are_detected() -> None:
     one, other = Member(1, DataDir("a", 0)), Member(2, DataDir("b", 0), "first")
     meet(one, other)
     copy = Member(2, DataDir("b", 0), "second")
@@ -86,7 +86,7 @@ def test_two_processes_with_one_data_dir() -> None:
     assert one.data_dirs.conflict(2, copy.says_to(one)) is None, "it has been started again"
 
 
-def test_what_is_learnt_is_told_once_and_forgotten_with_the_member() -> None:
+def test_a_learned_id_is_reported_once_and_removed_with_its_member() -> None:
     told: list[dict[int, str]] = []
     known = KnownDataDirs(DataDir("a"), "r", {7: "z"}, lambda: told.append(dict(known.known)))
     assert known.learn(2, b"b run - -") == "run"
@@ -97,12 +97,12 @@ def test_what_is_learnt_is_told_once_and_forgotten_with_the_member() -> None:
 
 
 @pytest.mark.parametrize("header", [b"", b"a b", b"\xff"])
-def test_a_header_that_is_none_counts_as_nothing_said(header: bytes) -> None:
+def test_a_malformed_header_is_ignored(header: bytes) -> None:
     known = KnownDataDirs(DataDir("a"), "r")
     assert known.conflict(2, header) is None
     assert known.learn(2, header) == ""
     assert known.known == {}
 
 
-def test_a_later_release_may_say_more() -> None:
+def test_extra_header_fields_from_a_later_release_are_ignored() -> None:
     assert KnownDataDirs(DataDir("a"), "r", {2: "b"}).conflict(2, b"b run - a more") is None

@@ -40,11 +40,11 @@ def head(**fields: str) -> RequestHead:
         ({"x_etcd_cluster_id": "abd", "x_server_version": "2.3.8"}, "incompatible version"),
     ],
 )
-def test_who_is_listened_to(fields: dict[str, str], refusal: str | None) -> None:
+def test_senders_are_accepted_or_rejected_by_their_headers(fields: dict[str, str], refusal: str | None) -> None:
     assert refusal_of(head(**fields), IDENTITY) == refusal
 
 
-def test_who_sends_says_where_it_is() -> None:
+def test_the_sender_id_and_peer_urls_are_parsed() -> None:
     assert sender_of(head()) == (0x10, ("http://a:1", "http://b:2"))
     assert sender_of(head(x_server_from="", x_peerurls="")) == (0, ())
     assert sender_of(head(x_peerurls=",http://a:1,")) == (0x10, ("http://a:1",))
@@ -58,12 +58,12 @@ def test_an_id_is_hexadecimal(text: bytes, found: int) -> None:
 
 
 @pytest.mark.parametrize("text", [None, b"", b"f" * 17, b"g", b"-1", b"+1", b"0x1", b"1_0", b" 1", b"1\n", b"\xb2"])
-def test_anything_else_is_no_id(text: bytes | None) -> None:
+def test_invalid_ids_are_rejected(text: bytes | None) -> None:
     assert parse_id(text) is None
 
 
 @given(st.binary(max_size=80))
-def test_any_bytes_are_some_version_and_some_id(data: bytes) -> None:
+def test_version_and_id_parsers_accept_arbitrary_bytes(data: bytes) -> None:
     assert release_of(data) >= (0, 0)
     found = parse_id(data)
     assert found is None or 0 <= found < 2**64

@@ -24,11 +24,11 @@ from tests.peer.fakes import speaking
         (["http://m1.example:2380", "http://0.0.0.0:2380", "http://[::1]:2380"], None),
     ],
 )
-def test_the_first_advertised_address_that_others_reach(advertised: list[str], expected: str | None) -> None:
+def test_the_first_routable_advertised_address_is_chosen(advertised: list[str], expected: str | None) -> None:
     assert local_address(map(parse_url, advertised)) == expected
 
 
-async def test_streams_posts_and_calls_come_from_there(tmp_path: Path) -> None:
+async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> None:
     """127.0.0.2 is this machine as well."""
     callers: dict[bytes, str] = {}
 

@@ -12,11 +12,11 @@ from tests.peer import captures, strategies
 from tests.peer.cuts import fed
 
 
-def test_the_heartbeat_is_etcds() -> None:
+def test_the_link_heartbeat_matches_etcd() -> None:
     assert len(captures.LINK_HEARTBEAT).to_bytes(8, "big") + captures.LINK_HEARTBEAT == HEARTBEAT
 
 
-def test_a_capture_in_every_cut() -> None:
+def test_an_etcd_capture_decodes_at_every_split_point() -> None:
     framed = len(captures.HEARTBEAT).to_bytes(8, "big") + captures.HEARTBEAT
     data = HEARTBEAT + framed + HEARTBEAT + framed
     for first in range(len(data) + 1):
@@ -32,14 +32,14 @@ spoken = strategies.messages().filter(lambda message: message.type is not Messag
 
 @pytest.mark.slow
 @given(st.lists(spoken, max_size=5), st.lists(st.integers(1, 30), min_size=1, max_size=20))
-def test_what_is_sent_arrives_in_any_cuts(messages: list[Message], cuts: list[int]) -> None:
+def test_messages_round_trip_however_the_stream_is_split(messages: list[Message], cuts: list[int]) -> None:
     encoder, decoder = MessageEncoder(), MessageDecoder()
     data = b"".join(encoder.encode(message) + encoder.heartbeat for message in messages)
     said = [one for one in messages if one.type is not MessageType.HEARTBEAT or one.to or one.sender]
     assert fed(decoder, data, cuts) == said
 
 
-def test_a_message_that_is_too_long_is_refused_before_it_has_come() -> None:
+def test_an_oversized_message_is_rejected_before_its_body_arrives() -> None:
     with pytest.raises(PeerError, match="exceeds the limit"):
         MessageDecoder().feed((PEER_MESSAGE_BYTES + 1).to_bytes(8, "big"))
     assert MessageDecoder().feed(PEER_MESSAGE_BYTES.to_bytes(8, "big")) == []
@@ -51,7 +51,7 @@ def test_a_snapshot_without_its_database_is_refused() -> None:
         MessageDecoder().feed(MessageEncoder().encode(Message(MessageType.SNAPSHOT, snapshot=Snapshot())))
 
 
-def test_what_only_a_later_release_sends_is_passed_over() -> None:
+def test_unknown_message_types_are_skipped() -> None:
     beat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
     encode = MessageEncoder().encode
     later = encode(beat).replace(b"\x08\x08", b"\x08\x18", 1)  # type 24
@@ -59,11 +59,11 @@ def test_what_only_a_later_release_sends_is_passed_over() -> None:
     assert MessageDecoder().feed(encode(beat) + later + encode(beat) + local + encode(beat)) == [beat] * 3
 
 
-def test_rubbish_is_refused() -> None:
+def test_invalid_input_is_rejected() -> None:
     with pytest.raises(PeerError, match="not a Raft message"):
         MessageDecoder().feed((3).to_bytes(8, "big") + b"\xff\xff\xff")
 
 
-def test_a_heartbeat_of_raft_is_no_heartbeat_of_the_stream() -> None:
+def test_a_raft_heartbeat_is_not_mistaken_for_a_link_heartbeat() -> None:
     beat = Message(MessageType.HEARTBEAT, to=1, sender=2, term=3, entries=[])
     assert MessageDecoder().feed(HEARTBEAT + MessageEncoder().encode(beat)) == [beat]

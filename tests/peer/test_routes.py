@@ -47,7 +47,7 @@ def as_peer(**fields: str) -> dict[str, str]:
 # --- Posts and streams ------------------------------------------------------------------------------------------
 
 
-async def test_a_message_is_taken(end: End) -> None:
+async def test_a_posted_message_is_delivered(end: End) -> None:
     answer = await call(end, "POST", "/raft", HEARTBEAT, **as_peer())
     assert (answer.status_code, answer.content) == (204, b"")
     assert answer.headers["x-etcd-cluster-id"] == "c1"
@@ -55,7 +55,7 @@ async def test_a_message_is_taken(end: End) -> None:
     assert end.transport.peers[B].peer_urls == ("http://127.0.0.1:1",)
 
 
-async def test_a_message_to_somebody_else_is_dropped(end: End) -> None:
+async def test_a_message_for_another_member_is_dropped(end: End) -> None:
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B))
     assert (await call(end, "POST", "/raft", other, **as_peer())).status_code == 204
     assert not end.heard.messages
@@ -92,7 +92,7 @@ LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, ter
         ("GET", "/raft/stream/message/b", b"", {"x_server_version": "3.5.1"}, 404, "error sender not found\n"),
     ],
 )
-async def test_what_is_refused(
+async def test_invalid_requests_get_the_same_errors_as_from_etcd(
     end: End, method: str, path: str, content: bytes, fields: dict[str, str], status: int, text: str
 ) -> None:
     for _ in range(2):  # having asked once changes nothing
@@ -107,7 +107,7 @@ async def test_what_is_refused(
     assert not end.heard.messages
 
 
-async def test_a_removed_member_is_told_so(end: End) -> None:
+async def test_a_removed_member_is_notified_of_its_removal(end: End) -> None:
     end.heard.removed.add(B)
     answer = await call(end, "POST", "/raft", HEARTBEAT, **as_peer())
     assert (answer.status_code, answer.json()) == (403, {"message": "cannot process message from removed member"})
@@ -117,7 +117,7 @@ async def test_a_removed_member_is_told_so(end: End) -> None:
     assert not end.transport.peers
 
 
-async def test_who_looks_for_another_member_hears_nothing_of_removals(end: End) -> None:
+async def test_a_request_for_another_member_gets_no_removal_notice(end: End) -> None:
     """It may be of a cluster that was restored with the ids of before, when this member was added later."""
     end.heard.removed.add(B)
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B, term=3))
@@ -130,14 +130,14 @@ async def test_who_looks_for_another_member_hears_nothing_of_removals(end: End) 
         assert (answer.status_code, answer.text) == (412, "to field mismatch\n")
 
 
-async def test_a_stream_that_is_meant_for_somebody_else_is_refused(end: End) -> None:
+async def test_a_stream_for_another_member_is_rejected(end: End) -> None:
     end.transport.add_peer(B, ("http://127.0.0.1:1",))
     answer = await call(end, "GET", "/raft/stream/message/b", **as_peer(x_raft_to="c"))
     assert (answer.status_code, answer.text) == (412, "to field mismatch\n")
     assert answer.headers["x-server-version"] == "3.6.0"
 
 
-async def test_a_newer_stream_takes_the_place_of_an_older_one(end: End) -> None:
+async def test_a_newer_stream_replaces_an_older_one(end: End) -> None:
     end.transport.add_peer(B, ("http://127.0.0.1:1",))
     headers = FIELDS | {"X-Raft-To": "a"}
     url = f"{end.url}/raft/stream/message/b"
@@ -166,7 +166,7 @@ async def test_a_newer_stream_takes_the_place_of_an_older_one(end: End) -> None:
         (len(HEARTBEAT).to_bytes(8, "big") + HEARTBEAT + b"db", 400, "wrong raft message type"),
     ],
 )
-async def test_a_snapshot_that_is_none_leaves_nothing_behind(end: End, content: bytes, status: int, text: str) -> None:
+async def test_an_invalid_snapshot_leaves_no_files(end: End, content: bytes, status: int, text: str) -> None:
     answer = await call(end, "POST", "/raft/snapshot", content, **as_peer())
     assert answer.status_code == status
     assert answer.text.startswith("failed to decode raft message (")
@@ -175,7 +175,7 @@ async def test_a_snapshot_that_is_none_leaves_nothing_behind(end: End, content: 
     assert not end.heard.received
 
 
-async def test_a_snapshot_in_small_pieces(end: End) -> None:
+async def test_a_snapshot_is_received_in_small_chunks(end: End) -> None:
     state = Snapshot(b"{}", SnapshotMetadata(index=4, term=2))
     message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, term=3, snapshot=state))
     body = len(message).to_bytes(8, "big") + message + b"database"
@@ -191,7 +191,7 @@ async def test_a_snapshot_in_small_pieces(end: End) -> None:
     assert content == b"database"
 
 
-async def test_a_snapshot_for_which_there_is_no_folder(end: End) -> None:
+async def test_a_snapshot_fails_if_its_directory_is_missing(end: End) -> None:
     message = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, snapshot=Snapshot()))
     end.snapshot_dir.rmdir()
     answer = await call(end, "POST", "/raft/snapshot", len(message).to_bytes(8, "big") + message + b"x", **as_peer())
@@ -200,18 +200,18 @@ async def test_a_snapshot_for_which_there_is_no_folder(end: End) -> None:
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/members"), ("GET", "/leases"), ("GET", "/raft")])
-async def test_methods_that_a_page_does_not_have(end: End, method: str, path: str) -> None:
+async def test_unsupported_methods_return_405(end: End, method: str, path: str) -> None:
     answer = await call(end, method, path)  # who asks is not looked at before that
     assert (answer.status_code, answer.text) == (405, "Method Not Allowed\n")
 
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/raft"), ("GET", "/raft/stream/message/2")])
-async def test_who_does_not_say_its_version_is_refused(end: End, method: str, path: str) -> None:
+async def test_a_request_without_a_version_is_rejected(end: End, method: str, path: str) -> None:
     answer = await call(end, method, path)
     assert (answer.status_code, answer.text) == (412, "incompatible version\n")
 
 
-async def test_a_stream_of_no_kind_is_not_there_for_anybody(end: End) -> None:
+async def test_an_unknown_stream_type_returns_404(end: End) -> None:
     answer = await call(end, "GET", "/raft/stream/other/2")
     assert (answer.status_code, answer.text) == (404, "404 page not found\n")
 
@@ -219,7 +219,7 @@ async def test_a_stream_of_no_kind_is_not_there_for_anybody(end: End) -> None:
 # --- Plain pages ------------------------------------------------------------------------------------------------
 
 
-async def test_the_pages_that_everybody_may_see(end: End) -> None:
+async def test_public_endpoints(end: End) -> None:
     probing = await call(end, "GET", "/raft/probing")
     assert probing.json()["OK"] is True
     assert probing.text.endswith("\n")
@@ -236,7 +236,7 @@ async def test_the_pages_that_everybody_may_see(end: End) -> None:
 
 
 @pytest.mark.slow
-async def test_promoting(end: End) -> None:
+async def test_the_promote_endpoint(end: End) -> None:
     answer = await call(end, "POST", "/members/promote/7")
     assert answer.json() == [{"id": 7, "peerURLs": ["http://b:1"]}]
     for refusal, status, text in (
@@ -257,7 +257,7 @@ async def test_promoting(end: End) -> None:
     assert (await call(end, "GET", "/members/promote/7")).status_code == 405
 
 
-async def test_leases(end: End) -> None:
+async def test_the_lease_endpoints(end: End) -> None:
     body = pb.LeaseKeepAliveRequest(ID=5).SerializeToString()
     answer = await call(end, "POST", "/leases", body)
     assert answer.headers["content-type"] == "application/protobuf"
@@ -270,7 +270,7 @@ async def test_leases(end: End) -> None:
 
 
 @pytest.mark.parametrize("path", ["/leases", "/leases/internal"])
-async def test_leases_that_are_refused(end: End, path: str) -> None:
+async def test_invalid_lease_requests_are_rejected(end: End, path: str) -> None:
     assert (await call(end, "GET", path)).status_code == 405
     answer = await call(end, "POST", path, b"\xff")
     assert (answer.status_code, answer.text) == (400, "error unmarshalling request\n")
@@ -290,7 +290,7 @@ async def test_leases_that_are_refused(end: End, path: str) -> None:
 
 
 @pytest.mark.slow
-async def test_hashes(end: End) -> None:
+async def test_the_hash_endpoint(end: End) -> None:
     answer = await call(end, "GET", "/members/hashkv", json.dumps({"revision": 4}))
     assert answer.json() == {
         "header": {"revision": 9},

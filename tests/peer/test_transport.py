@@ -68,7 +68,7 @@ async def check_talk(a: End, b: End) -> None:
         assert not sender.heard.unreachable
 
 
-async def test_two_members_talk(tmp_path: Path) -> None:
+async def test_two_members_exchange_messages(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -99,7 +99,7 @@ async def test_a_peer_that_only_closes_its_streams_is_not_reported_down(tmp_path
         assert a.heard.down == []
 
 
-async def test_all_kinds_arrive_in_the_order_of_their_stream(tmp_path: Path) -> None:
+async def test_messages_arrive_in_order_within_each_stream(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -112,7 +112,7 @@ async def test_all_kinds_arrive_in_the_order_of_their_stream(tmp_path: Path) -> 
         assert [one for one in b.heard.messages if one.type is MessageType.APPEND] == appends
 
 
-async def test_what_is_for_nobody_is_dropped(tmp_path: Path) -> None:
+async def test_a_message_without_a_known_recipient_is_dropped(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -122,7 +122,7 @@ async def test_what_is_for_nobody_is_dropped(tmp_path: Path) -> None:
         assert not a.heard.unreachable
 
 
-async def test_who_knows_nobody_speaks_to_nobody(tmp_path: Path) -> None:
+async def test_sending_to_unknown_members_creates_no_peers(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         a.transport.send([heartbeat(A, B)])
         a.transport.send([heartbeat(A, B), heartbeat(A, 0xC)])
@@ -130,7 +130,7 @@ async def test_who_knows_nobody_speaks_to_nobody(tmp_path: Path) -> None:
         assert not a.transport.peers
 
 
-async def test_posts_carry_what_no_stream_is_connected_for(tmp_path: Path) -> None:
+async def test_messages_are_posted_while_no_stream_is_connected(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_peer(B, (b.url,))  # b does not know a: its streams are not asked for
         a.transport.send([heartbeat(A, B)])
@@ -146,14 +146,14 @@ async def test_posts_carry_what_no_stream_is_connected_for(tmp_path: Path) -> No
         await connected(a, b)
 
 
-async def test_posts_go_to_the_next_url_when_one_does_not_answer(tmp_path: Path) -> None:
+async def test_posts_fail_over_to_the_next_url(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_peer(B, ("http://127.0.0.1:1", b.url))
         a.transport.send([heartbeat(A, B)])
         await until(lambda: b.heard.messages)
 
 
-async def test_a_proposal_that_nobody_takes_is_given_back(tmp_path: Path) -> None:
+async def test_an_undeliverable_proposal_is_returned(tmp_path: Path) -> None:
     proposal = Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"x")])
     async with speaking(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
@@ -162,7 +162,7 @@ async def test_a_proposal_that_nobody_takes_is_given_back(tmp_path: Path) -> Non
         assert a.heard.returned == [proposal]
 
 
-async def test_what_may_have_arrived_is_not_posted_to_another_url(tmp_path: Path) -> None:
+async def test_a_possibly_delivered_message_is_not_posted_to_another_url(tmp_path: Path) -> None:
     # A forwarded proposal that is taken twice is done twice.
     async def take_and_hang_up(stream: trio.SocketStream) -> None:
         with suppress(trio.BrokenResourceError):
@@ -177,7 +177,7 @@ async def test_what_may_have_arrived_is_not_posted_to_another_url(tmp_path: Path
         nursery.cancel_scope.cancel()
 
 
-async def test_who_cannot_be_reached_is_reported(tmp_path: Path) -> None:
+async def test_an_unreachable_peer_is_reported(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
         a.transport.send([heartbeat(A, B)])
@@ -188,7 +188,7 @@ async def test_who_cannot_be_reached_is_reported(tmp_path: Path) -> None:
         await until(lambda: a.heard.unreachable == [B, B])
 
 
-async def test_posts_on_their_way_are_bounded(tmp_path: Path) -> None:
+async def test_in_flight_posts_are_bounded(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
         a.transport.send([heartbeat(A, B)] * (PEER_POSTS + PEER_WAITING_POSTS + 5))
@@ -196,7 +196,7 @@ async def test_posts_on_their_way_are_bounded(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_posts_take_few_connections(tmp_path: Path) -> None:
+async def test_posts_use_a_bounded_number_of_connections(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
         for number in range(3):
@@ -207,7 +207,7 @@ async def test_posts_take_few_connections(tmp_path: Path) -> None:
         assert not a.heard.unreachable
 
 
-async def test_a_proposal_that_would_have_to_wait_is_given_back(tmp_path: Path) -> None:
+async def test_a_proposal_that_would_be_queued_is_returned(tmp_path: Path) -> None:
     proposals = [Message(MessageType.PROPOSAL, to=B, sender=A, entries=[Entry(data=b"%d" % n)]) for n in range(9)]
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.transport.add_remote(B, (b.url,))
@@ -216,7 +216,7 @@ async def test_a_proposal_that_would_have_to_wait_is_given_back(tmp_path: Path) 
         await until(lambda: len(b.heard.messages) == PEER_POSTS)
 
 
-async def test_what_is_for_somebody_who_is_not_there_is_given_back_at_once(tmp_path: Path) -> None:
+async def test_a_message_for_a_peer_that_is_down_fails_immediately(tmp_path: Path) -> None:
     """Its streams are dialled all the time, so nobody dials for a message."""
     async with speaking(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
@@ -230,7 +230,7 @@ async def test_what_is_for_somebody_who_is_not_there_is_given_back_at_once(tmp_p
                 await until(lambda: told)
 
 
-async def test_a_peer_that_does_not_read_is_not_written_to_for_ever(tmp_path: Path) -> None:
+async def test_a_peer_that_stops_reading_is_reported_unreachable(tmp_path: Path) -> None:
     async with speaking(A, tmp_path, unsent_bytes=-1) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -239,7 +239,7 @@ async def test_a_peer_that_does_not_read_is_not_written_to_for_ever(tmp_path: Pa
         assert a.transport.peers[B].counters.send_failures == 1
 
 
-async def test_a_peer_dies_and_comes_back_at_its_address(tmp_path: Path) -> None:
+async def test_a_peer_reconnects_after_restarting_at_the_same_address(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         async with speaking(B, tmp_path) as b:
             introduce(a, b)
@@ -257,7 +257,7 @@ async def test_a_peer_dies_and_comes_back_at_its_address(tmp_path: Path) -> None
             await check_talk(a, b)
 
 
-async def test_a_peer_moves(tmp_path: Path) -> None:
+async def test_a_peer_reconnects_after_changing_its_address(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         async with speaking(B, tmp_path) as b:
             introduce(a, b)
@@ -267,7 +267,7 @@ async def test_a_peer_moves(tmp_path: Path) -> None:
             await connected(a, b)
 
 
-async def test_members_of_two_clusters_do_not_talk(tmp_path: Path) -> None:
+async def test_members_of_different_clusters_exchange_no_messages(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path, cluster_id=0xC2) as b:
         introduce(a, b)
         a.transport.send([heartbeat(A, B)])
@@ -279,7 +279,7 @@ async def test_members_of_two_clusters_do_not_talk(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("version", ["2.3.0", "nonsense"])
-async def test_a_member_of_before_or_of_nothing_known_is_not_listened_to(tmp_path: Path, version: str) -> None:
+async def test_a_peer_with_an_old_or_invalid_version_is_rejected(tmp_path: Path, version: str) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path, version=version) as b:
         introduce(a, b)
         b.transport.send([heartbeat(B, A)])
@@ -288,7 +288,7 @@ async def test_a_member_of_before_or_of_nothing_known_is_not_listened_to(tmp_pat
         assert not streams(a, B)
 
 
-async def test_a_removed_member_is_told_so_on_a_stream(tmp_path: Path) -> None:
+async def test_a_removed_member_is_notified_on_its_stream(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -298,14 +298,14 @@ async def test_a_removed_member_is_told_so_on_a_stream(tmp_path: Path) -> None:
         assert B not in a.transport.peers
 
 
-async def test_a_removed_member_that_dials_is_told_so(tmp_path: Path) -> None:
+async def test_a_removed_member_is_notified_when_it_dials(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.heard.removed.add(B)
         b.transport.add_peer(A, (a.url,))
         await until(lambda: b.heard.is_out)
 
 
-async def test_a_removed_member_is_told_so_by_post(tmp_path: Path) -> None:
+async def test_a_removed_member_is_notified_when_it_posts(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         a.heard.removed.add(B)
         b.transport.add_remote(A, (a.url,))
@@ -315,7 +315,7 @@ async def test_a_removed_member_is_told_so_by_post(tmp_path: Path) -> None:
         assert B not in a.transport.peers
 
 
-async def test_the_membership_decides_who_is_spoken_to(tmp_path: Path) -> None:
+async def test_the_set_of_peers_follows_the_membership(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         await connected(a, b)
@@ -330,7 +330,7 @@ async def test_the_membership_decides_who_is_spoken_to(tmp_path: Path) -> None:
         assert A not in a.transport.peers
 
 
-async def test_of_three_members_one_may_be_left(tmp_path: Path) -> None:
+async def test_removing_one_peer_keeps_the_other_connected(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b, speaking(0xC, tmp_path) as c:
         introduce(a, b, c)
         for one, other in ((a, b), (a, c), (b, c)):
@@ -341,7 +341,7 @@ async def test_of_three_members_one_may_be_left(tmp_path: Path) -> None:
         await check_talk(a, b)
 
 
-async def test_strangers_are_remembered_up_to_a_bound(tmp_path: Path) -> None:
+async def test_the_number_of_unknown_remotes_is_bounded(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         for stranger in range(100, 100 + 2 * PEER_REMOTES):
             a.transport.add_remote(stranger, ("http://127.0.0.1:1",))
@@ -397,7 +397,7 @@ async def test_a_snapshot_is_sent(tmp_path: Path, pieces: tuple[bytes, ...]) -> 
         assert b.transport.peers[A].counters.received_snapshots.seconds.count == 1
 
 
-async def test_a_snapshot_goes_to_an_address_that_works(tmp_path: Path) -> None:
+async def test_a_snapshot_fails_over_to_a_working_address(tmp_path: Path) -> None:
     """At once where the first one is dead; where somebody else answers there, at the next try."""
 
     async def refuse(stream: trio.SocketStream) -> None:
@@ -420,7 +420,7 @@ async def test_a_snapshot_goes_to_an_address_that_works(tmp_path: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_snapshot_that_is_cut_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_an_interrupted_snapshot_leaves_nothing_behind(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
         introduce(a, b)
         source = Database(b"a" * 500_000, OSError("the disk is gone"))
@@ -436,7 +436,7 @@ async def test_a_snapshot_that_is_cut_leaves_nothing_behind(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-async def test_a_snapshot_to_somebody_who_dies_meanwhile(tmp_path: Path) -> None:
+async def test_a_snapshot_fails_if_the_receiver_dies(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a:
         async with speaking(B, tmp_path) as b:
             introduce(a, b)
@@ -471,7 +471,7 @@ async def test_a_snapshot_that_cannot_be_used_is_reported(tmp_path: Path, fault:
 
 
 @pytest.mark.parametrize("urls", [(), ("http://127.0.0.1:1",)])
-async def test_a_snapshot_to_nobody_is_reported_and_its_file_closed(tmp_path: Path, urls: tuple[str, ...]) -> None:
+async def test_a_snapshot_to_an_unknown_peer_fails_and_closes_its_file(tmp_path: Path, urls: tuple[str, ...]) -> None:
     async with speaking(A, tmp_path) as a:
         if urls:
             a.transport.add_peer(B, urls)
@@ -512,7 +512,7 @@ def client_tls(certificates: Certificates, with_certificate: bool = True) -> Cli
     return ClientTls(ClientTlsOptions(certificates.ca, *pair, protocols=("http/1.1",)))
 
 
-async def test_members_talk_over_tls_with_client_certificates(tmp_path: Path) -> None:
+async def test_members_communicate_over_mutual_tls(tmp_path: Path) -> None:
     certificates = make(tmp_path / "tls")
     server, client = server_tls(certificates), lambda: client_tls(certificates)
     async with (
@@ -527,7 +527,7 @@ async def test_members_talk_over_tls_with_client_certificates(tmp_path: Path) ->
         assert a.heard.snapshots == [(B, True)]
 
 
-async def test_who_has_no_client_certificate_is_not_let_in(tmp_path: Path) -> None:
+async def test_a_peer_without_a_client_certificate_is_rejected(tmp_path: Path) -> None:
     certificates = make(tmp_path / "tls")
     server = server_tls(certificates)
     async with (
@@ -542,7 +542,7 @@ async def test_who_has_no_client_certificate_is_not_let_in(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(("name", "gets_in"), [("alice", True), ("bob", False)])
-async def test_only_allowed_common_names_are_let_in(tmp_path: Path, name: str, gets_in: bool) -> None:
+async def test_only_allowed_common_names_are_accepted(tmp_path: Path, name: str, gets_in: bool) -> None:
     certificates = make(tmp_path / "tls")
     server, client = server_tls(certificates, allowed_common_names=(name,)), lambda: client_tls(certificates)
     async with (
@@ -558,7 +558,7 @@ async def test_only_allowed_common_names_are_let_in(tmp_path: Path, name: str, g
             assert not b.heard.messages
 
 
-async def test_members_with_self_signed_certificates_talk(tmp_path: Path) -> None:
+async def test_members_with_self_signed_certificates_communicate(tmp_path: Path) -> None:
     now = datetime.datetime.now(datetime.UTC)
     pair = self_signed_pair(tmp_path / "fixtures", ["127.0.0.1"], now, 1)
     server = ServerTls(TlsOptions(*pair), lambda text: None)
@@ -592,7 +592,7 @@ async def test_members_with_self_signed_certificates_talk(tmp_path: Path) -> Non
         b"x" * 200_000,
     ],
 )
-async def test_whatever_a_peer_answers_it_is_dialled_again(tmp_path: Path, answer: bytes) -> None:
+async def test_a_peer_is_redialed_after_any_response(tmp_path: Path, answer: bytes) -> None:
     """Nothing that somebody at a peer's address says ends the transport."""
     dialled = 0
 

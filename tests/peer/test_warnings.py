@@ -21,7 +21,7 @@ async def first_trouble(end: End, lines: list[Any]) -> str:
     return str(next(line["error"] for line in lines if line["event"] == "problem with a peer"))
 
 
-async def test_a_peer_that_takes_connections_and_says_nothing(tmp_path: Path) -> None:
+async def test_a_peer_that_accepts_connections_but_does_not_respond_is_logged(tmp_path: Path) -> None:
     """A frozen process, or something else on its port."""
     with socket.create_server(("127.0.0.1", 0)) as silent, capture_logs() as lines:
         async with speaking(A, tmp_path, read_seconds=0.1) as a:
@@ -30,7 +30,7 @@ async def test_a_peer_that_takes_connections_and_says_nothing(tmp_path: Path) ->
     assert "accepted the connection but did not respond within 0.1 s" in told
 
 
-async def test_a_peer_that_is_not_there(tmp_path: Path) -> None:
+async def test_a_refused_connection_is_logged(tmp_path: Path) -> None:
     with socket.socket() as bound, capture_logs() as lines:
         bound.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{bound.getsockname()[1]}"
@@ -41,7 +41,7 @@ async def test_a_peer_that_is_not_there(tmp_path: Path) -> None:
     assert told.endswith("Connection refused")
 
 
-async def test_a_peer_with_another_clock(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_clock_skew_is_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async def an_hour_ago(self: PeerEndpoints, head: object, body: bytes) -> tuple[int, bytes, str]:
         now = datetime.datetime.now(datetime.UTC) - datetime.timedelta(hours=1)
         return 200, f'{{"OK":true,"Now":"{now.isoformat()}"}}'.encode(), "text/plain"
@@ -56,7 +56,7 @@ async def test_a_peer_with_another_clock(tmp_path: Path, monkeypatch: pytest.Mon
     assert "s behind this member's: synchronise both with NTP" in told
 
 
-async def test_a_peer_that_is_connected_is_told_of_in_etcds_words(tmp_path: Path) -> None:
+async def test_a_connected_peer_is_logged_with_the_etcd_message(tmp_path: Path) -> None:
     """Container images start a member that has data and wait for this line."""
     with capture_logs() as lines:
         async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
@@ -66,7 +66,7 @@ async def test_a_peer_that_is_connected_is_told_of_in_etcds_words(tmp_path: Path
     assert [line["peer_id"] for line in lines if line["event"] == words].count(f"{B:x}") == 2
 
 
-async def test_members_of_two_clusters_hear_of_it_in_etcds_words(tmp_path: Path) -> None:
+async def test_a_cluster_id_mismatch_is_logged_with_the_etcd_message(tmp_path: Path) -> None:
     with capture_logs() as lines:
         async with speaking(A, tmp_path) as a, speaking(B, tmp_path, cluster_id=0xC2) as b:
             a.transport.add_peer(B, (b.url,))

@@ -58,7 +58,7 @@ _OldMessage, _NewMessage = _messages()
 
 
 @given(_OLD)
-def test_the_old_form_is_that_of_protobuf(change: ConfChange) -> None:
+def test_conf_change_encoding_matches_protobuf(change: ConfChange) -> None:
     context = change.context or None
     message = _OldMessage(id=change.id, type=change.type, node_id=change.node_id, context=context)
     assert change.encode() == message.SerializeToString()
@@ -67,7 +67,7 @@ def test_the_old_form_is_that_of_protobuf(change: ConfChange) -> None:
 
 
 @given(_NEW)
-def test_the_new_form_is_that_of_protobuf(change: ConfChangeV2) -> None:
+def test_conf_change_v2_encoding_matches_protobuf(change: ConfChangeV2) -> None:
     message = _NewMessage(transition=change.transition, context=change.context or None)
     for single in change.changes:
         message.changes.add(type=single.type, node_id=single.node_id)
@@ -75,7 +75,7 @@ def test_the_new_form_is_that_of_protobuf(change: ConfChangeV2) -> None:
     assert decode_change(change.entry()) == change
 
 
-def test_no_data_asks_to_leave_a_joint_configuration() -> None:
+def test_empty_data_means_leaving_a_joint_configuration() -> None:
     assert decode_change(Entry(EntryType.CONF_CHANGE_V2)) == ConfChangeV2()
 
 
@@ -95,7 +95,7 @@ def test_garbage_is_a_change_or_an_error(data: bytes, kind: EntryType) -> None:
 
 
 @given(_NEW, st.data())
-def test_every_cut_is_a_shorter_change_or_an_error(change: ConfChangeV2, data: st.DataObject) -> None:
+def test_truncated_data_decodes_to_a_shorter_change_or_fails(change: ConfChangeV2, data: st.DataObject) -> None:
     encoded = change.encode()
     cut = data.draw(st.integers(0, len(encoded)))
     try:
@@ -108,11 +108,11 @@ def test_every_cut_is_a_shorter_change_or_an_error(change: ConfChangeV2, data: s
 @pytest.mark.parametrize(
     "data", [b"\x08\x09", b"\x12\x02\x08\x09", b"\x08", b"\x08" + b"\xff" * 10, b"\x12\x05\x08", b"\x0b", b"\x3d\x01"]
 )
-def test_what_is_no_change(data: bytes) -> None:
+def test_an_invalid_conf_change_v2_is_rejected(data: bytes) -> None:
     with pytest.raises(ChangeDecodeError):
         ConfChangeV2.decode(data)
 
 
-def test_what_is_no_old_change() -> None:
+def test_an_invalid_conf_change_is_rejected() -> None:
     with pytest.raises(ChangeDecodeError):
         ConfChange.decode(b"\x10\x07")

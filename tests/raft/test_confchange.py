@@ -70,7 +70,7 @@ def test_a_snapshot_restores_the_configuration(steps: list[tuple[str, list[ConfC
     assert all(record.next == 7 for record in restored.progress.values())
 
 
-def test_nothing_restores_to_nothing() -> None:
+def test_an_empty_conf_state_restores_an_empty_configuration() -> None:
     tracker = Tracker(10)
     restore(tracker, 7, ConfState())
     assert tracker.configuration == Configuration()
@@ -97,7 +97,9 @@ def _progress(*learners: int, known: tuple[int, ...] = (1, 2, 3)) -> dict[int, P
         (Configuration({1}, auto_leave=True), _progress(), "AutoLeave must be false when not joint"),
     ],
 )
-def test_invariants(configuration: Configuration, progress: dict[int, Progress], complaint: str) -> None:
+def test_invariant_violations_are_rejected(
+    configuration: Configuration, progress: dict[int, Progress], complaint: str
+) -> None:
     with pytest.raises(ConfChangeRefused) as refused:
         check_invariants(configuration, progress)
     assert str(refused.value) == complaint

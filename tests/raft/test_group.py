@@ -27,7 +27,7 @@ _KINDS: dict[str, dict[str, object]] = {
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", _KINDS)
 @pytest.mark.parametrize("seed", range(12))
-def test_nothing_committed_is_lost(kind: str, seed: int) -> None:
+def test_committed_entries_are_never_lost(kind: str, seed: int) -> None:
     group = Group(seed, size=3 + 2 * (seed % 2), **_KINDS[kind])
     for _ in range(6000):
         group.step()
@@ -44,7 +44,7 @@ def test_reads_are_answered() -> None:
     assert sum(group.reads_answered for group in groups) > 5
 
 
-def test_a_seed_tells_everything() -> None:
+def test_a_seed_determines_the_run() -> None:
     outcomes = []
     for _ in range(2):
         group = Group(7, size=3, pre_vote=True)

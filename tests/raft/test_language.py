@@ -30,7 +30,7 @@ def test_arguments(directive: str, arguments: list[tuple[str, tuple[str, ...]]])
 
 
 @pytest.mark.parametrize("directive", ["command =x", "command a =x", "command k=(a", "command k=((a)"])
-def test_what_is_no_directive(directive: str) -> None:
+def test_an_invalid_directive_is_rejected(directive: str) -> None:
     with pytest.raises(TranscriptError):
         parse_directive(directive)
 
@@ -60,14 +60,14 @@ def test_cases(text: str, cases: list[tuple[str, str, str]]) -> None:
     assert _outputs(text) == cases
 
 
-def test_a_directive_may_go_on_in_the_next_line() -> None:
+def test_a_directive_may_continue_on_the_next_line() -> None:
     (case,) = read_cases("a b=1 \\\n  c\\\nd\n----\n")
     assert [argument.key for argument in case.arguments] == ["b", "c", "d"]
     assert case.line == 1
 
 
 @pytest.mark.parametrize("text", ["a\n----\n----\nout\n", "a\n----\n----\nout\n----\n----\nb\n", "a =\n----\n"])
-def test_what_is_no_transcript(text: str) -> None:
+def test_an_invalid_transcript_is_rejected(text: str) -> None:
     with pytest.raises(TranscriptError):
         read_cases(text)
 
@@ -80,7 +80,7 @@ def test_lookup_takes_the_first_and_needs_one_value() -> None:
             case.lookup(key)
 
 
-def test_words_and_numbers() -> None:
+def test_booleans_and_integers_are_parsed() -> None:
     assert boolean("t") is True
     assert boolean("FALSE") is False
     assert integer("007") == 7
@@ -90,7 +90,7 @@ def test_words_and_numbers() -> None:
 
 
 @pytest.mark.parametrize("output", ["", "one\n", "one\n\ntwo\n", "one\n----\n\ntwo\n", " \n"])
-def test_what_is_rewritten_reads_back(output: str) -> None:
+def test_a_rewritten_transcript_round_trips(output: str) -> None:
     text = "# first\na\nin\n----\nold\n\nb\n----\n\n"
     written = rewrite(text, read_cases(text), [output, "other\n"])
     assert [case.expected for case in read_cases(written)] == [output, "other\n"]

@@ -165,7 +165,7 @@ def _tail(*items: Entry, offset: int = 5) -> tuple[Unstable, RecordingLogger]:
     return tail, logger
 
 
-def test_appending_in_front_of_the_tail_replaces_it() -> None:
+def test_appending_before_the_unstable_tail_replaces_it() -> None:
     for first in (4, 5):
         tail, logger = _tail(entry(5), entry(6))
         tail.accept_in_progress()
@@ -174,7 +174,7 @@ def test_appending_in_front_of_the_tail_replaces_it() -> None:
         assert logger.lines == [f"INFO replace the unstable entries from index {first}"]
 
 
-def test_appending_inside_the_tail_cuts_it() -> None:
+def test_appending_inside_the_unstable_tail_truncates_it() -> None:
     tail, logger = _tail(entry(5), entry(6), entry(7))
     tail.accept_in_progress()
     handed_out = tail.slice(5, 8)
@@ -186,7 +186,7 @@ def test_appending_inside_the_tail_cuts_it() -> None:
     assert logger.lines == ["INFO truncate the unstable entries before index 6"]
 
 
-def test_acknowledgements_that_do_not_fit_are_ignored() -> None:
+def test_mismatched_acknowledgements_are_ignored() -> None:
     tail, logger = _tail(entry(5, 2), entry(6, 2))
     tail.snapshot = snapshot_of((1,), index=4)
     tail.stable_to(7, 2)
@@ -248,7 +248,7 @@ def test_broken_invariants_are_fatal() -> None:
     assert log.entries_from(4, NO_LIMIT) == [entry(4), entry(5), entry(6)]
 
 
-def test_below_the_snapshot_nothing_can_be_read() -> None:
+def test_entries_before_the_snapshot_are_compacted() -> None:
     log = _log()
     with pytest.raises(Compacted):
         log.slice(3, 5, NO_LIMIT)
@@ -258,7 +258,7 @@ def test_below_the_snapshot_nothing_can_be_read() -> None:
     assert log.term_or_zero(2) == 0
 
 
-def test_nothing_is_handed_out_beside_an_unstable_snapshot() -> None:
+def test_no_committed_entries_are_returned_while_a_snapshot_is_unstable() -> None:
     log = _log()
     assert log.next_committed(allow_unstable=True) == [entry(4), entry(5)]
     log.restore(snapshot_of((1,), index=9))
@@ -267,7 +267,7 @@ def test_nothing_is_handed_out_beside_an_unstable_snapshot() -> None:
     assert not log.has_next_committed(allow_unstable=True)
 
 
-def test_handing_out_pauses_until_acknowledged() -> None:
+def test_delivery_of_committed_entries_pauses_until_acknowledged() -> None:
     log = _log()
     log.commit_to(6)
     log.max_applying_size = 2 * entry_size(entry(4))

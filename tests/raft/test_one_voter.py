@@ -34,7 +34,7 @@ def _leader(**settings: Any) -> Harness:
     return harness
 
 
-def test_it_elects_itself_after_the_timeout() -> None:
+def test_a_single_voter_elects_itself_after_the_timeout() -> None:
     harness = Harness((1,))
     for _ in range(4):
         harness.node.tick()
@@ -87,7 +87,7 @@ def test_nothing_is_committed_before_it_is_written() -> None:
     assert harness.node.committed == 12
 
 
-def test_only_a_leader_takes_a_batch() -> None:
+def test_only_a_leader_accepts_a_batch() -> None:
     with pytest.raises(ProposalDropped):
         Harness((1,)).node.propose_many([b"x"])
     with pytest.raises(ProposalDropped):
@@ -113,7 +113,7 @@ def test_uncommitted_payload_is_limited() -> None:
     harness.node.propose(b"1")
 
 
-def test_reads_are_answered_at_once_after_the_first_commit() -> None:
+def test_reads_are_served_immediately_after_the_first_commit() -> None:
     harness = Harness((1,), hard_state=HardState(1, 1, 10))
     harness.node.read_index(b"too early")
     assert "INFO 1 no leader at term 1; dropping index reading msg" in harness.logger.take()
@@ -130,7 +130,7 @@ def test_reads_are_answered_at_once_after_the_first_commit() -> None:
     assert not harness.node.has_ready()
 
 
-def test_it_goes_on_where_its_storage_ends() -> None:
+def test_a_restarted_node_resumes_from_its_storage() -> None:
     harness = _leader()
     harness.node.propose_many([b"a", b"b"])
     harness.settle()
@@ -156,7 +156,7 @@ def test_a_commit_index_out_of_the_log_is_fatal(commit: int) -> None:
     assert logger.lines[-1] == f"FATAL 1 state.commit {commit} is out of range [10, 11]"
 
 
-def test_a_configuration_that_cannot_be_is_fatal() -> None:
+def test_an_invalid_configuration_is_fatal() -> None:
     for state in (
         ConfState(voters=(1,), learners=(1,)),
         ConfState(learners=(1,)),
@@ -195,7 +195,7 @@ def test_a_committed_change_that_cannot_be_applied_is_fatal() -> None:
         harness.node.apply_conf_change(ConfChange(ConfChangeType.REMOVE_NODE, 1))
 
 
-def test_the_cycle_is_enforced() -> None:
+def test_the_ready_advance_cycle_is_enforced() -> None:
     harness = _leader()
     ready = harness.node.ready()
     with pytest.raises(BrokenInvariant):
@@ -219,7 +219,7 @@ def test_the_cycle_is_enforced() -> None:
         {"id": 1, "read_only": 1},
     ],
 )
-def test_settings_that_cannot_work(settings: dict[str, int]) -> None:
+def test_invalid_settings_are_rejected(settings: dict[str, int]) -> None:
     with pytest.raises((ValueError, TypeError)):  # compiled, the last one is a TypeError
         Config(**settings).check()  # type: ignore[arg-type]
 

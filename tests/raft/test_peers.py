@@ -93,7 +93,7 @@ def _reject(harness: Harness, peer: int) -> None:
 
 
 @pytest.mark.parametrize("ok", [True, False])
-def test_reports_about_snapshots(ok: bool) -> None:
+def test_snapshot_status_reports_update_progress(ok: bool) -> None:
     harness = _needs_snapshot()
     harness.node.report_snapshot(3, ok)
     assert harness.logger.take() == [], "nobody waits for a snapshot"
@@ -115,7 +115,7 @@ def test_reports_about_snapshots(ok: bool) -> None:
     assert harness.logger.take() == ["DEBUG 1 no progress available for 9"]
 
 
-def test_a_snapshot_in_the_making_is_asked_for_again() -> None:
+def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
     harness = _needs_snapshot()
     made = harness.storage.snapshot
 
@@ -131,7 +131,7 @@ def test_a_snapshot_in_the_making_is_asked_for_again() -> None:
     assert [message.type for message in harness.messages()] == [M.SNAPSHOT]
 
 
-def test_a_silent_peer_gets_no_snapshot() -> None:
+def test_an_inactive_peer_gets_no_snapshot() -> None:
     harness = _needs_snapshot()
     harness.node.core.tracker.progress[3].recently_active = False
     harness.node.propose(b"y")
@@ -139,7 +139,7 @@ def test_a_silent_peer_gets_no_snapshot() -> None:
     assert "DEBUG ignore sending snapshot to 3 since it is not recently active" in harness.logger.take()
 
 
-def test_a_snapshot_for_others_is_not_restored() -> None:
+def test_a_snapshot_that_excludes_this_node_is_not_restored() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((2, 3), index=20)))
     assert any("attempted to restore snapshot but it is not in the ConfState" in line for line in harness.logger.lines)
@@ -170,7 +170,7 @@ def test_a_pre_vote_of_a_lower_term_is_refused() -> None:
 
 
 @pytest.mark.parametrize("settings", [{}, {"pre_vote": True}, {"check_quorum": True}])
-def test_a_leader_of_a_lower_term_is_told_where_it_could_get_stuck(settings: dict[str, Any]) -> None:
+def test_a_stale_leader_gets_a_response_only_with_pre_vote_or_check_quorum(settings: dict[str, Any]) -> None:
     harness = Harness((1, 2, 3), **settings)
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=5))
     harness.settle()
@@ -203,7 +203,7 @@ def test_votes_count_once_and_only_of_the_right_kind() -> None:
     assert harness.node.state == StateType.LEADER
 
 
-def test_a_candidate_follows_whoever_leads_its_term() -> None:
+def test_a_candidate_follows_the_leader_of_its_term() -> None:
     for kind in (M.APPEND, M.HEARTBEAT, M.SNAPSHOT):
         harness = Harness((1, 2, 3))
         harness.node.campaign()
@@ -212,7 +212,7 @@ def test_a_candidate_follows_whoever_leads_its_term() -> None:
         assert (harness.node.state, harness.node.leader, harness.node.term) == (StateType.FOLLOWER, 3, 1)
 
 
-def test_a_candidate_ignores_the_request_to_take_over() -> None:
+def test_a_candidate_ignores_timeout_now() -> None:
     harness = Harness((1, 2, 3))
     harness.node.campaign()
     harness.settle()
@@ -235,7 +235,7 @@ def test_a_pre_candidate_that_was_demoted_meanwhile_warns() -> None:
     assert "WARN 1 is unpromotable; campaign() should have been called" in harness.logger.lines
 
 
-def test_a_leader_that_hears_from_nobody_steps_down() -> None:
+def test_a_leader_without_an_active_quorum_steps_down() -> None:
     harness = leader(check_quorum=True)
     for _ in range(6):
         harness.node.tick()
@@ -259,7 +259,7 @@ def test_a_snapshot_written_in_an_older_term_still_counts() -> None:
     assert harness.node.state == StateType.CANDIDATE
 
 
-def test_a_change_that_a_snapshot_has_overtaken_is_not_made_again() -> None:
+def test_a_change_superseded_by_a_snapshot_is_not_reapplied() -> None:
     harness = Harness((1, 2))
     change = ConfChange(ConfChangeType.REMOVE_NODE, 2)
     harness.node.step(Message(M.SNAPSHOT, to=1, sender=2, term=1, snapshot=snapshot_of((1, 2, 3), index=20)))
@@ -267,7 +267,7 @@ def test_a_change_that_a_snapshot_has_overtaken_is_not_made_again() -> None:
     assert harness.node.apply_conf_change(change, index=21).voters == (1, 3)
 
 
-def test_heartbeats_at_their_interval() -> None:
+def test_heartbeats_are_sent_at_the_configured_interval() -> None:
     harness = leader(heartbeat_ticks=2, election_ticks=10)
     counts = []
     for _ in range(5):
@@ -342,7 +342,7 @@ def test_leaving_a_joint_configuration_is_proposed_once() -> None:
 # --- what is refused at the door ------------------------------------------------------------------------------------
 
 
-def test_the_filter_for_messages_from_outside() -> None:
+def test_step_rejects_local_messages_and_unknown_peers() -> None:
     harness = leader()
     for kind in (M.HUP, M.BEAT, M.UNREACHABLE, M.SNAPSHOT_STATUS, M.CHECK_QUORUM, M.STORAGE_APPLY_RESPONSE):
         with pytest.raises(LocalMessage, match="raft: cannot step raft local message"):
@@ -361,13 +361,13 @@ def test_a_message_without_a_term_is_refused(kind: MessageType) -> None:
     assert not harness.node.has_ready()
 
 
-def test_a_proposal_of_nothing_is_refused() -> None:
+def test_a_proposal_without_entries_is_rejected() -> None:
     with pytest.raises(RaftError, match="MsgProp from 2 has no entries"):
         leader().node.step(Message(M.PROPOSAL, to=1, sender=2))
 
 
 @pytest.mark.parametrize("indexes", [[12], [10], [11, 13], [11, 11]])
-def test_entries_that_do_not_follow_each_other_are_refused(indexes: list[int]) -> None:
+def test_non_contiguous_entries_are_rejected(indexes: list[int]) -> None:
     harness = Harness((1, 2))
     entries = [entry(index) for index in indexes]
     with pytest.raises(RaftError, match="MsgApp from 2 after 10"):
@@ -400,7 +400,7 @@ def test_an_undecodable_change_is_dropped() -> None:
     assert not harness.node.has_ready()
 
 
-def test_a_follower_that_does_not_forward() -> None:
+def test_a_follower_drops_proposals_if_forwarding_is_disabled() -> None:
     harness = Harness((1, 2), disable_proposal_forwarding=True)
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=1))
     with pytest.raises(ProposalDropped):

@@ -87,7 +87,7 @@ def test_a_change_with_context() -> None:
     assert printing.change_letters(change) == "l17 u2"
 
 
-def test_every_part_of_a_progress() -> None:
+def test_all_progress_fields_are_printed() -> None:
     progress = Progress(6, Inflights(1), match=5, learner=True)
     progress.become_replicate()
     progress.sent_entries(1, 3)

@@ -103,7 +103,7 @@ TestProgress = ProgressMachine.TestCase
 TestProgress.settings = settings(max_examples=60, stateful_step_count=25, deadline=None)
 
 
-def test_one_message_may_overshoot_the_bytes() -> None:
+def test_one_message_may_exceed_the_in_flight_byte_limit() -> None:
     window = Inflights(max_count=10, max_bytes=10)
     window.add(1, 9)
     assert not window.full
@@ -122,7 +122,7 @@ def test_a_commit_index_helps_only_if_the_peer_could_use_it(match: int, ahead: i
     assert progress.commit_may_help(commit) == (commit > match and ahead > 0)
 
 
-def test_a_failed_snapshot_is_not_counted_on() -> None:
+def test_a_failed_snapshot_resets_the_next_index() -> None:
     progress = Progress(3, Inflights(9), match=2)
     progress.become_snapshot(10)
     assert progress.next == 11
@@ -131,7 +131,7 @@ def test_a_failed_snapshot_is_not_counted_on() -> None:
     assert (progress.next, progress.sent_commit) == (3, 2)
 
 
-def test_a_clone_is_a_progress_of_its_own() -> None:
+def test_a_clone_is_independent() -> None:
     progress = Progress(3, Inflights(9), match=2, learner=True, active=True)
     progress.become_snapshot(10)
     clone = progress.clone()

@@ -49,7 +49,7 @@ def test_joint_committed(incoming: set[int], outgoing: set[int], acknowledged: d
 
 
 @given(_VOTERS, _VOTERS, _INDEXES, st.data())
-def test_what_lies_under_the_result_does_not_matter(
+def test_lowering_indexes_below_the_commit_index_does_not_change_it(
     incoming: set[int], outgoing: set[int], acknowledged: dict[int, int], data: st.DataObject
 ) -> None:
     result = joint_committed(incoming, outgoing, acknowledged)
@@ -78,7 +78,7 @@ def test_joint_vote(incoming: set[int], outgoing: set[int], votes: dict[int, boo
 
 
 @given(_VOTERS, _VOTERS, _VOTES, st.integers(1, 9), st.booleans())
-def test_a_decision_stands_whatever_is_answered_later(
+def test_later_votes_do_not_change_a_decided_result(
     incoming: set[int], outgoing: set[int], votes: dict[int, bool], voter: int, granted: bool
 ) -> None:
     result = joint_vote(incoming, outgoing, votes)

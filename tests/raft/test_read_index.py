@@ -36,7 +36,7 @@ def test_a_quorum_confirms_reads_in_order() -> None:
     assert _contexts(harness.messages()) == [b""], "nobody waits any more"
 
 
-def test_contexts_that_are_not_ours_confirm_nothing() -> None:
+def test_unknown_contexts_confirm_no_reads() -> None:
     harness = leader()
     harness.node.read_index(b"r")
     harness.settle()
@@ -61,7 +61,7 @@ def test_a_new_leader_postpones_reads() -> None:
     assert ready.read_states == [ReadState(11, b"r")]
 
 
-def test_a_lease_answers_at_once() -> None:
+def test_lease_based_reads_are_served_immediately() -> None:
     harness = leader(check_quorum=True, read_only=ReadOnlyOption.LEASE_BASED)
     harness.node.read_index(b"r")
     (ready,) = harness.settle()
@@ -70,7 +70,7 @@ def test_a_lease_answers_at_once() -> None:
     assert harness.settle() == []
 
 
-def test_an_answer_to_a_follower_becomes_a_read_state() -> None:
+def test_a_response_to_a_follower_becomes_a_read_state() -> None:
     harness = Harness((1, 2))
     harness.node.step(Message(M.HEARTBEAT, to=1, sender=2, term=1))
     harness.settle()

@@ -37,7 +37,7 @@ def test_an_empty_storage() -> None:
     assert storage.last_index() == 0
 
 
-def test_a_snapshot_is_where_the_log_begins() -> None:
+def test_the_log_starts_after_the_snapshot() -> None:
     storage = _filled()
     storage.set_hard_state(HardState(3, 1, 5))
     assert storage.initial_state() == (HardState(3, 1, 5), ConfState(voters=(1, 2)))
@@ -51,7 +51,7 @@ def test_a_snapshot_is_where_the_log_begins() -> None:
         storage.entries(5, 8)
 
 
-def test_entries_are_limited_by_size_but_never_none() -> None:
+def test_entries_are_limited_by_size_but_at_least_one_is_returned() -> None:
     storage = _filled()
     size = entry_size(entry(4, 2))
     assert len(storage.entries(4, 7, NO_LIMIT)) == 3
@@ -75,7 +75,7 @@ def test_appending_overwrites(appended: list[Entry], terms: list[int]) -> None:
     assert [item.term for item in storage.entries(4, storage.last_index() + 1)] == terms
 
 
-def test_a_gap_is_ours_to_blame() -> None:
+def test_a_gap_in_the_log_fails_an_assertion() -> None:
     with pytest.raises(AssertionError, match="missing log entry"):
         _filled().append([entry(8)])
 

@@ -73,7 +73,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_runner_counts_what_passes(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_runner_counts_passing_files(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert transcripts.main([str(folder)]) == 0
     assert capsys.readouterr().out == "1 passed, 0 failed\n"
 
@@ -91,7 +91,7 @@ def test_runner_counts_what_passes(folder: Path, capsys: pytest.CaptureFixture[s
         ("add-nodes 1 read-only=lease-based\n----\nok\n", "wrong.txt:1: add-nodes: ValueError: lease-based reads"),
     ],
 )
-def test_runner_says_where_a_file_first_differs(
+def test_runner_reports_the_first_difference(
     folder: Path, capsys: pytest.CaptureFixture[str], text: str, complaint: str
 ) -> None:
     (folder / "wrong.txt").write_text(text)
@@ -108,7 +108,7 @@ def test_rewriting_fills_in_outputs_and_nothing_else(folder: Path, capsys: pytes
     assert path.read_text() == "# why\n\nvote cfg=(1) votes=(n)\n----\nVoteLost\n\n# and\nvote\n----\nVoteWon\n"
 
 
-def test_runner_explains_its_arguments(capsys: pytest.CaptureFixture[str]) -> None:
+def test_runner_prints_usage_for_invalid_arguments(capsys: pytest.CaptureFixture[str]) -> None:
     assert transcripts.main([]) == 2
     assert transcripts.main(["--all", "folder"]) == 2
     assert "usage" in capsys.readouterr().err

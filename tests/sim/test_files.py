@@ -46,7 +46,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in folder.iterdir()}
 
 
-def test_a_killed_program_leaves_everything_and_a_power_cut_what_was_synced() -> None:
+def test_a_kill_preserves_all_writes_and_a_power_cut_preserves_synced_ones() -> None:
     disk = make_disk(1)
     (disk.folder / "synced").write_bytes(b"old" * 1000)
     sync(disk.folder / "synced")
@@ -72,7 +72,7 @@ def test_a_killed_program_leaves_everything_and_a_power_cut_what_was_synced() ->
 
 
 @pytest.mark.parametrize("size", [512, 4096])
-def test_pieces_are_written_whole_or_not_at_all(size: int) -> None:
+def test_sectors_are_written_atomically(size: int) -> None:
     torn = 0
     for seed in range(60):
         disk = make_disk(seed)
@@ -90,7 +90,7 @@ def test_pieces_are_written_whole_or_not_at_all(size: int) -> None:
     assert torn > 20
 
 
-def test_what_a_failed_sync_has_dropped_is_read_until_the_power_is_cut() -> None:
+def test_data_dropped_by_a_failed_sync_is_readable_until_a_power_cut() -> None:
     lost = 0
     for seed in range(20):
         disk = make_disk(seed)
@@ -111,7 +111,7 @@ def test_what_a_failed_sync_has_dropped_is_read_until_the_power_is_cut() -> None
     assert lost > 5
 
 
-def test_a_full_disk_takes_what_has_its_room_already() -> None:
+def test_a_full_disk_accepts_writes_to_preallocated_space() -> None:
     disk = make_disk(1)
     descriptor = os.open(disk.folder / "file", os.O_RDWR | os.O_CREAT)
     os.posix_fallocate(descriptor, 0, 100)
@@ -124,7 +124,7 @@ def test_a_full_disk_takes_what_has_its_room_already() -> None:
         (disk.folder / "another").write_bytes(b"")
 
 
-def test_a_log_begins_as_it_was_synced() -> None:
+def test_the_synced_log_prefix_survives_a_power_cut() -> None:
     lengths = set()
     for seed in range(40):
         disk = Disk(f"log {seed}", random.Random(seed), 1.0, 0.001)
@@ -149,7 +149,7 @@ def open_log(disk: Disk) -> Any:
     return open_member(member_dir, member_dir / "wal", BOOTSTRAP, segment_bytes=100_000)
 
 
-async def test_nothing_is_durable_before_a_sync_has_taken_its_time(autojump_clock: trio.testing.MockClock) -> None:
+async def test_nothing_is_durable_until_a_sync_completes(autojump_clock: trio.testing.MockClock) -> None:
     disk = Disk("machine", random.Random(1), 1.0, 0.5)
     disk.stalled_until = 3.0
     assert not disk.is_quick

@@ -28,7 +28,7 @@ pytestmark = pytest.mark.plain
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(40))
-def test_a_seed_is_clean(seed: int) -> None:
+def test_a_sample_seed_passes(seed: int) -> None:
     outcome = run_seed(seed)
     assert outcome.fault is None, told(outcome)
 
@@ -38,7 +38,7 @@ _DIGEST_OF = "import sys; from tests.sim.run import run_seed; print(run_seed(int
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 8])
-def test_a_seed_is_the_same_run_in_every_process(seed: int) -> None:
+def test_a_seed_gives_the_same_run_in_every_process(seed: int) -> None:
     here = run_seed(seed).digest
     environment = os.environ | {"PYTHONHASHSEED": "77"}
     there = subprocess.run(
@@ -201,7 +201,7 @@ QUIET: dict[str, Any] = {"accidents": {"slow disk": 1}, "delay_seconds": 0.002}
         pytest.param(in_every_life(proposals_are_sent_twice), "operation", {}, id="proposals are sent twice"),
     ],
 )
-def test_what_is_broken_is_found(prepare: Callable[[World], None], fault: str, changes: dict[str, Any]) -> None:
+def test_injected_bugs_are_detected(prepare: Callable[[World], None], fault: str, changes: dict[str, Any]) -> None:
     for seed in range(8):
         plan = replace(stormy(seed, delay_seconds=0.05, pre_vote=False), **changes)
         outcome = run_plan(plan, prepare=prepare)
@@ -227,7 +227,7 @@ def stores_do_not_wait_for_the_log(life: Life) -> None:
 
 
 @pytest.mark.slow
-def test_a_store_ahead_of_its_log_is_found() -> None:
+def test_a_store_ahead_of_its_log_is_detected() -> None:
     plan = stormy(0, members=1, writers=1, slow_syncs=0.0, accidents={"crash at work": 1})
     outcome = run_plan(plan)
     assert outcome.fault is None, told(outcome)
@@ -238,13 +238,13 @@ def test_a_store_ahead_of_its_log_is_found() -> None:
 
 
 @pytest.mark.slow
-def test_what_is_not_broken_is_clean() -> None:
+def test_runs_without_injected_bugs_pass() -> None:
     outcome = run_plan(stormy(0))
     assert outcome.fault is None, told(outcome)
 
 
 @pytest.mark.slow
-def test_a_start_that_relies_on_what_no_sync_has_written_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_start_that_relies_on_unsynced_data_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = stormy(0, members=1, writers=3, accidents={"failed sync": 1})
     outcome = run_plan(plan)
     assert outcome.fault is None, told(outcome)
@@ -269,7 +269,7 @@ def what_was_dropped_counts_as_written(end: SegmentEnd) -> None:
         pytest.param(Backend, "postpone", lambda backend, rows: None, 1, id="the store forgets what it has refused"),
     ],
 )
-def test_what_a_full_disk_has_refused_is_not_lost(
+def test_data_loss_on_a_full_disk_is_detected(
     monkeypatch: pytest.MonkeyPatch, owner: type, name: str, spoilt: Callable[..., None], first_seed: int
 ) -> None:
     """Half of these disks do not say that they are full before they refuse something. The first seed shows it soon."""

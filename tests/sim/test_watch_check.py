@@ -36,7 +36,7 @@ K2, K3, K5 = (b"k1", 2), (b"k1", 3), (b"k1", 5)
 K4 = ((b"k1", 4), (b"k2", 4))
 
 
-def test_what_is_right(check: WatchCheck) -> None:
+def test_valid_responses_are_accepted(check: WatchCheck) -> None:
     check.take(response(9, created=True))
     check.take(response(3, K2, K3))
     check.take(response(3))
@@ -61,7 +61,7 @@ def test_what_is_right(check: WatchCheck) -> None:
         pytest.param([response(0, canceled=True, compact_revision=2)], id="canceled for what it needs not"),
     ],
 )
-def test_what_is_wrong(check: WatchCheck, responses: list[Any]) -> None:
+def test_invalid_responses_are_violations(check: WatchCheck, responses: list[Any]) -> None:
     *right, wrong = responses
     for one in right:
         check.take(one)

@@ -53,7 +53,7 @@ def error_of(function: Any, *arguments: Any) -> RpcError | None:
     return None
 
 
-def test_a_token_says_who(town: Town) -> None:
+def test_a_token_identifies_the_caller(town: Town) -> None:
     text = token(town, "alice")
     alice = town.as_user("alice")
     for one in (call(token=text), call(authorization=text), call(authorization="Bearer " + text)):
@@ -62,30 +62,30 @@ def test_a_token_says_who(town: Town) -> None:
 
 
 @pytest.mark.parametrize("text", ["", "x", "Bearer", "alice.2"])
-def test_a_wrong_token_is_not_made_good_by_a_certificate(town: Town, text: str) -> None:
+def test_an_invalid_token_is_rejected_despite_a_valid_certificate(town: Town, text: str) -> None:
     token(town, "alice")
     for one in (call("root", token=text), call("root", authorization=text)):
         assert error_of(access(town).caller_of, one) == errors.INVALID_AUTH_TOKEN
 
 
-def test_a_certificate_says_who_where_clients_need_one(town: Town) -> None:
+def test_a_certificate_identifies_the_caller_if_client_certificates_are_required(town: Town) -> None:
     assert access(town).caller_of(call("alice")) == town.as_user("alice")
     assert access(town, trusts_certificates=False).caller_of(call("alice")) is ANONYMOUS
     assert access(town).caller_of(call(None)) is ANONYMOUS
 
 
-def test_the_certificate_of_a_gateway_is_not_the_callers(town: Town) -> None:
+def test_a_gateway_certificate_does_not_identify_the_caller(town: Town) -> None:
     assert access(town).caller_of(call("root", grpcgateway_accept="*/*")) is ANONYMOUS
 
 
-def test_over_json_the_certificate_is_the_callers_own(town: Town) -> None:
+def test_a_client_certificate_identifies_a_json_caller(town: Town) -> None:
     """Unlike in etcd, whose gateway calls its own server with a certificate of its own."""
     one = call("alice")
     one.metadata.is_gateway = True
     assert access(town).caller_of(one) == town.as_user("alice")
 
 
-def test_nobody_is_asked_while_it_is_off(town: Town) -> None:
+def test_nothing_is_checked_while_authentication_is_disabled(town: Town) -> None:
     town.done(requests.AUTH_DISABLE)
     off = access(town)
     stranger = call("eve", token="x")
@@ -117,12 +117,12 @@ def test_nobody_is_asked_while_it_is_off(town: Town) -> None:
         ("root", None, None),
     ],
 )
-def test_users_and_root(town: Town, name: str | None, user: RpcError | None, root: RpcError | None) -> None:
+def test_user_and_root_checks(town: Town, name: str | None, user: RpcError | None, root: RpcError | None) -> None:
     assert error_of(access(town).check_user, call(name)) == user
     assert error_of(access(town).check_root, call(name)) == root
 
 
-def test_reads_are_asked_for_now(town: Town) -> None:
+def test_reads_are_checked_against_current_permissions(town: Town) -> None:
     on = access(town)
     for key, range_end, expected in ((b"r", b"s", None), (b"r", b"t", DENIED), (b"r", b"\0", DENIED)):
         assert error_of(on.check_read, call("alice"), key, range_end) == expected
@@ -139,7 +139,7 @@ class Claims:
 
 
 @pytest.mark.parametrize(("token", "expected"), [("0", None), ("-1", True), ("1", True), ("-8", errors.USER_EMPTY)])
-def test_a_token_of_another_revision(town: Town, token: str, expected: Any) -> None:
+def test_a_token_from_another_auth_revision(town: Town, token: str, expected: Any) -> None:
     assert town.accounts.revision == 8
     claims: Any = Claims()
     on = Access(town.accounts, claims, town.bench.store.leases, trusts_certificates=False)
@@ -149,7 +149,7 @@ def test_a_token_of_another_revision(town: Town, token: str, expected: Any) -> N
     assert error_of(on.check_txn, call(token=token), reading) == expected
 
 
-def test_transactions_that_read(town: Town) -> None:
+def test_read_only_transactions_require_read_permission(town: Town) -> None:
     def reading(key: bytes) -> Any:
         inner = pb.TxnRequest(failure=[pb.RequestOp(request_range=pb.RangeRequest(key=key))])
         return parse_transaction(pb.TxnRequest(success=[pb.RequestOp(request_txn=inner)]))
@@ -160,7 +160,7 @@ def test_transactions_that_read(town: Town) -> None:
     assert error_of(on.check_txn, call(), parse_transaction(pb.TxnRequest())) == errors.USER_EMPTY
 
 
-def test_leases(town: Town) -> None:
+def test_lease_requests_require_permission_on_attached_keys(town: Town) -> None:
     on = access(town)
     for lease_id, key in ((7, b"r"), (8, b"w")):
         town.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=9), "root")
@@ -177,7 +177,7 @@ def test_leases(town: Town) -> None:
     assert on.root() == town.as_user("root")
 
 
-def test_everyone_may_ask_about_themselves(town: Town) -> None:
+def test_users_may_query_their_own_account(town: Town) -> None:
     on = access(town)
     assert error_of(on.check_user_get, call("alice"), "alice") is None
     assert error_of(on.check_user_get, call("alice"), "root") == DENIED

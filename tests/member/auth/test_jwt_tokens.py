@@ -68,7 +68,7 @@ def tokens(options_text: str) -> JwtTokens:
 
 
 @pytest.mark.parametrize("method", METHODS)
-def test_signed_and_believed(files: Path, method: str) -> None:
+def test_a_signed_token_is_accepted(files: Path, method: str) -> None:
     ours = tokens(options(files, method))
     text = ours.sign("alice", 7)
     claims = jwt.decode(text, options={"verify_signature": False})
@@ -83,7 +83,7 @@ def test_signed_and_believed(files: Path, method: str) -> None:
 
 
 @pytest.mark.parametrize("method", [method for method in METHODS if not method.startswith("HS")])
-def test_a_member_with_the_public_key_alone_believes_and_does_not_sign(files: Path, method: str) -> None:
+def test_a_member_with_only_the_public_key_verifies_but_does_not_sign(files: Path, method: str) -> None:
     text = tokens(options(files, method, public=False)).sign("alice", 7)
     other = tokens(options(files, method, private=False))
     assert other.caller_of(text, 7) == Caller("alice", 7)
@@ -110,7 +110,7 @@ GOOD = {"username": "alice", "revision": 7, "exp": 4_000_000_000}
 
 
 @pytest.mark.slow
-def test_claims(files: Path) -> None:
+def test_required_claims_are_validated_and_others_are_ignored(files: Path) -> None:
     """The two etcd asks for have to be there and of their types; others are not looked at."""
     ours = tokens(options(files, "RS256"))
     for claims in (GOOD, GOOD | {"revision": 7.0}, GOOD | {"aud": "x", "iat": 4e9, "iss": "me", "sub": 5, "jti": 3}):
@@ -141,7 +141,7 @@ def test_claims(files: Path) -> None:
 
 
 @pytest.mark.slow
-def test_what_is_not_believed(files: Path) -> None:
+def test_invalid_tokens_are_rejected(files: Path) -> None:
     ours = tokens(options(files, "RS256"))
     good = encoded(files, GOOD)
     head, body, signature = good.split(".")
@@ -168,7 +168,7 @@ def test_what_is_not_believed(files: Path) -> None:
         assert ours.caller_of(text, 7) is None, text[:50]
 
 
-def test_remembered_no_longer_than_it_lives(files: Path) -> None:
+def test_a_cached_token_still_expires(files: Path) -> None:
     clock = [time.time()]
     ours = JwtTokens(read_keys(options(files, "ES256", ttl="1h")), lambda: clock[0])
     text = ours.sign("alice", 7)
@@ -177,14 +177,14 @@ def test_remembered_no_longer_than_it_lives(files: Path) -> None:
     assert ours.caller_of(text, 7) is None
 
 
-def test_remembers_a_bounded_number(files: Path) -> None:
+def test_the_token_cache_is_bounded(files: Path) -> None:
     ours = JwtTokens(read_keys(options(files, "HS256")), time.time, most_checked=2)
     for name in ("a", "b", "c"):
         ours.caller_of(ours.sign(name, 7), 7)
     assert len(ours._checked) == 2
 
 
-def test_the_log_makes_none(files: Path) -> None:
+def test_applying_a_login_entry_issues_no_token(files: Path) -> None:
     ours = tokens(options(files, "HS256"))
     assert ours.assign("alice", 7, "prefix", 5) == ""
     text = ours.sign("alice", 7)
@@ -220,6 +220,6 @@ def test_the_log_makes_none(files: Path) -> None:
         ("sign-method=RS256,sign-method=RS256", "repeats a name"),
     ],
 )
-def test_options_that_cannot_be(files: Path, text: str, complaint: str) -> None:
+def test_invalid_options_are_rejected(files: Path, text: str, complaint: str) -> None:
     with pytest.raises(StartError, match=complaint):
         read_keys(text.replace("{}", str(files)))

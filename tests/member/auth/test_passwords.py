@@ -20,7 +20,7 @@ def passwords() -> Passwords:
     return Passwords(COST, VerifiedPasswords(KEY))
 
 
-async def test_hashes_as_go_writes_them(passwords: Passwords) -> None:
+async def test_hashes_use_the_go_bcrypt_format(passwords: Passwords) -> None:
     hashed = await passwords.hash("secret")
     assert hashed.startswith(b"$2a$04$")
     assert bcrypt.checkpw(b"secret", hashed)
@@ -29,20 +29,20 @@ async def test_hashes_as_go_writes_them(passwords: Passwords) -> None:
 
 
 @pytest.mark.parametrize("password", ["", "\0", "a\0b", "\u20ac", "x" * 72])
-async def test_any_password_within_the_limit(passwords: Passwords, password: str) -> None:
+async def test_any_password_within_the_length_limit_round_trips(passwords: Passwords, password: str) -> None:
     hashed = await passwords.hash(password)
     assert await passwords.matches(password, hashed)
     assert not await passwords.matches(password[:-1] + "!", hashed)
 
 
-async def test_a_hash_that_go_made() -> None:
+async def test_a_hash_generated_by_go_is_accepted() -> None:
     """golang.org/x/crypto/bcrypt writes 2a."""
     assert await Passwords(COST, VerifiedPasswords(KEY)).matches(
         "allmine", b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga"
     )
 
 
-async def test_a_long_password(passwords: Passwords) -> None:
+async def test_an_overlong_password_cannot_be_set_but_can_be_verified(passwords: Passwords) -> None:
     """It cannot be set, since bcrypt would not look at its end; one that another server took is checked as far."""
     with pytest.raises(RpcError) as caught:
         await passwords.hash("x" * 73)
@@ -58,7 +58,7 @@ async def test_a_row_without_a_hash_matches_nothing(passwords: Passwords, stored
         assert not await passwords.matches(password, stored)
 
 
-async def test_a_right_password_costs_bcrypt_once() -> None:
+async def test_a_correct_password_runs_bcrypt_only_once() -> None:
     hashed = hash_now("secret", COST)
     asked: list[bytes] = []
 
@@ -74,7 +74,7 @@ async def test_a_right_password_costs_bcrypt_once() -> None:
     assert len(asked) == 4, "after a change of the password, also to the same, it is checked anew"
 
 
-async def test_the_loop_goes_on_and_waiting_is_bounded() -> None:
+async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> None:
     release = trio.Event()
 
     def slow(password: bytes, given: bytes) -> bool:
@@ -105,7 +105,7 @@ async def test_the_loop_goes_on_and_waiting_is_bounded() -> None:
 # --- What is remembered ------------------------------------------------------------------------------------------
 
 
-def test_knows_what_was_added_and_nothing_else() -> None:
+def test_the_cache_matches_only_added_pairs() -> None:
     verified = VerifiedPasswords(KEY)
     verified.add(b"secret", b"hash-1")
     assert verified.knows(b"secret", b"hash-1")
@@ -114,7 +114,7 @@ def test_knows_what_was_added_and_nothing_else() -> None:
     assert not verified.knows(b"", b"hash-1secret")
 
 
-def test_holds_no_password_and_no_plain_hash_of_one() -> None:
+def test_the_cache_stores_no_password_or_unkeyed_hash() -> None:
     one, other = VerifiedPasswords(KEY), VerifiedPasswords(b"o" * 32)
     for verified in (one, other):
         verified.add(b"secret", b"hash")
@@ -122,7 +122,7 @@ def test_holds_no_password_and_no_plain_hash_of_one() -> None:
     assert b"secret" not in b"".join(one._right.values())
 
 
-def test_forgets_the_longest_unused() -> None:
+def test_the_cache_evicts_the_least_recently_used_entry() -> None:
     verified = VerifiedPasswords(KEY, most=2)
     verified.add(b"a", b"1")
     verified.add(b"b", b"2")

@@ -95,7 +95,7 @@ async def root(tmp_path: Path) -> AsyncIterator[Client]:
 # --- Logging in --------------------------------------------------------------------------------------------------
 
 
-async def test_a_login_gives_a_token_that_works(root: Client) -> None:
+async def test_a_login_returns_a_valid_token(root: Client) -> None:
     assert re.fullmatch(r"[a-zA-Z]{16}\.[0-9]+", root.token or "")
     assert root.token is not None
     assert int(root.token.split(".")[1]) == root.member.opened.store.applied_index - 1
@@ -106,7 +106,7 @@ async def test_a_login_gives_a_token_that_works(root: Client) -> None:
     assert await alice.error("KV.Put", key=b"r1") == DENIED
 
 
-async def test_a_remembered_answer_is_for_those_who_may_read_it(root: Client) -> None:
+async def test_a_cached_response_requires_read_permission(root: Client) -> None:
     alice = await root.as_(None).log_in("alice", "wonder")
     for low, high in ((b"r", b"s"), (b"w", b"x")):
         for _ in range(3):
@@ -128,18 +128,18 @@ async def test_a_remembered_answer_is_for_those_who_may_read_it(root: Client) ->
         ("cert", "x", errors.NO_PASSWORD_USER),
     ],
 )
-async def test_logins_that_fail(root: Client, name: str, password: str, expected: RpcError) -> None:
+async def test_invalid_logins_fail(root: Client, name: str, password: str, expected: RpcError) -> None:
     await root("Auth.UserAdd", name="cert", options=authpb.UserAddOptions(no_password=True))
     assert await root.as_(None).error("Auth.Authenticate", name=name, password=password) == expected
 
 
-async def test_no_login_while_it_is_off(root: Client) -> None:
+async def test_login_fails_while_authentication_is_disabled(root: Client) -> None:
     await root("Auth.AuthDisable")
     assert await root.error("Auth.Authenticate", name="root", password="secret") == errors.AUTH_NOT_ENABLED
     assert await root.as_("no token at all").error("KV.Put", key=b"x") is None
 
 
-async def test_a_password_that_changes_while_it_is_checked(root: Client) -> None:
+async def test_a_login_is_rechecked_if_the_password_changes_during_verification(root: Client) -> None:
     """The login goes on with the new one: bcrypt takes long, and meanwhile root has taken the password away."""
     service = root.member.auth
     ask = service._passwords.matches
@@ -164,7 +164,7 @@ def logged_since(member: MemberServer, index: int) -> list[bytes]:
 
 
 @pytest.mark.parametrize("cluster_version", [None, "3.0.0", "3.6.0"])
-async def test_what_the_log_keeps_of_passwords(root: Client, cluster_version: str | None) -> None:
+async def test_the_log_contains_no_plaintext_passwords(root: Client, cluster_version: str | None) -> None:
     """Also before the version of a new cluster is settled, and while one of its members has not been heard of."""
     membership = root.member.replica.applier.membership
     for other in (1, 2):
@@ -182,7 +182,7 @@ async def test_what_the_log_keeps_of_passwords(root: Client, cluster_version: st
     assert bcrypt.checkpw(b"plaintext", root.member.replica.applier.accounts.user("ben").password)
 
 
-async def test_a_member_before_3_5_sees_no_hash_and_needs_the_password(root: Client) -> None:
+async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: Client) -> None:
     replica, before = root.member.replica, root.member.store.applied_index
     replica.applier.membership.cluster_version = "3.4.0"
     await root("Auth.UserAdd", name="bob", password="plaintext")
@@ -196,7 +196,7 @@ async def test_a_member_before_3_5_sees_no_hash_and_needs_the_password(root: Cli
     assert bcrypt.checkpw(b"other", hashed)
 
 
-async def test_a_member_before_3_5_may_be_heard_before_the_version_says_so(root: Client) -> None:
+async def test_a_pre_3_5_member_is_detected_before_the_cluster_version_shows_it(root: Client) -> None:
     async def heard() -> bool:
         return True
 
@@ -207,12 +207,12 @@ async def test_a_member_before_3_5_may_be_heard_before_the_version_says_so(root:
     assert proposed.password == "plaintext"
 
 
-async def test_a_password_that_is_too_long(root: Client) -> None:
+async def test_an_overlong_password_is_rejected(root: Client) -> None:
     for name in ("Auth.UserAdd", "Auth.UserChangePassword"):
         assert await root.error(name, name="alice", password="x" * 73) == errors.PASSWORD_TOO_LONG
 
 
-async def test_an_empty_password(root: Client) -> None:
+async def test_an_empty_password_works_at_creation_but_not_after_a_change(root: Client) -> None:
     """etcd: a user may be made with it and log in; changed to it, nobody can."""
     await root("Auth.UserAdd", name="bob", password="")
     assert (await root.log_in("bob", "")).token
@@ -220,7 +220,7 @@ async def test_an_empty_password(root: Client) -> None:
     assert await root.error("Auth.Authenticate", name="alice", password="") == errors.AUTH_FAILED
 
 
-async def test_strangers_and_users_cost_no_bcrypt(root: Client) -> None:
+async def test_unauthorized_password_requests_do_not_run_bcrypt(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
 
     async def hashing(password: str) -> bytes:
@@ -232,7 +232,7 @@ async def test_strangers_and_users_cost_no_bcrypt(root: Client) -> None:
         assert await alice.error(name, name="bob", password="x") == DENIED
 
 
-async def test_a_restart_keeps_users_and_forgets_simple_tokens(tmp_path: Path) -> None:
+async def test_a_restart_keeps_users_and_invalidates_simple_tokens(tmp_path: Path) -> None:
     async with running_member(tmp_path, auth=CHEAP) as member:
         root = await settle(Client(member))
         revision = (await root("Auth.AuthStatus")).authRevision
@@ -245,7 +245,7 @@ async def test_a_restart_keeps_users_and_forgets_simple_tokens(tmp_path: Path) -
         assert list((await root("Auth.UserGet", name="alice")).roles) == ["reader"]
 
 
-async def test_logins_by_jwt(tmp_path: Path) -> None:
+async def test_jwt_login(tmp_path: Path) -> None:
     (tmp_path / "secret").write_bytes(b"s" * 32)
     options = AuthSettings(f"jwt,sign-method=HS256,priv-key={tmp_path}/secret", bcrypt_cost=4)
     async with running_member(tmp_path, auth=options) as member:
@@ -266,7 +266,7 @@ async def test_logins_by_jwt(tmp_path: Path) -> None:
 # --- Questions ---------------------------------------------------------------------------------------------------
 
 
-async def test_users_and_roles_told(root: Client) -> None:
+async def test_users_and_roles_are_listed(root: Client) -> None:
     await root("Auth.RoleAdd", name="root")
     assert list((await root("Auth.UserList")).users) == ["alice", "root"]
     assert list((await root("Auth.RoleList")).roles) == ["reader", "root"]
@@ -281,7 +281,7 @@ async def test_users_and_roles_told(root: Client) -> None:
     assert (header.revision, header.member_id) == (5, root.member.opened.member_id)
 
 
-async def test_what_users_may_ask(root: Client) -> None:
+async def test_users_can_query_only_their_own_account_and_roles(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
     assert list((await alice("Auth.UserGet", name="alice")).roles) == ["reader"]
     assert len((await alice("Auth.RoleGet", role="reader")).perm) == 3
@@ -295,21 +295,21 @@ async def test_what_users_may_ask(root: Client) -> None:
         assert await root.as_(None).error(name, **fields) == errors.USER_EMPTY
 
 
-async def test_a_permission_that_says_nothing_never_reaches_the_log(root: Client) -> None:
+async def test_a_grant_without_a_permission_never_reaches_the_log(root: Client) -> None:
     applied = root.member.opened.store.applied_index
     assert await root.error("Auth.RoleGrantPermission", name="reader") == errors.PERMISSION_NOT_GIVEN
     assert root.member.opened.store.applied_index == applied
 
 
 @pytest.mark.parametrize("method", ["Auth.UserAdd", "Auth.RoleAdd"])
-async def test_a_name_that_etcd_cannot_store(root: Client, method: str) -> None:
+async def test_a_name_too_long_for_etcd_is_rejected(root: Client, method: str) -> None:
     applied = root.member.store.applied_index
     assert await root.error(method, name="\u00fc" * 16_384 + "n") == errors.REQUEST_TOO_LARGE
     assert root.member.store.applied_index == applied
     await root(method, name="\u00fc" * 16_384)
 
 
-async def test_what_nobody_knows_never_reaches_the_log(root: Client) -> None:
+async def test_unknown_fields_never_reach_the_log(root: Client) -> None:
     """Some releases of etcd would keep it with the user, others not."""
     before = root.member.store.applied_index
     options = authpb.UserAddOptions.FromString(b"\x8a\x01\x07unknown")
@@ -402,7 +402,7 @@ async def stream_outcome(client: Client, method: Method, message: bytes) -> Any:
     return reasons[0] if reasons else None
 
 
-async def test_no_method_answers_a_stranger(root: Client) -> None:
+async def test_methods_reject_unauthenticated_callers(root: Client) -> None:
     """CVE-2026-33413: also the methods that somebody will add after this was written."""
     stranger = root.as_(None)
     before = root.member.opened.store.applied_index
@@ -420,7 +420,7 @@ async def test_no_method_answers_a_stranger(root: Client) -> None:
     assert root.member.opened.store.applied_index == before, "nothing was written to the log for a stranger"
 
 
-async def test_no_method_takes_a_wrong_token(root: Client) -> None:
+async def test_methods_reject_an_invalid_token(root: Client) -> None:
     wrong = root.as_("x" * 16 + ".1")
 
     async def check(method: Method) -> None:
@@ -446,7 +446,7 @@ ALICES = {
 }
 
 
-async def test_what_is_left_for_users(root: Client) -> None:
+async def test_non_root_users_can_call_only_permitted_methods(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
 
     async def check(method: Method) -> None:
@@ -462,7 +462,7 @@ async def test_what_is_left_for_users(root: Client) -> None:
     assert await alice.error("Maintenance.Alarm", action=0) is None
 
 
-async def test_every_method_has_a_row(root: Client) -> None:
+async def test_every_method_is_in_the_access_table(root: Client) -> None:
     assert {f"{method.service}/{method.name}" for method in root._methods.values()} <= set(METHODS)
     for_root = {name for name, method in root._methods.items() if caller_of(method) is Caller.ROOT}
     assert "KV.Compact" in for_root
@@ -475,7 +475,7 @@ async def test_every_method_has_a_row(root: Client) -> None:
     }
 
 
-def test_a_method_nobody_thought_of_is_roots() -> None:
+def test_an_unlisted_method_requires_root() -> None:
     method = Method("etcdserverpb.Maintenance", "New", Kind.UNARY, None, None, lambda call, message: None)
     assert caller_of(method) is Caller.ROOT
 
@@ -507,9 +507,7 @@ async def test_hot_methods_are_not_wrapped(root: Client) -> None:
         (b"s1", b"", False),
     ],
 )
-async def test_watches_get_what_may_be_read_and_no_more(
-    root: Client, key: bytes, range_end: bytes, is_allowed: bool
-) -> None:
+async def test_watches_require_read_permission(root: Client, key: bytes, range_end: bytes, is_allowed: bool) -> None:
     alice = await root.log_in("alice", "wonder")
     method = alice._methods["Watch.Watch"]
     message = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key, range_end=range_end)).SerializeToString()
@@ -522,7 +520,7 @@ async def test_watches_get_what_may_be_read_and_no_more(
 # --- Leases ------------------------------------------------------------------------------------------------------
 
 
-async def test_leases_show_only_what_may_be_read(root: Client) -> None:
+async def test_lease_responses_are_filtered_by_read_permission(root: Client) -> None:
     for lease_id, key in ((7, b"s1"), (8, b"r1"), (9, b"w1")):
         await root("Lease.LeaseGrant", ID=lease_id, TTL=100)
         await root("KV.Put", key=key, lease=lease_id)
@@ -539,7 +537,7 @@ async def test_leases_show_only_what_may_be_read(root: Client) -> None:
 
 
 @pytest.mark.slow
-async def test_an_expired_lease_is_revoked_while_authentication_is_on(root: Client) -> None:
+async def test_an_expired_lease_is_revoked_while_authentication_is_enabled(root: Client) -> None:
     """The member's own proposal is root's, also when users changed since the lease was granted."""
     await root("Lease.LeaseGrant", ID=7, TTL=2)
     await root("KV.Put", key=b"s1", lease=7)
@@ -552,7 +550,7 @@ async def test_an_expired_lease_is_revoked_while_authentication_is_on(root: Clie
 # --- Elections and locks -----------------------------------------------------------------------------------------
 
 
-async def test_a_lock_is_its_callers(root: Client) -> None:
+async def test_a_lock_uses_the_permissions_of_its_caller(root: Client) -> None:
     alice = await root.log_in("alice", "wonder")
     answer = await alice("Lock.Lock", name=b"b/lock")
     assert answer.key.startswith(b"b/lock/")

@@ -30,14 +30,14 @@ def tokens(clock: Clock) -> SimpleTokens:
     return SimpleTokens(TTL_SECONDS, clock)
 
 
-def test_a_token_stands_for_its_user_at_the_present_revision(tokens: SimpleTokens) -> None:
+def test_a_token_identifies_its_user_at_the_current_auth_revision(tokens: SimpleTokens) -> None:
     text = tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
     assert text == "WdvSZveONXJmxpnI.29"
     assert tokens.caller_of(text, 4) == Caller("alice", 4)
     assert tokens.caller_of(text, 9) == Caller("alice", 9)
 
 
-def test_a_token_is_written_as_the_other_members_write_it_and_known_in_both_forms() -> None:
+def test_a_token_uses_the_cluster_format_and_is_accepted_in_both_formats() -> None:
     tokens = SimpleTokens(TTL_SECONDS, Clock(), has_early_members=lambda: True)
     assert tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30) == "WdvSZveONXJmxpnI.30"
     for index in (29, 30):
@@ -47,12 +47,12 @@ def test_a_token_is_written_as_the_other_members_write_it_and_known_in_both_form
 @pytest.mark.parametrize(
     "text", ["", ".", "WdvSZveONXJmxpnI", "WdvSZveONXJmxpnI.31", "WdvSZveONXJmxpnI.30 ", "\udcff.1"]
 )
-def test_anything_else_is_no_token(tokens: SimpleTokens, text: str) -> None:
+def test_unknown_tokens_are_rejected(tokens: SimpleTokens, text: str) -> None:
     tokens.assign("alice", 4, "WdvSZveONXJmxpnI", 30)
     assert tokens.caller_of(text, 4) is None
 
 
-def test_use_prolongs_its_life(tokens: SimpleTokens, clock: Clock) -> None:
+def test_using_a_token_extends_its_ttl(tokens: SimpleTokens, clock: Clock) -> None:
     text = tokens.assign("alice", 4, "a", 1)
     for _ in range(3):
         clock.seconds += TTL_SECONDS - 1
@@ -62,7 +62,7 @@ def test_use_prolongs_its_life(tokens: SimpleTokens, clock: Clock) -> None:
     assert len(tokens) == 0
 
 
-def test_expired_ones_make_room(tokens: SimpleTokens, clock: Clock) -> None:
+def test_expired_tokens_are_evicted(tokens: SimpleTokens, clock: Clock) -> None:
     first = tokens.assign("alice", 4, "a", 1)
     tokens.assign("alice", 4, "b", 2)
     clock.seconds += TTL_SECONDS - 1
@@ -73,12 +73,12 @@ def test_expired_ones_make_room(tokens: SimpleTokens, clock: Clock) -> None:
     assert tokens.caller_of(first, 4) is not None
 
 
-def test_an_entry_applied_again_gives_the_same_token(tokens: SimpleTokens) -> None:
+def test_reapplying_an_entry_returns_the_same_token(tokens: SimpleTokens) -> None:
     assert tokens.assign("alice", 4, "a", 1) == tokens.assign("alice", 4, "a", 1)
     assert len(tokens) == 1
 
 
-def test_a_user_who_changes_and_everyone_at_the_end(tokens: SimpleTokens) -> None:
+def test_tokens_are_invalidated_for_one_user_or_for_all(tokens: SimpleTokens) -> None:
     alice, bob = tokens.assign("alice", 4, "a", 1), tokens.assign("bob", 4, "b", 2)
     tokens.forget_user("alice")
     assert tokens.caller_of(alice, 4) is None
@@ -87,7 +87,7 @@ def test_a_user_who_changes_and_everyone_at_the_end(tokens: SimpleTokens) -> Non
     assert tokens.caller_of(bob, 4) is None
 
 
-def test_the_longest_unused_goes_when_there_are_too_many() -> None:
+def test_the_least_recently_used_token_is_evicted_at_the_limit() -> None:
     tokens = SimpleTokens(TTL_SECONDS, Clock(), most=2)
     texts = [tokens.assign("alice", 4, f"a{index}", index) for index in range(2)]
     tokens.caller_of(texts[0], 4)

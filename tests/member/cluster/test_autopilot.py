@@ -40,7 +40,7 @@ def test_a_learner_is_promoted_once_it_has_been_ready_for_long_enough() -> None:
 @pytest.mark.parametrize(
     ("kinds", "dead", "lagging"), [("VVVL", {4}, set()), ("VVVL", set(), {4}), ("VVVn", set(), set())]
 )
-def test_a_learner_that_is_not_ready_waits(kinds: str, dead: set[int], lagging: set[int]) -> None:
+def test_a_learner_that_is_not_ready_is_not_promoted(kinds: str, dead: set[int], lagging: set[int]) -> None:
     assert run(Autopilot(RULES), kinds, dead, [0.0, 50.0], lagging) == [None, None]
 
 
@@ -49,9 +49,7 @@ def test_a_learner_that_is_not_ready_waits(kinds: str, dead: set[int], lagging: 
     st.text("VLn", min_size=1, max_size=7),
     st.lists(st.tuples(st.sets(st.integers(2, 7)), st.sets(st.integers(2, 7))), min_size=1, max_size=6),
 )
-def test_it_never_lowers_the_number_of_failures_that_the_cluster_survives(
-    kinds: str, course: list[tuple[set[int], set[int]]]
-) -> None:
+def test_fault_tolerance_is_never_reduced(kinds: str, course: list[tuple[set[int], set[int]]]) -> None:
     pilot, kinds = Autopilot(RULES), "V" + kinds  # the first one leads
     for turn, (dead, lagging) in enumerate(course):
         listed = members(kinds)
@@ -66,46 +64,46 @@ def test_it_never_lowers_the_number_of_failures_that_the_cluster_survives(
             assert len(after) >= min(3, len(voters))
 
 
-def test_a_break_begins_the_wait_anew() -> None:
+def test_an_interruption_restarts_the_promotion_delay() -> None:
     pilot = Autopilot(RULES)
     run(pilot, "VVVL", set(), [0.0, 9.0])
     run(pilot, "VVVL", {4}, [9.5])
     assert run(pilot, "VVVL", set(), [10.0, 19.0, 20.0]) == [None, None, Promotion(4)]
 
 
-def test_a_dead_voter_is_removed_while_the_others_are_all_there() -> None:
+def test_a_dead_voter_is_removed_if_all_others_are_healthy() -> None:
     assert run(Autopilot(RULES), "VVVV", {4}, [0.0, 99.0, 100.0]) == [None, None, Removal(4)]
 
 
 @pytest.mark.parametrize(("kinds", "dead"), [("VVV", {3}), ("VV", {2}), ("VVVVV", {4, 5}), ("VVVV", {2, 3})])
-def test_a_dead_voter_stays_while_removing_it_costs_safety(kinds: str, dead: set[int]) -> None:
+def test_a_dead_voter_is_kept_if_removing_it_is_unsafe(kinds: str, dead: set[int]) -> None:
     assert run(Autopilot(RULES), kinds, dead, [0.0, 1000.0]) == [None, None]
 
 
-def test_a_dead_learner_holds_nothing_up() -> None:
+def test_a_dead_learner_is_removed() -> None:
     assert run(Autopilot(RULES), "VVL", {3}, [0.0, 100.0]) == [None, Removal(3)]
 
 
-def test_a_learner_that_has_not_come_yet_is_awaited() -> None:
+def test_a_learner_that_has_not_started_is_not_removed() -> None:
     """It was added and takes its time to start: removed meanwhile, it could not join any more."""
     assert run(Autopilot(RULES), "VVVn", {4}, [0.0, 1000.0]) == [None, None]
 
 
-def test_another_reign_knows_nothing_of_before() -> None:
+def test_a_new_leadership_term_resets_the_timers() -> None:
     pilot = Autopilot(RULES)
     run(pilot, "VVVV", {4}, [0.0])
     pilot.reset()
     assert run(pilot, "VVVV", {4}, [100.0, 199.0, 200.0]) == [None, None, Removal(4)]
 
 
-def test_nothing_is_done_unless_it_is_wanted() -> None:
+def test_the_autopilot_is_disabled_by_default() -> None:
     assert not AutopilotSettings().is_wanted
     assert run(Autopilot(AutopilotSettings()), "VVVVL", {4}, [0.0, 1e9]) == [None, None]
 
 
 @pytest.mark.slow
 @given(st.integers(1, 7), st.sets(st.integers(1, 7)))
-def test_who_is_left_after_a_removal_stands_the_loss_of_one(count: int, dead: set[int]) -> None:
+def test_the_cluster_tolerates_one_failure_after_a_removal(count: int, dead: set[int]) -> None:
     dead = {one for one in dead if 1 < one <= count}
     [_, decided] = run(Autopilot(RULES), "V" * count, dead, [0.0, 100.0])
     if decided is not None:

@@ -109,7 +109,7 @@ def other_hash(found: KvHash) -> KvHash:
 
 
 @pytest.mark.slow
-async def test_equal_members_pass_also_with_a_kept_compaction_hash(cluster: Cluster) -> None:
+async def test_consistent_members_pass_the_periodic_and_compaction_checks(cluster: Cluster) -> None:
     for member in (cluster.leader, cluster.follower):
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash
     await ask(cluster.leader, requests.PUT, PUT)
@@ -143,7 +143,7 @@ async def test_a_compaction_is_compared_after_the_next_write(cluster: Cluster) -
     assert cluster.alarmed == [cluster.follower]
 
 
-async def test_a_member_that_differs_does_not_start(cluster: Cluster) -> None:
+async def test_an_inconsistent_member_does_not_start(cluster: Cluster) -> None:
     others = set(cluster.group.members.values()) - {cluster.follower}
     cluster.peers.tampered = dict.fromkeys(others, other_hash)
     with pytest.raises(StartError, match="data inconsistency with peers"):
@@ -189,7 +189,7 @@ async def test_an_incomplete_check_is_repeated_early(cluster: Cluster, monkeypat
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_etcd", [False, True])
-async def test_a_different_auth_revision_is_found(cluster: Cluster, is_etcd: bool) -> None:
+async def test_a_different_auth_revision_is_detected(cluster: Cluster, is_etcd: bool) -> None:
     follower, leader = cluster.follower, cluster.leader
     if is_etcd:
         cluster.peers.like_etcd.add(follower)
@@ -243,12 +243,14 @@ def hashed(value: int, compacted: int = 5) -> KvHash:
         (hashed(1), {2: hashed(1), 3: hashed(8), 4: hashed(9), 5: hashed(1)}, 5, [3, 4]),
     ],
 )
-def test_whose_data_is_wrong(own: KvHash, others: dict[int, KvHash], count: int, expected: list[int]) -> None:
+def test_members_with_differing_hashes_are_identified(
+    own: KvHash, others: dict[int, KvHash], count: int, expected: list[int]
+) -> None:
     assert differing_members(1, own, others, count) == expected
 
 
 @given(st.integers(0, 4), st.integers(0, 4))
-def test_the_majority_is_never_wrong(same: int, other: int) -> None:
+def test_the_majority_is_never_reported_as_corrupt(same: int, other: int) -> None:
     others = {number: hashed(1 if number < 2 + same else 9) for number in range(2, 2 + same + other)}
     wrong = differing_members(1, hashed(1), others, 1 + same + other)
     if 1 + same > other:
@@ -257,6 +259,6 @@ def test_the_majority_is_never_wrong(same: int, other: int) -> None:
         assert 1 in wrong or wrong == [UNKNOWN_MEMBER]
 
 
-def test_who_is_ahead_of_a_leader_that_leads() -> None:
+def test_members_ahead_of_the_leader_are_identified() -> None:
     others = {2: KvHash(11, 0, 5), 3: KvHash(10, 0, 6), 4: KvHash(10, 0, 5), 5: KvHash(3, 0, -1)}
     assert members_ahead(others, 10, 5) == [2, 3]

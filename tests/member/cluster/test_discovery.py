@@ -54,7 +54,7 @@ HTTP = "_etcd-server._tcp.example"
 HTTPS = "_etcd-server-ssl._tcp.example"
 
 
-async def test_our_own_record_is_found_by_its_address() -> None:
+async def test_the_local_srv_record_is_matched_by_address() -> None:
     records = {HTTP: [("a.example", 2380), ("b.example", 2380), ("c.example", 2380)]}
     assert await by_srv(records, "http://10.0.0.2:2380") == {
         "0": ("http://a.example:2380",),
@@ -63,7 +63,7 @@ async def test_our_own_record_is_found_by_its_address() -> None:
     }
 
 
-async def test_secure_records_come_first_and_a_suffix_keeps_clusters_apart() -> None:
+async def test_tls_records_come_first_and_a_suffix_separates_clusters() -> None:
     records = {
         "_etcd-server-ssl-one._tcp.example": [("a.example", 2380)],
         "_etcd-server-one._tcp.example": [("b.example", 2380)],
@@ -83,14 +83,16 @@ async def test_secure_records_come_first_and_a_suffix_keeps_clusters_apart() -> 
         ({HTTPS: [("a.example", 2380)]}, "http://10.0.0.1:2380", "uses https"),
     ],
 )
-async def test_what_cannot_be_said_clearly(records: dict[str, list[tuple[str, int]]], own: str, told: str) -> None:
+async def test_unusable_srv_records_are_reported(
+    records: dict[str, list[tuple[str, int]]], own: str, told: str
+) -> None:
     with pytest.raises(StartError, match=told):
         await by_srv(records, own)
 
 
 @pytest.mark.interop
 @pytest.mark.parametrize("start", [start_etcd, start_dualmode])
-async def test_three_members_find_each_other_in_another_etcd(start: object, tmp_path: Path) -> None:
+async def test_three_members_discover_each_other_through_etcd(start: object, tmp_path: Path) -> None:
     with start(tmp_path) as server:  # type: ignore[operator]
         told = settings(endpoints=(parse_url(server.url),), token="abc")
         with pytest.raises(StartError, match="size key not found"):
@@ -115,7 +117,7 @@ async def test_three_members_find_each_other_in_another_etcd(start: object, tmp_
 
 
 @pytest.mark.interop
-async def test_a_size_that_is_none(tmp_path: Path) -> None:
+async def test_an_invalid_cluster_size_is_rejected(tmp_path: Path) -> None:
     with start_dualmode(tmp_path) as server:
         async with open_channel(server.url) as channel:
             await EtcdClient(channel).put(b"/_etcd/registry/abc/_config/size", b"many")

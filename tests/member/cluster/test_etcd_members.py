@@ -49,11 +49,11 @@ BEFORE_3_6 = PERMISSIONS_UNDER_ALARM | RANGES
         ("3.8.0", 0, None),
     ],
 )
-def test_releases(release: str, missing: int, least: str | None) -> None:
+def test_missing_checks_and_minimum_patch_of_each_release(release: str, missing: int, least: str | None) -> None:
     assert (missing_in(release), minimum_release(release)) == (missing, least)
 
 
-def test_what_one_does_not_check_does_not_count() -> None:
+def test_a_check_is_missing_if_any_member_lacks_it() -> None:
     assert missing_in_any([]) == 0
     assert missing_in_any(["3.7.1", "3.7.0", "3.6.14"]) == NESTED_SPACE | RANGES
 
@@ -105,7 +105,7 @@ class Scene:
         self.pages[member] = {"etcdserver": release} | ({"dualmode": "1.0"} if is_ours else {})
 
 
-async def test_members_of_ours_leave_nothing_unchecked() -> None:
+async def test_dualmode_members_have_no_missing_checks() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.0", is_ours=True)
     scene.is_there(3, "3.6.0", is_ours=True)
@@ -113,7 +113,9 @@ async def test_members_of_ours_leave_nothing_unchecked() -> None:
     assert scene.said == []
 
 
-async def test_what_an_etcd_does_not_check_is_said_once(caplog: pytest.LogCaptureFixture, capsys: Any) -> None:
+async def test_missing_checks_of_an_etcd_member_are_recorded_and_logged_once(
+    caplog: pytest.LogCaptureFixture, capsys: Any
+) -> None:
     scene = Scene()
     scene.is_there(2, "3.6.13")
     assert await scene.looker.check()
@@ -125,7 +127,7 @@ async def test_what_an_etcd_does_not_check_is_said_once(caplog: pytest.LogCaptur
     assert "3.6.14" in told[0]
 
 
-async def test_checks_count_again_when_all_are_heard_to_make_them() -> None:
+async def test_checks_are_restored_once_all_members_report_them() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.13")
     scene.is_there(3, "3.6.14")
@@ -145,7 +147,7 @@ async def test_checks_count_again_when_all_are_heard_to_make_them() -> None:
     assert scene.said[2:] == [0]
 
 
-async def test_after_a_snapshot_that_does_not_say_it_it_is_said_again() -> None:
+async def test_missing_checks_are_recorded_again_after_a_snapshot_without_them() -> None:
     scene = Scene()
     scene.is_there(2, "3.6.14")
     scene.is_there(3, "3.6.14")

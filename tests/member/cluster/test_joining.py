@@ -18,7 +18,7 @@ ONE, TWO = Member(1, ("http://a:1", "http://a:2"), "a"), Member(2, ("http://b:1"
 NOBODY = "http://127.0.0.1:1"
 
 
-def test_members_are_found_by_their_peer_urls() -> None:
+def test_members_are_matched_by_peer_url() -> None:
     found = match_members("new", {"old": ("http://a:2", "http://a:1"), "new": ("http://b:1",)}, [ONE, TWO], 9)
     assert (found.member_id, found.cluster_id, found.members) == (2, 9, (ONE, TWO))
 
@@ -32,12 +32,12 @@ def test_members_are_found_by_their_peer_urls() -> None:
         ({"old": ONE.peer_urls, "new": ("http://c:1",)}, "unmatched member"),
     ],
 )
-def test_who_is_not_among_them_is_told_why(initial: dict[str, tuple[str, ...]], fault: str) -> None:
+def test_a_membership_mismatch_is_explained(initial: dict[str, tuple[str, ...]], fault: str) -> None:
     with pytest.raises(StartError, match=fault):
         match_members("new", initial, [ONE, TWO], 9)
 
 
-def test_members_listed_by_address_and_named_by_host_are_the_same() -> None:
+def test_a_hostname_matches_a_member_listed_by_address() -> None:
     places = {"http://a:1": frozenset(("10.0.0.1",)), "http://10.0.0.1:1": frozenset(("10.0.0.1",))}
     members = [Member(1, ("http://10.0.0.1:1",)), TWO]
     initial = {"old": ("http://a:1",), "new": ("http://b:1",)}
@@ -49,7 +49,7 @@ def test_members_listed_by_address_and_named_by_host_are_the_same() -> None:
         match_members("new", twice, members, 9, places)
 
 
-async def test_a_member_has_to_be_where_its_cluster_looks_for_it() -> None:
+async def test_advertised_peer_urls_must_match_the_initial_cluster() -> None:
     async def resolve(host: str, port: int) -> set[tuple[str, int]]:
         return {("10.0.0.1", port)} if host in ("a", "10.0.0.1") else set()
 
@@ -61,12 +61,12 @@ async def test_a_member_has_to_be_where_its_cluster_looks_for_it() -> None:
             await check_own_urls("m", initial, advertised, resolve)
 
 
-async def test_a_name_that_is_not_in_the_list_is_told_before_anybody_is_asked() -> None:
+async def test_an_unlisted_name_is_rejected_before_peers_are_contacted() -> None:
     with pytest.raises(StartError, match=r'local name "m" .* it has a, b, and --name has to be one of them'):
         await check_own_urls("m", {"b": ("http://b:1",), "a": ("http://a:1",)}, ["http://a:1"], resolve_nobody)
 
 
-async def test_two_members_of_one_name() -> None:
+async def test_a_duplicate_member_name_is_reported() -> None:
     """`member add` prints both under it, and --initial-cluster takes them for one with two URLs."""
     initial = {"m": ("http://a:1", "http://b:1"), "other": ("http://c:1",)}
     with pytest.raises(StartError, match="another member is named m, give this one a unique --name"):
@@ -91,14 +91,14 @@ def answering(end: End, monkeypatch: pytest.MonkeyPatch, members: list[Member], 
     monkeypatch.setattr(Service, "versions", lambda self: {"etcdserver": version, "etcdcluster": version})
 
 
-async def test_joining_asks_the_next_one_when_one_does_not_answer(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_tries_the_next_peer_if_one_does_not_respond(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = Member(1, (NOBODY, end.url), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new])
     joined = await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
     assert (joined.member_id, joined.cluster_id) == (2, CLUSTER)
 
 
-async def test_a_member_that_was_busy_is_asked_again(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_busy_peer_is_retried(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new])
     client, ask = PeerClient(None), PeerClient.members
@@ -115,7 +115,7 @@ async def test_a_member_that_was_busy_is_asked_again(end: End, monkeypatch: pyte
     assert (joined.member_id, asked) == (2, [end.url, end.url])
 
 
-async def test_joining_when_nobody_answers() -> None:
+async def test_joining_fails_if_no_peer_responds() -> None:
     with pytest.raises(StartError, match="cannot fetch cluster info from peer urls"):
         await join("new", {"old": (NOBODY,), "new": ("http://new:1",)}, PeerClient(None))
     with pytest.raises(StartError, match="lists no other member"):
@@ -123,14 +123,16 @@ async def test_joining_when_nobody_answers() -> None:
 
 
 @pytest.mark.parametrize("version", ["4.0.0", "2.3.0", "not_decided", ""])
-async def test_joining_a_cluster_of_another_version(end: End, monkeypatch: pytest.MonkeyPatch, version: str) -> None:
+async def test_joining_a_cluster_of_an_incompatible_version_fails(
+    end: End, monkeypatch: pytest.MonkeyPatch, version: str
+) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     answering(end, monkeypatch, [old, new], version)
     with pytest.raises(StartError, match="incompatible with current running cluster"):
         await join("new", {"old": old.peer_urls, "new": new.peer_urls}, PeerClient(None))
 
 
-async def test_joining_with_names_where_the_cluster_has_addresses(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_resolves_hostnames_to_member_addresses(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
     async def resolve(host: str, port: int) -> set[tuple[str, int]]:
         return {({"old": "127.0.0.1", "new": "10.0.0.2"}.get(host, host), port)}
 
@@ -140,7 +142,9 @@ async def test_joining_with_names_where_the_cluster_has_addresses(end: End, monk
     assert (await join("new", initial, PeerClient(None), resolve)).member_id == 2
 
 
-async def test_joining_a_cluster_that_comes_down_to_our_version(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_can_join_a_cluster_that_is_downgrading_to_its_version(
+    end: End, monkeypatch: pytest.MonkeyPatch
+) -> None:
     old, new = Member(1, (end.url,), "old"), Member(2, ("http://new:1",))
     initial = {"old": old.peer_urls, "new": new.peer_urls}
     ours, above = (False, "3.7.0", True), (False, "3.8.0", False)
@@ -154,7 +158,7 @@ async def test_joining_a_cluster_that_comes_down_to_our_version(end: End, monkey
                 await join("new", initial, PeerClient(None))
 
 
-async def test_who_has_been_there_and_has_no_data_is_told_how_to_come_back(
+async def test_a_former_member_without_data_gets_instructions_to_rejoin(
     end: End, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, own = Member(1, (end.url,), "old"), Member(0xBEEF, ("http://new:1",), "new", ("http://new:2",))
@@ -163,7 +167,7 @@ async def test_who_has_been_there_and_has_no_data_is_told_how_to_come_back(
         await join("new", {"old": old.peer_urls, "new": own.peer_urls}, PeerClient(None))
 
 
-async def test_a_member_that_lost_its_data_is_not_new(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_that_lost_its_data_cannot_bootstrap_again(end: End, monkeypatch: pytest.MonkeyPatch) -> None:
     urls = ("http://new:1",)
     own_id = identity.member_id(urls, "token")
     initial = {"old": (end.url, NOBODY), "new": urls}
@@ -175,7 +179,7 @@ async def test_a_member_that_lost_its_data_is_not_new(end: End, monkeypatch: pyt
     await check_is_new("new", {"old": (NOBODY,), "new": urls}, "token", PeerClient(None))
 
 
-def test_joining_finds_everybody_by_their_urls() -> None:
+def test_joining_matches_all_members_by_url() -> None:
     listed = [Member(7, ("http://a:1", "http://a:2"), "old-name"), Member(8, ("http://b:1",))]
     joined = match_members("b", {"a": ("http://a:2", "http://a:1"), "b": ("http://b:1",)}, listed, 99)
     assert (joined.member_id, joined.cluster_id, joined.members) == (8, 99, tuple(listed))
@@ -189,7 +193,7 @@ def test_joining_finds_everybody_by_their_urls() -> None:
         ({"a": ("http://x:1",), "b": ("http://b:1",)}, "unmatched member while checking PeerURLs"),
     ],
 )
-def test_joining_what_does_not_fit(initial: dict[str, tuple[str, ...]], told: str) -> None:
+def test_joining_a_mismatched_cluster_fails(initial: dict[str, tuple[str, ...]], told: str) -> None:
     listed = [Member(7, ("http://a:1",)), Member(8, ("http://b:1",))]
     with pytest.raises(StartError, match=told):
         match_members("b", initial, listed, 99)

@@ -33,7 +33,7 @@ def put(key: bytes) -> pb.PutRequest:
 
 
 @pytest.mark.parametrize("version", [None, "3.4.0", "3.6.0"])
-async def test_members_announce_themselves_in_the_form_that_all_understand(tmp_path: Path, version: str | None) -> None:
+async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path: Path, version: str | None) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()
         if version is not None:
@@ -57,7 +57,7 @@ def hearing(member: MemberServer, others: str | None) -> Announcer:
 @pytest.mark.slow
 @pytest.mark.parametrize("version", [None, "3.0.0"])
 @pytest.mark.parametrize(("others", "is_old"), [("3.4.23", True), ("3.5.1", False), ("3.7.0", False)])
-async def test_members_of_a_new_cluster_are_heard_before_they_are_spoken_to(
+async def test_a_new_cluster_checks_peer_versions_before_announcing(
     tmp_path: Path, others: str, is_old: bool, version: str | None
 ) -> None:
     """etcd 3.4 ends itself at requests of the new form, 3.7 at those of the old one."""
@@ -84,7 +84,7 @@ async def test_members_of_a_new_cluster_are_heard_before_they_are_spoken_to(
         ("3.5.0", None, False),
     ],
 )
-async def test_members_are_heard_while_the_version_is_not_decided(
+async def test_peers_are_queried_while_the_cluster_version_is_undecided(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cluster_version: str | None, others: str | None, expected: bool
 ) -> None:
     monkeypatch.setattr(announcing, "PEER_VERSIONS_TIMEOUT_SECONDS", 0.3)
@@ -96,7 +96,7 @@ async def test_members_are_heard_while_the_version_is_not_decided(
             assert await announcer.has_old_members() is expected
 
 
-async def test_who_has_joined_hears_the_log_before_it_speaks(tmp_path: Path) -> None:
+async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
     """It does not know yet that the cluster is one of 3.4, nor who is in it."""
     async with running(tmp_path) as group:
         leader = await group.leader()
@@ -112,7 +112,7 @@ async def test_who_has_joined_hears_the_log_before_it_speaks(tmp_path: Path) -> 
 
 
 @pytest.mark.slow
-async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tmp_path: Path) -> None:
+async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tmp_path: Path) -> None:
     """Who joins gets a snapshot, and nothing of before."""
     async with running(tmp_path) as group:
         leader = await group.leader()
@@ -139,7 +139,7 @@ async def test_the_log_begins_behind_what_the_newest_etcd_does_not_understand(tm
 
 
 @pytest.mark.slow
-async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_from(tmp_path: Path) -> None:
+async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_path: Path) -> None:
     """A member of etcd ends itself when it reads of a version above its own, though that is over."""
     async with running(tmp_path) as group:
         leader = await group.leader()
@@ -165,7 +165,7 @@ async def test_the_log_begins_behind_versions_that_the_cluster_has_come_down_fro
         assert group.snapshots_sent == 1
 
 
-async def test_a_name_of_every_kind_arrives(tmp_path: Path) -> None:
+async def test_a_name_with_special_characters_is_announced_intact(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()
         with trio.fail_after(20):
@@ -179,7 +179,7 @@ async def test_a_name_of_every_kind_arrives(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_a_leader_is_confirmed_by_a_majority_and_not_for_ever(tmp_path: Path) -> None:
+async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         at_leader = ClusterLeader(leader.replica, PeerClient(None), 1000.0)
@@ -200,7 +200,7 @@ async def test_a_leader_is_confirmed_by_a_majority_and_not_for_ever(tmp_path: Pa
 
 
 @pytest.mark.slow
-async def test_a_member_whose_majority_is_lost_goes_on_alone(tmp_path: Path) -> None:
+async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path: Path) -> None:
     async with running(tmp_path, snapshot_count=10) as group:
         for number in range(25):
             await ask(await group.leader(), requests.PUT, put(b"k%d" % number))

@@ -39,7 +39,7 @@ async def decided(leader: MemberServer, highest: str, *others: str | None) -> st
 
 
 @pytest.mark.slow
-async def test_up_with_all_and_down_with_an_operator(tmp_path: Path) -> None:
+async def test_the_version_rises_with_all_members_and_falls_only_by_downgrade(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()
         assert await decided(leader, "3.6", "3.7.1", "3.7.1") == "3.6.0", "it counts as 3.6 itself"

@@ -24,7 +24,7 @@ from dualmode.member.cluster.peer_urls import normalize
         ("unix://run/m1", None),
     ],
 )
-def test_urls_that_all_members_read(url: str, written: str | None) -> None:
+def test_valid_peer_urls_are_normalized(url: str, written: str | None) -> None:
     assert normalize([url, "http://m2:1"], has_old_members=False) == [written or url, "http://m2:1"]
 
 
@@ -45,7 +45,7 @@ def test_urls_that_all_members_read(url: str, written: str | None) -> None:
         "unix:///run/\x01",
     ],
 )
-def test_urls_that_end_members_of_etcd(url: str) -> None:
+def test_urls_that_crash_etcd_members_are_rejected(url: str) -> None:
     for urls in ([url], ["http://m2:1", url], []):
         with pytest.raises(RpcError) as caught:
             normalize(urls, has_old_members=False)
@@ -53,7 +53,7 @@ def test_urls_that_end_members_of_etcd(url: str) -> None:
 
 
 @pytest.mark.parametrize(("url", "is_good"), [("unix://m1:2380", True), ("unix://m1", False), ("unix:///m:1", False)])
-def test_sockets_beside_an_etcd_of_3_4(url: str, is_good: bool) -> None:
+def test_socket_urls_are_restricted_with_etcd_3_4_members(url: str, is_good: bool) -> None:
     try:
         assert (normalize([url], has_old_members=True) == [url]) == is_good
     except RpcError:

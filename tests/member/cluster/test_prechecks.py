@@ -54,14 +54,14 @@ async def refusal(member: MemberServer, request: Any, token: str = "") -> RpcErr
     return caught.value
 
 
-async def test_a_nested_put_while_there_is_no_space(member: MemberServer) -> None:
+async def test_a_nested_put_is_rejected_under_a_nospace_alarm(member: MemberServer) -> None:
     await txn(member, NESTED_PUT)
     await ask(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     assert await refusal(member, NESTED_PUT) == errors.NO_SPACE
 
 
 @pytest.mark.parametrize("alarm", [9, -1])
-async def test_an_alarm_that_ends_members_of_etcd(member: MemberServer, alarm: int) -> None:
+async def test_an_alarm_type_that_crashes_etcd_members_is_rejected(member: MemberServer, alarm: int) -> None:
     unknown = pb.AlarmRequest(action=1, memberID=7, alarm=alarm).SerializeToString()
     with pytest.raises(RpcError, match="unknown type of alarm"):
         await call_unary(member.maintenance.alarm, unknown)
@@ -73,7 +73,7 @@ async def log_in(member: MemberServer, name: str) -> str:
     return str(pb.AuthenticateResponse.FromString(answer).token)
 
 
-async def test_a_nested_put_of_a_user_without_rights(member: MemberServer) -> None:
+async def test_a_nested_put_without_permission_is_rejected(member: MemberServer) -> None:
     for kind, fields in (
         (requests.AUTH_USER_ADD, {"name": "root", "hashedPassword": hashed("pw")}),
         (requests.AUTH_USER_GRANT_ROLE, {"user": "root", "role": "root"}),
@@ -89,7 +89,7 @@ async def test_a_nested_put_of_a_user_without_rights(member: MemberServer) -> No
         await call_unary(member.kv.delete_range, delete, CallMetadata(((b"token", guest.encode()),)))
 
 
-async def test_ranges_of_a_transaction_that_writes(member: MemberServer) -> None:
+async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member: MemberServer) -> None:
     """They end it at every member, or at none."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"x"))
 
@@ -110,7 +110,7 @@ async def test_ranges_of_a_transaction_that_writes(member: MemberServer) -> None
 
 
 @pytest.mark.plain
-async def test_a_member_that_lags_behind_looks_again(member: MemberServer) -> None:
+async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) -> None:
     """It may not know yet that the alarm is disarmed."""
     alarms, pending = member.replica.applier.alarms, member.replica.pending
     await ask(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))

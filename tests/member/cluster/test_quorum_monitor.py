@@ -22,11 +22,11 @@ VOTERS = [Member(1, ("http://a:1",), "one"), Member(2, ("http://b:1",), "two"), 
         (VOTERS[1:2], "2 of 3 voters are connected, which is a quorum, but they elect no leader"),
     ],
 )
-def test_what_is_said(missing: list[Member], told: str) -> None:
+def test_the_no_leader_message_describes_the_cause(missing: list[Member], told: str) -> None:
     assert describe_no_leader(VOTERS, missing).startswith(told)
 
 
-async def test_it_is_said_when_it_lasts_and_when_it_is_over(autojump_clock: Any) -> None:
+async def test_a_lasting_leader_loss_and_its_recovery_are_logged(autojump_clock: Any) -> None:
     membership = SimpleNamespace(members=lambda: [*VOTERS, Member(4, ("http://d:1",), "learner", is_learner=True)])
     replica: Any = SimpleNamespace(
         has_leader=True, node=SimpleNamespace(id=1), applier=SimpleNamespace(membership=membership)

@@ -32,7 +32,7 @@ def members(voters: int, learners: int = 0) -> list[Member]:
         (3, 0, {1, 2, 3}, "is not lost: it responds at http://one:1"),
     ],
 )
-def test_only_where_a_majority_goes_on_without_it(
+def test_replacement_requires_a_quorum_without_the_lost_member(
     voters: int, learners: int, answering: set[int], fault: str | None
 ) -> None:
     if fault is None:
@@ -42,7 +42,7 @@ def test_only_where_a_majority_goes_on_without_it(
             check_is_safe(LOST, members(voters, learners), answering)
 
 
-def test_a_learner_is_replaced_by_hand() -> None:
+def test_a_learner_must_be_replaced_manually() -> None:
     """The new one would promote itself."""
     learner = Member(5, ("http://five:1",), "five", (), is_learner=True)
     with pytest.raises(StartError, match="member add five --learner --peer-urls=http://five:1"):
@@ -53,7 +53,7 @@ def test_a_learner_is_replaced_by_hand() -> None:
     ("refusal", "seconds", "is_done"),
     [(errors.UNHEALTHY, 6, True), (errors.UNHEALTHY, 60, False), (errors.MEMBER_NOT_FOUND, 1, False)],
 )
-async def test_members_that_have_just_started_are_given_time(
+async def test_a_change_is_retried_while_the_cluster_is_unhealthy(
     autojump_clock: Any, refusal: RpcError, seconds: float, is_done: bool
 ) -> None:
     began, tries = trio.current_time(), list[float]()

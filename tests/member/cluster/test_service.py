@@ -23,7 +23,7 @@ async def refused(member: MemberServer, name: str, **fields: Any) -> RpcError:
     return caught.value
 
 
-async def test_a_member_that_is_not_there_comes_before_urls_that_are_none(tmp_path: Path) -> None:
+async def test_member_not_found_takes_precedence_over_invalid_urls(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id
         assert await refused(member, "MemberUpdate", ID=1, peerURLs=["nonsense"]) == errors.MEMBER_NOT_FOUND
@@ -31,7 +31,7 @@ async def test_a_member_that_is_not_there_comes_before_urls_that_are_none(tmp_pa
         assert await refused(member, "MemberAdd", peerURLs=["nonsense"]) == errors.BAD_MEMBER_URLS
 
 
-async def test_promotions_that_are_refused_are_counted_by_what_they_say(tmp_path: Path) -> None:
+async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id
         for member_id in (own_id, own_id, 1):
@@ -43,7 +43,9 @@ async def test_promotions_that_are_refused_are_counted_by_what_they_say(tmp_path
         }
 
 
-async def test_the_log_says_who_is_missing_for_a_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_disconnected_members_that_block_a_change_are_logged(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Clients hear "unhealthy cluster" and no more."""
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id

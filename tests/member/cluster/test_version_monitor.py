@@ -21,7 +21,9 @@ from dualmode.member.cluster.version_monitor import (
         ({1: "3.6.0", 2: "nonsense"}, "2.0.0"),
     ],
 )
-def test_the_version_of_a_cluster(versions: dict[int, str | None], expected: str | None) -> None:
+def test_the_cluster_version_is_derived_from_member_versions(
+    versions: dict[int, str | None], expected: str | None
+) -> None:
     assert cluster_version_of(versions) == expected
 
 
@@ -35,12 +37,14 @@ def test_the_version_of_a_cluster(versions: dict[int, str | None], expected: str
         ("3.7", "3.6.0", dualmode.ETCD_VERSION),
     ],
 )
-def test_as_which_release_a_member_counts(highest: str, cluster_version: str | None, expected: str) -> None:
+def test_the_reported_release_follows_the_option_and_the_cluster_version(
+    highest: str, cluster_version: str | None, expected: str
+) -> None:
     """The option says so, and a cluster that is above that already: etcd lowers none below its members."""
     assert reported_release(highest, cluster_version) == expected
 
 
-def test_a_downgrade_is_over_when_all_have_arrived() -> None:
+def test_a_downgrade_completes_when_all_members_run_the_target_version() -> None:
     assert is_downgrade_complete({1: "3.6.0", 2: "3.6.14"}, "3.6.0")
     assert not is_downgrade_complete({1: "3.6.0", 2: "3.7.1"}, "3.6.0")
     assert not is_downgrade_complete({1: "3.6.0", 2: None}, "3.6.0")
@@ -63,5 +67,7 @@ def test_a_downgrade_is_over_when_all_have_arrived() -> None:
         ("3.5.0", None, "3.5.0", None),
     ],
 )
-def test_what_is_agreed_on_next(current: str | None, decided: str | None, downgrade: str, expected: str | None) -> None:
+def test_the_next_cluster_version(
+    current: str | None, decided: str | None, downgrade: str, expected: str | None
+) -> None:
     assert next_version(current, decided, downgrade) == expected

@@ -42,7 +42,7 @@ async def change(member: MemberServer, wanted: ConfChange) -> None:
         await reply.result()
 
 
-async def test_what_is_proposed_anywhere_is_answered_there_and_applied_everywhere(tmp_path: Path) -> None:
+async def test_a_proposal_on_any_member_is_applied_on_all(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         revisions = []
         for number in range(5):
@@ -53,7 +53,7 @@ async def test_what_is_proposed_anywhere_is_answered_there_and_applied_everywher
         await group.check_equal()
 
 
-async def test_a_read_anywhere_sees_what_was_acknowledged_anywhere(tmp_path: Path) -> None:
+async def test_a_read_on_any_member_sees_all_acknowledged_writes(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         members = list(group.members.values())
         for number in range(10):
@@ -85,7 +85,7 @@ async def test_a_hundred_reads_on_a_follower_cost_few_messages(tmp_path: Path) -
         assert 1 <= asked <= 4
 
 
-async def test_a_lost_answer_to_a_read_is_asked_for_again(tmp_path: Path) -> None:
+async def test_a_read_is_retried_if_its_response_is_lost(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         follower = await group.follower()
         lost = 0
@@ -103,7 +103,7 @@ async def test_a_lost_answer_to_a_read_is_asked_for_again(tmp_path: Path) -> Non
         assert lost == 1
 
 
-async def test_a_leader_that_is_cut_off_answers_no_reads_and_loses_what_it_took(tmp_path: Path) -> None:
+async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         former = await group.leader()
         await ask(former, requests.PUT, put(b"before"))
@@ -124,7 +124,7 @@ async def test_a_leader_that_is_cut_off_answers_no_reads_and_loses_what_it_took(
         assert former.store.get(b"new4") is not None
 
 
-async def test_another_leader_is_one_change_however_long_there_was_none(tmp_path: Path) -> None:
+async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         former, follower = await group.leader(), await group.follower()
         leadership = follower.replica.leadership
@@ -140,7 +140,7 @@ async def test_another_leader_is_one_change_however_long_there_was_none(tmp_path
         assert follower.counters.leader_changes == before + len(heard)
 
 
-async def test_the_leadership_moves_in_the_middle_of_batches(tmp_path: Path) -> None:
+async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_path: Path) -> None:
     """Whatever was acknowledged is there; what was refused for good is not."""
     async with running(tmp_path) as group:
         acknowledged: list[bytes] = []
@@ -172,7 +172,7 @@ async def test_the_leadership_moves_in_the_middle_of_batches(tmp_path: Path) -> 
         assert all(store.get(key) is None for key in refused)
 
 
-async def test_changes_that_do_not_hold_change_nothing_and_block_nothing(tmp_path: Path) -> None:
+async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         before = leader.replica.applier.membership.members()
@@ -208,7 +208,7 @@ async def test_changes_that_do_not_hold_change_nothing_and_block_nothing(tmp_pat
         await group.check_equal()
 
 
-async def test_changes_that_are_asked_for_together_are_made_one_after_the_other(tmp_path: Path) -> None:
+async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> None:
     """Also where a follower does not know that another one is under way; nobody waits for the request timeout."""
     async with running(tmp_path, max_learners=9) as group:
         leader, follower = await group.leader(), await group.follower()
@@ -243,7 +243,7 @@ async def _leave_behind(group: Group, leader: MemberServer, count: int) -> None:
         await leader.log_compactor.wait_until_taken()
 
 
-async def test_a_follower_gets_a_snapshot_while_it_is_watched(tmp_path: Path) -> None:
+async def test_a_follower_installs_a_snapshot_while_serving_a_watch(tmp_path: Path) -> None:
     async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=2) as group:
         leader, follower = await group.leader(), await group.follower()
         await ask(leader, requests.PUT, put(b"here"))
@@ -283,7 +283,7 @@ async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path)
         await group.check_equal()
 
 
-async def test_one_snapshot_is_enough_for_a_member_that_comes_back_while_others_write(tmp_path: Path) -> None:
+async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_path: Path) -> None:
     """With the shortest log there can be: it is kept for whoever catches up, and for whoever follows."""
     async with running(tmp_path, snapshot_count=2, snapshot_catch_up_entries=1) as group:
         name = group.name_of(await group.follower())
@@ -310,7 +310,7 @@ async def test_one_snapshot_is_enough_for_a_member_that_comes_back_while_others_
         assert group.snapshots_sent == 1
 
 
-async def test_what_clients_gave_up_while_there_was_no_leader_is_not_done_later(tmp_path: Path) -> None:
+async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # nobody is elected
@@ -331,7 +331,7 @@ async def test_what_clients_gave_up_while_there_was_no_leader_is_not_done_later(
         assert all(follower.store.get(key) is None for key in keys)
 
 
-async def test_without_a_majority_nothing_is_decided_and_clients_are_told(tmp_path: Path) -> None:
+async def test_writes_time_out_without_a_quorum(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader = await group.leader()
         for name in list(group.members):

@@ -35,7 +35,7 @@ async def test_campaign_without_a_lease(caller: Caller) -> None:
     assert (await caller.call("LeaseTimeToLive", ID=leader.lease)).grantedTTL == 60
 
 
-async def test_campaigning_again_changes_the_value_but_not_the_place(caller: Caller) -> None:
+async def test_campaigning_again_updates_the_value_and_keeps_the_position(caller: Caller) -> None:
     leader = await campaign(caller, 1, b"a")
     again = await caller.call("Campaign", name=b"e", lease=1, value=b"b")
     assert again.leader == leader
@@ -43,7 +43,7 @@ async def test_campaigning_again_changes_the_value_but_not_the_place(caller: Cal
     assert (kv.value, kv.create_revision, kv.version) == (b"b", 2, 2)
 
 
-async def test_the_next_leads_when_the_leader_resigns(caller: Caller) -> None:
+async def test_the_next_candidate_leads_when_the_leader_resigns(caller: Caller) -> None:
     leader = await campaign(caller, 1, b"a")
     waiting = caller.begin("Campaign", name=b"e", lease=await grant(caller, 2), value=b"b")
     await caller.until_keys(2)
@@ -53,7 +53,7 @@ async def test_the_next_leads_when_the_leader_resigns(caller: Caller) -> None:
     assert (await caller.call("Leader", name=b"e")).kv.value == b"b"
 
 
-async def test_a_candidate_who_goes_does_not_stand_any_more(caller: Caller) -> None:
+async def test_a_canceled_campaign_withdraws_the_candidate(caller: Caller) -> None:
     await campaign(caller, 1, b"a")
     waiting = caller.begin("Campaign", name=b"e", lease=await grant(caller, 2), value=b"b")
     await caller.until_keys(2)
@@ -70,14 +70,14 @@ async def test_proclaim(caller: Caller) -> None:
     assert await caller.refused("Proclaim", leader=leader, value=b"c") == NOT_LEADER
 
 
-async def test_resigning_twice_is_no_error(caller: Caller) -> None:
+async def test_resigning_twice_succeeds(caller: Caller) -> None:
     leader = await campaign(caller, 1, b"a")
     for revision in (3, 3):
         assert (await caller.call("Resign", leader=leader)).header.revision == revision
     assert await caller.refused("Leader", name=b"e") == RpcError(Code.UNKNOWN, "election: no leader")
 
 
-async def test_errors_are_etcds(caller: Caller) -> None:
+async def test_errors_match_etcd(caller: Caller) -> None:
     missing = RpcError(Code.UNKNOWN, '"leader" field must be provided')
     assert await caller.refused("Proclaim", value=b"v") == missing
     assert await caller.refused("Resign") == missing
@@ -87,14 +87,14 @@ async def test_errors_are_etcds(caller: Caller) -> None:
     assert await caller.refused("Campaign", name=b"e", lease=9) == no_lease
 
 
-async def test_elections_of_other_names_are_other_elections(caller: Caller) -> None:
+async def test_elections_with_different_names_are_independent(caller: Caller) -> None:
     await campaign(caller, 1, b"a", name=b"e")
     await campaign(caller, 2, b"b", name=b"e0")
     await campaign(caller, 3, b"c", name=b"d")
     assert (await caller.call("Leader", name=b"e")).kv.value == b"a"
 
 
-async def test_observing(caller: Caller) -> None:
+async def test_observers_receive_each_leader_update(caller: Caller) -> None:
     stream: Any = Stream(pb.LeaderRequest(name=b"e").SerializeToString())
 
     async def heard(count: int) -> list[tuple[bytes, bytes, int]]:

@@ -27,7 +27,7 @@ def client(handler: Any) -> LocalClient:
     return LocalClient(Services(handler, handler, handler, handler, cast(WatchHub, None)), CALLER)
 
 
-async def test_the_caller_is_the_caller() -> None:
+async def test_calls_carry_the_identity_of_the_caller() -> None:
     heard: list[UnaryCall] = []
 
     def handler(call: UnaryCall, message: bytes) -> None:
@@ -41,7 +41,7 @@ async def test_the_caller_is_the_caller() -> None:
 
 
 @pytest.mark.parametrize("is_later", [False, True])
-async def test_errors_keep_their_text_and_lose_their_code(is_later: bool) -> None:
+async def test_errors_keep_their_message_and_get_code_unknown(is_later: bool) -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         if is_later:
             call.fail(errors.PERMISSION_DENIED)
@@ -54,7 +54,7 @@ async def test_errors_keep_their_text_and_lose_their_code(is_later: bool) -> Non
     client(handler).start_txn(pb.TxnRequest())  # nobody hears of it
 
 
-async def test_a_session_is_the_lease_that_was_named_or_a_new_one() -> None:
+async def test_a_session_uses_the_given_lease_or_grants_one() -> None:
     def handler(call: UnaryCall, message: bytes) -> None:
         assert pb.LeaseGrantRequest.FromString(message) == pb.LeaseGrantRequest(TTL=60)
         call.reply(pb.LeaseGrantResponse(ID=9, TTL=60).SerializeToString())
@@ -63,7 +63,7 @@ async def test_a_session_is_the_lease_that_was_named_or_a_new_one() -> None:
     assert await client(handler).session(-5) == -5
 
 
-async def test_it_tells_what_happens_from_a_revision_on(caller: Caller) -> None:
+async def test_a_watch_delivers_events_from_its_start_revision(caller: Caller) -> None:
     for value in (b"1", b"2"):
         await caller.call("Put", key=b"a", value=value)
     hub = caller.member.watch_hub
@@ -76,13 +76,13 @@ async def test_it_tells_what_happens_from_a_revision_on(caller: Caller) -> None:
     assert (hub.streams, hub.watchers) == (0, 0)
 
 
-async def test_it_ends_with_its_block(caller: Caller) -> None:
+async def test_a_watch_closes_when_its_block_exits(caller: Caller) -> None:
     with pytest.raises(ValueError, match="x"), LocalWatch(caller.member.watch_hub, concurrency.watch(b"a", 1)):
         raise ValueError("x")
     assert caller.member.watch_hub.streams == 0
 
 
-async def test_what_is_compacted_cannot_be_told(caller: Caller) -> None:
+async def test_a_watch_from_a_compacted_revision_fails(caller: Caller) -> None:
     for _ in range(3):
         await caller.call("Put", key=b"a")
     await caller.call("Compact", revision=4)
@@ -91,14 +91,14 @@ async def test_what_is_compacted_cannot_be_told(caller: Caller) -> None:
     assert caught.value == errors.COMPACTED
 
 
-async def test_a_watch_that_is_refused_says_why(caller: Caller) -> None:
+async def test_a_rejected_watch_reports_the_reason(caller: Caller) -> None:
     request = concurrency.watch(b"b", 1)
     request.range_end = b"a"
     with LocalWatch(caller.member.watch_hub, request) as watch, pytest.raises(RpcError, match="range is empty"):
         await watch.next()
 
 
-async def test_who_does_not_read_for_long_misses_nothing(tmp_path: Path) -> None:
+async def test_a_slow_reader_misses_no_events(tmp_path: Path) -> None:
     bounds = WatchBounds(unsent_bytes=5000)
     async with running_member(tmp_path, watch_bounds=bounds) as member, trio.open_nursery() as nursery:
         caller = Caller(member, nursery)

@@ -7,7 +7,7 @@ from dualmode.errors import Code, RpcError
 from tests.member.concurrency.conftest import Caller
 
 
-async def test_the_first_has_it_at_once(caller: Caller) -> None:
+async def test_a_free_lock_is_acquired_immediately(caller: Caller) -> None:
     await caller.call("LeaseGrant", ID=0xAB, TTL=60)
     answer = await caller.call("Lock", name=b"m", lease=0xAB)
     assert answer.key == b"m/ab"
@@ -17,7 +17,7 @@ async def test_the_first_has_it_at_once(caller: Caller) -> None:
     assert (kv.lease, kv.value) == (0xAB, b"")
 
 
-async def test_a_lease_is_granted_for_who_has_none(caller: Caller) -> None:
+async def test_a_lease_is_granted_if_the_request_has_none(caller: Caller) -> None:
     answer = await caller.call("Lock", name=b"m")
     (lease,) = (await caller.call("LeaseLeases")).leases
     assert answer.key == b"m/%x" % lease.ID
@@ -31,7 +31,7 @@ async def test_the_holder_may_lock_again(caller: Caller) -> None:
     assert await caller.call("Lock", name=b"m", lease=1) == first
 
 
-async def test_others_wait_in_the_order_of_coming(caller: Caller) -> None:
+async def test_waiters_acquire_the_lock_in_arrival_order(caller: Caller) -> None:
     for lease in (3, 2, 1):
         await caller.call("LeaseGrant", ID=lease, TTL=60)
     assert (await caller.call("Lock", name=b"m", lease=3)).key == b"m/3"
@@ -48,7 +48,7 @@ async def test_others_wait_in_the_order_of_coming(caller: Caller) -> None:
     assert answer.header.revision == caller.member.opened.store.revision
 
 
-async def test_one_in_the_middle_who_gives_up_lets_nobody_in(caller: Caller) -> None:
+async def test_a_canceled_waiter_does_not_unblock_later_waiters(caller: Caller) -> None:
     await caller.call("Lock", name=b"m")
     second = caller.begin("Lock", name=b"m")
     await caller.until_keys(2)
@@ -62,7 +62,7 @@ async def test_one_in_the_middle_who_gives_up_lets_nobody_in(caller: Caller) -> 
 
 
 @pytest.mark.parametrize(("method", "leave"), [("Lock", "Unlock"), ("Campaign", "DeleteRange")])
-async def test_nobody_is_given_what_they_do_not_wait_for_any_more(caller: Caller, method: str, leave: str) -> None:
+async def test_the_lock_is_not_granted_to_a_departed_caller(caller: Caller, method: str, leave: str) -> None:
     """A connection of HTTP/1.1 may still be half open then, and the call goes on."""
     await caller.call(method, name=b"m")
     (first,) = await caller.keys()
@@ -79,7 +79,7 @@ async def test_nobody_is_given_what_they_do_not_wait_for_any_more(caller: Caller
     assert caught.value == errors.REQUEST_CANCELED
 
 
-async def test_who_goes_while_getting_in_leaves_no_key(caller: Caller) -> None:
+async def test_a_caller_canceled_while_enqueuing_leaves_no_key(caller: Caller) -> None:
     call = caller.begin("Lock", name=b"m")
     call.go()
     await caller.until_keys(0)
@@ -90,7 +90,7 @@ async def test_who_goes_while_getting_in_leaves_no_key(caller: Caller) -> None:
     await caller.until_keys(0)
 
 
-async def test_a_lease_that_ends_while_waiting(caller: Caller) -> None:
+async def test_a_waiter_fails_if_its_lease_expires(caller: Caller) -> None:
     holder = await caller.call("Lock", name=b"m")
     await caller.call("LeaseGrant", ID=7, TTL=60)
     waiting = caller.begin("Lock", name=b"m", lease=7)
@@ -102,13 +102,13 @@ async def test_a_lease_that_ends_while_waiting(caller: Caller) -> None:
     assert caught.value == RpcError(Code.UNKNOWN, "mutex: session is expired")
 
 
-async def test_errors_are_etcds(caller: Caller) -> None:
+async def test_errors_match_etcd(caller: Caller) -> None:
     assert await caller.refused("Lock", name=b"m", lease=9) == RpcError(Code.UNKNOWN, errors.LEASE_NOT_FOUND.message)
     assert await caller.refused("Unlock") == RpcError(Code.UNKNOWN, errors.EMPTY_KEY.message)
     assert (await caller.call("Unlock", key=b"nothing")).header.revision == 1
 
 
-async def test_a_compaction_between_does_not_end_the_wait(caller: Caller) -> None:
+async def test_a_compaction_does_not_interrupt_a_waiter(caller: Caller) -> None:
     holder = await caller.call("Lock", name=b"m")
     waiting = caller.begin("Lock", name=b"m")
     await caller.until_keys(2)

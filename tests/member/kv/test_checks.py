@@ -34,7 +34,7 @@ def nested(then: list[Any], otherwise: list[Any] | None = None) -> Any:
         ({"key": b"k", "sort_target": 5}, errors.INVALID_SORT_OPTION),
     ],
 )
-def test_bad_ranges(request_fields: dict[str, Any], error: errors.RpcError) -> None:
+def test_invalid_ranges_are_rejected(request_fields: dict[str, Any], error: errors.RpcError) -> None:
     with pytest.raises(errors.RpcError) as caught:
         checks.check_range(pb.RangeRequest(**request_fields))
     assert caught.value == error
@@ -48,7 +48,7 @@ def test_bad_ranges(request_fields: dict[str, Any], error: errors.RpcError) -> N
         ({"key": b"k", "lease": 1, "ignore_lease": True}, errors.LEASE_PROVIDED),
     ],
 )
-def test_bad_puts(request_fields: dict[str, Any], error: errors.RpcError) -> None:
+def test_invalid_puts_are_rejected(request_fields: dict[str, Any], error: errors.RpcError) -> None:
     with pytest.raises(errors.RpcError) as caught:
         checks.check_put(pb.PutRequest(**request_fields))
     assert caught.value == error
@@ -81,7 +81,7 @@ BAD_BRANCHES = [
 
 @pytest.mark.parametrize("branch", ["success", "failure"])
 @pytest.mark.parametrize(("operations", "error"), BAD_BRANCHES)
-def test_bad_transactions(branch: str, operations: list[Any], error: errors.RpcError) -> None:
+def test_invalid_transactions_are_rejected(branch: str, operations: list[Any], error: errors.RpcError) -> None:
     limit = 2 if error == errors.TOO_MANY_OPERATIONS else 128
     with pytest.raises(errors.RpcError) as caught:
         checks.check_txn(parse_transaction(pb.TxnRequest(**{branch: operations}), limit))
@@ -104,7 +104,7 @@ def test_bad_transactions(branch: str, operations: list[Any], error: errors.RpcE
         [nested([delete(b"a", b"\0")], [put(ignore_value=True)])],
     ],
 )
-def test_good_transactions(operations: list[Any]) -> None:
+def test_valid_transactions_are_accepted(operations: list[Any]) -> None:
     checks.check_txn(parse_transaction(pb.TxnRequest(success=operations), 3))
 
 
@@ -126,7 +126,9 @@ def test_a_compare_needs_a_key() -> None:
         ([nested([], [delete(b"k")])], False, False),
     ],
 )
-def test_what_a_transaction_needs(operations: list[Any], read_only: bool, serializable: bool) -> None:
+def test_transactions_are_classified_as_read_only_and_serializable(
+    operations: list[Any], read_only: bool, serializable: bool
+) -> None:
     transaction = parse_transaction(pb.TxnRequest(failure=operations))
     assert checks.is_read_only(transaction) is read_only
     assert checks.is_serializable(transaction) is serializable

@@ -87,7 +87,9 @@ KINDS = [
 @pytest.mark.parametrize("kind", KINDS, ids=str)
 @pytest.mark.parametrize("kept_bytes", [0, 1 << 20])
 @pytest.mark.parametrize("age", [0, 2, 150])
-def test_it_is_the_answer_that_is_read_at_once(store: Store, kind: dict[str, Any], kept_bytes: int, age: int) -> None:
+def test_an_incremental_read_equals_an_immediate_read(
+    store: Store, kind: dict[str, Any], kept_bytes: int, age: int
+) -> None:
     for seed in range(3):  # behind what the last test has compacted
         write(store, Random(seed))
     revision = store.revision - age if age else 0
@@ -104,7 +106,7 @@ def test_it_is_the_answer_that_is_read_at_once(store: Store, kind: dict[str, Any
     assert read_whole(answer) == expected
 
 
-def test_an_old_revision_with_few_keys_is_left_in_steps(store: Store) -> None:
+def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:
     """Thousands of keys that came later are between those that are wanted."""
     store.begin_pass()
     store.put(b"n0000", b"")
@@ -123,7 +125,7 @@ def test_an_old_revision_with_few_keys_is_left_in_steps(store: Store) -> None:
 
 
 @pytest.mark.parametrize(("limit", "fields"), [((50, 0), {}), ((0, 2000), {}), ((50, 0), {"sort_target": "MOD"})])
-def test_what_an_operator_does_not_allow_is_not_read(
+def test_an_incremental_read_enforces_the_range_limit(
     store: Store, limit: tuple[int, int], fields: dict[str, Any]
 ) -> None:
     range_limit = RangeLimit(*limit)

@@ -22,7 +22,7 @@ def write(store: CountingStore, *keys: bytes, delete: bytes = b"") -> None:
     store.end_pass(store.applied_index + 1, 1)
 
 
-async def test_it_is_counted_once_and_kept(tmp_path: Path) -> None:
+async def test_keys_are_counted_once_and_then_tracked(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "store")
     store = CountingStore(Store(backend))
     many = COUNT_STEP_KEYS * (COUNT_STEPS_AT_ONCE + 1)

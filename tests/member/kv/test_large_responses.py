@@ -67,7 +67,7 @@ def route_of(member: MemberServer, path: bytes) -> Route:
     return (grpc_routes(table) | json_routes(table))[path]
 
 
-async def test_others_write_while_a_long_answer_is_sent_and_it_is_of_one_revision(
+async def test_a_large_response_is_consistent_and_does_not_block_writes(
     tmp_path: Path, start_member: StartMember
 ) -> None:
     async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
@@ -117,7 +117,7 @@ KEY_BY_KEY = pb.TxnRequest(
     ("path", "asked", "times"),
     [*((path, *asked) for path, asked in LONG.items()), (b"/etcdserverpb.KV/Txn", KEY_BY_KEY, 1)],
 )
-async def test_each_kind_of_long_answer_leaves_in_steps(
+async def test_every_kind_of_large_response_is_sent_incrementally(
     tmp_path: Path, start_member: StartMember, path: bytes, asked: Any, times: int
 ) -> None:
     async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
@@ -132,7 +132,9 @@ async def test_each_kind_of_long_answer_leaves_in_steps(
 
 
 @pytest.mark.parametrize(("path", "name"), [("/v3/kv/range", "KV/Range"), ("/v3/kv/txn", "KV/Txn")])
-async def test_json_leaves_in_steps_too(tmp_path: Path, start_member: StartMember, path: str, name: str) -> None:
+async def test_a_large_json_response_is_sent_incrementally(
+    tmp_path: Path, start_member: StartMember, path: str, name: str
+) -> None:
     request, _ = LONG[b"/etcdserverpb." + name.encode()]
     async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
         await fill(member)

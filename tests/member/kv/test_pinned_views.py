@@ -36,7 +36,7 @@ def write(store: Store, *puts: tuple[bytes, bytes]) -> None:
     store.end_pass(store.applied_index + 1, 1)
 
 
-def test_later_pages_are_of_the_first_ones_revision(store: Store) -> None:
+def test_later_pages_use_the_revision_of_the_first_page(store: Store) -> None:
     views = PinnedViews(store)
     revision, then = store.revision, store.select(b"0", b"9")
     views.begin(PAGE_KEYS)
@@ -47,13 +47,13 @@ def test_later_pages_are_of_the_first_ones_revision(store: Store) -> None:
     views.close()
 
 
-def test_who_looks_up_few_keys_makes_none(store: Store) -> None:
+def test_a_small_lookup_pins_no_view(store: Store) -> None:
     views = PinnedViews(store)
     views.begin(PAGE_KEYS - 1)
     assert views.read(b"2", None, 101, store.revision) is None
 
 
-def test_what_is_too_much_at_once_is_not_for_them(store: Store) -> None:
+def test_an_oversized_read_is_not_served_from_a_pinned_view(store: Store) -> None:
     views = PinnedViews(store, most_bytes=40_000)
     views.begin(PAGE_KEYS)
     assert views.read(b"149", None, 5, store.revision) is None
@@ -61,7 +61,9 @@ def test_what_is_too_much_at_once_is_not_for_them(store: Store) -> None:
     views.close()
 
 
-async def test_they_are_few_and_end_when_nobody_reads_on(store: Store, autojump_clock: trio.testing.MockClock) -> None:
+async def test_pinned_views_are_bounded_and_expire_when_idle(
+    store: Store, autojump_clock: trio.testing.MockClock
+) -> None:
     views = PinnedViews(store, trio.current_time)
 
     def kept(revisions: range) -> list[int]:
@@ -85,7 +87,7 @@ async def test_they_are_few_and_end_when_nobody_reads_on(store: Store, autojump_
     assert not kept(revisions)
 
 
-async def test_a_member_that_was_read_page_by_page_lets_go_of_its_store(tmp_path: Path) -> None:
+async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path) -> None:
     """Its views would keep the store's folder locked."""
     for number in range(2):
         async with running_member(tmp_path) as member:

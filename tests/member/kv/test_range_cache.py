@@ -132,7 +132,7 @@ def check(
         assert former.low < former.high <= segment.low
 
 
-def test_what_was_read_is_not_read_again(twin: Twin) -> None:
+def test_cached_keys_are_not_read_again(twin: Twin) -> None:
     segments = twin.segments()
     check(twin, segments, key(100), key(900))
     assert twin.read == 800
@@ -146,7 +146,7 @@ def test_what_was_read_is_not_read_again(twin: Twin) -> None:
     assert twin.read == 1000
 
 
-def test_a_change_is_worked_in(twin: Twin) -> None:
+def test_a_write_updates_the_cache(twin: Twin) -> None:
     segments = twin.segments()
     segments.read(b"\0", None)
     twin.write((key(5), b"longer" * 100), (key(6), None), (b"00006new", b""), (b"a", b"last"))
@@ -156,7 +156,7 @@ def test_a_change_is_worked_in(twin: Twin) -> None:
     assert twin.read == 1000
 
 
-def test_what_is_only_written_to_is_given_up(twin: Twin) -> None:
+def test_a_segment_that_is_only_written_is_evicted(twin: Twin) -> None:
     segments = twin.segments()
     segments.read(b"\0", None)
     size, number = segments.size_bytes, len(segments._segments)
@@ -168,7 +168,7 @@ def test_what_is_only_written_to_is_given_up(twin: Twin) -> None:
     assert twin.read == 1000 + SEGMENT_KEYS
 
 
-def test_the_past_is_the_present_with_changes_undone(twin: Twin) -> None:
+def test_historical_reads_undo_recent_changes(twin: Twin) -> None:
     segments = twin.segments()
     segments.read(b"\0", None)
     first = twin.revision
@@ -184,7 +184,7 @@ def test_the_past_is_the_present_with_changes_undone(twin: Twin) -> None:
     assert twin.read == 1000
 
 
-def test_a_past_that_differs_too_much_is_given_up(twin: Twin) -> None:
+def test_a_historical_read_with_too_many_changes_is_abandoned(twin: Twin) -> None:
     segments = twin.segments(response_read_keys=1200)
     for number in range(1000):
         twin.write((key(number), b"changed"))
@@ -194,7 +194,7 @@ def test_a_past_that_differs_too_much_is_given_up(twin: Twin) -> None:
     check(twin, segments, key(100), key(200), revision=3)
 
 
-def test_another_store_ends_all(twin: Twin) -> None:
+def test_replacing_the_store_clears_the_cache(twin: Twin) -> None:
     segments = twin.segments()
     segments.read(b"\0", None)
     twin.kvs.clear()
@@ -203,7 +203,7 @@ def test_another_store_ends_all(twin: Twin) -> None:
     check(twin, segments, b"\0", None)
 
 
-def test_a_walk_over_everything_leaves_what_is_read_again(twin: Twin) -> None:
+def test_a_full_scan_does_not_evict_hot_segments(twin: Twin) -> None:
     whole = twin.segments()
     whole.read(b"\0", None)
     segments = twin.segments(budget_bytes=whole.size_bytes * 3 // 4)
@@ -217,7 +217,7 @@ def test_a_walk_over_everything_leaves_what_is_read_again(twin: Twin) -> None:
     assert twin.read == read
 
 
-def test_changes_count_as_memory(twin: Twin) -> None:
+def test_changes_count_toward_the_memory_limit(twin: Twin) -> None:
     segments = twin.segments(budget_bytes=500_000)
     segments.read(b"\0", None)
     for number in range(20):
@@ -226,7 +226,7 @@ def test_changes_count_as_memory(twin: Twin) -> None:
     check(twin, segments, b"\0", None)
 
 
-def test_what_is_too_much_at_once_is_given_up_and_goes_on_the_next_time(twin: Twin) -> None:
+def test_an_oversized_read_is_abandoned_and_resumes_on_retry(twin: Twin) -> None:
     """Counted in records: a thousand in two hundred at a time."""
     segments = twin.segments(response_read_keys=200, keys=20, read_keys=50)
     for asked in (
@@ -249,7 +249,7 @@ def test_what_is_too_much_at_once_is_given_up_and_goes_on_the_next_time(twin: Tw
     assert short.read(key(0), key(50)).total == 50
 
 
-def test_a_queue_leaves_no_trail() -> None:
+def test_a_queue_workload_keeps_segments_few_and_small() -> None:
     """New keys behind, and the oldest deleted: neither many empty segments nor one that grows."""
     twin = Twin()
     segments = twin.segments()
@@ -271,7 +271,9 @@ WRITES = st.lists(st.tuples(KEYS, st.none() | VALUES), min_size=1, max_size=6, u
 
 @pytest.mark.slow
 @given(st.lists(READS | WRITES, max_size=60), st.booleans(), st.sampled_from([1500, 4000, LARGE]), st.integers(1, 9))
-def test_any_reads_and_writes(steps: list[Any], keys_only: bool, budget_bytes: int, length: int) -> None:
+def test_random_reads_and_writes_match_the_model(
+    steps: list[Any], keys_only: bool, budget_bytes: int, length: int
+) -> None:
     """With segments so short that a few keys make many."""
     twin = Twin()
     segments = twin.segments(keys_only, budget_bytes, keys=length, size_bytes=800, changes=3, read_keys=7)
@@ -329,7 +331,7 @@ def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> 
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(REQUESTS, st.none() | PASSES), max_size=30))
-def test_answers_are_those_of_the_store(steps: list[Any]) -> None:
+def test_cached_responses_equal_uncached_responses(steps: list[Any]) -> None:
     """Byte for byte what the plain path gives, faults included; in steps where it may be long."""
     with tempfile.TemporaryDirectory() as folder:
         backend = Backend.open(Path(folder) / "store")

@@ -14,7 +14,7 @@ from tests.member.conftest import StartMember
 from tests.rpc.calling import call_unary
 
 
-def test_what_is_allowed_is_read() -> None:
+def test_reads_within_the_limits_are_allowed() -> None:
     RangeLimit(1000, 5000).check(1000, 5000)
     RangeLimit(0, 0).check(10**9, 10**12)
     assert not RangeLimit(0, 0).is_on
@@ -22,7 +22,7 @@ def test_what_is_allowed_is_read() -> None:
 
 
 @pytest.mark.parametrize(("keys", "size_bytes", "option"), [(1001, 0, "max-range-keys"), (2, 5001, "max-range-bytes")])
-def test_more_is_refused_by_name(keys: int, size_bytes: int, option: str) -> None:
+def test_exceeding_a_limit_fails_and_names_the_option(keys: int, size_bytes: int, option: str) -> None:
     heard = list[str]()
     with pytest.raises(LimitReached, match=f"--{option}") as caught:
         (limit := RangeLimit(1000, 5000, heard.append)).check(keys, size_bytes)
@@ -31,7 +31,7 @@ def test_more_is_refused_by_name(keys: int, size_bytes: int, option: str) -> Non
     assert caught.value.retry_after_seconds is None, "the same range will not be smaller later"
 
 
-async def test_whichever_way_a_range_is_read(tmp_path: Path, start_member: StartMember) -> None:
+async def test_the_key_limit_applies_on_every_read_path(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, max_range_keys=3) as member:
         for number in range(5):
             await call_unary(member.kv.put, pb.PutRequest(key=b"a%d" % number, value=b"v").SerializeToString())
@@ -71,7 +71,7 @@ async def test_whichever_way_a_range_is_read(tmp_path: Path, start_member: Start
     ],
     ids=str,
 )
-async def test_an_answer_is_measured_whichever_way_it_is_read(
+async def test_the_byte_limit_applies_on_every_read_path(
     tmp_path: Path, start_member: StartMember, fields: dict[str, int]
 ) -> None:
     async with start_member(tmp_path, max_range_bytes=250) as member:

@@ -83,7 +83,7 @@ REQUESTS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fields", REQUESTS)
-async def test_chunks_are_the_answer_of_range(member: MemberServer, fields: dict[str, Any]) -> None:
+async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields: dict[str, Any]) -> None:
     request = pb.RangeRequest(**({"key": b"001", "range_end": b"\0"} | fields))
     chunks = await stream(member, request)
     expected = pb.RangeResponse.FromString(await call_unary(member.kv.range, request.SerializeToString()))
@@ -98,7 +98,7 @@ async def test_chunks_are_the_answer_of_range(member: MemberServer, fields: dict
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"limit": 200}, {"keys_only": True}])
-async def test_keys_count_and_header_are_of_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
+async def test_keys_count_and_header_share_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
     """Who has listed watches from the revision behind the one in the header: every change must be in one of them."""
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", **fields)
     expected = together(await stream(member, request))
@@ -114,9 +114,7 @@ async def test_keys_count_and_header_are_of_one_revision(member: MemberServer, f
 
 @pytest.mark.slow
 @pytest.mark.plain
-async def test_a_count_and_its_header_are_of_one_revision(
-    member: MemberServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_a_count_and_its_header_share_one_revision(member: MemberServer, monkeypatch: pytest.MonkeyPatch) -> None:
     """Counted in steps, between which others write."""
     counts = member.kv.counts
     counts.bounds = CountBounds(step_seconds=0)
@@ -138,7 +136,7 @@ async def test_a_count_and_its_header_are_of_one_revision(
     assert answer.count == answer.header.revision - 1
 
 
-async def test_a_compaction_takes_nothing_from_a_stream_that_has_begun(member: MemberServer) -> None:
+async def test_a_compaction_does_not_affect_a_started_stream(member: MemberServer) -> None:
     async def compact(number: int) -> None:
         if number == 1:
             await ask(member, requests.PUT, pb.PutRequest(key=b"a"))
@@ -158,7 +156,7 @@ async def test_a_compaction_takes_nothing_from_a_stream_that_has_begun(member: M
         ({"key": b"a", "sort_target": 9}, Code.INVALID_ARGUMENT, "invalid sort option"),
     ],
 )
-def test_what_cannot_be_streamed(fields: dict[str, Any], code: Code, text: str) -> None:
+def test_unsupported_stream_requests_are_rejected(fields: dict[str, Any], code: Code, text: str) -> None:
     with pytest.raises(RpcError, match=text) as caught:
         check(pb.RangeRequest(**fields))
     assert caught.value.code == code

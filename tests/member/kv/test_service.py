@@ -32,7 +32,7 @@ async def put(member: MemberServer, key: bytes) -> None:
     await ask(member, requests.PUT, pb.PutRequest(key=key, value=b"v"))
 
 
-async def test_kept_records_have_the_header_of_now(tmp_path: Path, start_member: StartMember) -> None:
+async def test_cached_records_get_a_current_header(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         await put(member, b"a1")
         answers = [await read(member) for _ in range(3)]
@@ -46,7 +46,9 @@ async def test_kept_records_have_the_header_of_now(tmp_path: Path, start_member:
         assert member.kv.ranges == 5
 
 
-async def test_a_linearizable_read_waits_though_its_records_are_kept(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_linearizable_read_waits_even_if_its_records_are_cached(
+    tmp_path: Path, start_member: StartMember
+) -> None:
     disk, got, at_once = TestedDisk(), list[bytes](), list[bytes]()
     hasty = {"disk_full_retry_seconds": 0.01}
     async with start_member(tmp_path, disk=disk.calls, **hasty) as member, trio.open_nursery() as nursery:
@@ -76,7 +78,7 @@ class _Call:
 
 
 @pytest.mark.parametrize(("fields", "kvs"), [({"count_only": True}, 0), ({"limit": 7}, 7)])
-async def test_others_are_served_while_many_keys_are_counted(
+async def test_counting_many_keys_does_not_block_other_requests(
     tmp_path: Path, start_member: StartMember, fields: dict[str, Any], kvs: int
 ) -> None:
     async with start_member(tmp_path) as member, trio.open_nursery() as nursery:
@@ -99,7 +101,7 @@ async def test_others_are_served_while_many_keys_are_counted(
 
 @pytest.mark.plain
 @pytest.mark.parametrize("fields", [{"count_only": True}, {"limit": 7}, {"limit": 7, "sort_target": 1}])
-async def test_keys_count_and_header_are_of_one_revision_however_long_it_is_counted(
+async def test_keys_count_and_header_share_one_revision_during_a_long_count(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch, fields: dict[str, Any]
 ) -> None:
     async with start_member(tmp_path) as member:
@@ -125,7 +127,7 @@ async def test_keys_count_and_header_are_of_one_revision_however_long_it_is_coun
         assert newest <= answer.header.revision
 
 
-async def test_a_learner_refuses_it(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_learner_rejects_linearizable_reads(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         for _ in range(3):
             await read(member)
@@ -147,7 +149,7 @@ async def test_a_learner_refuses_it(tmp_path: Path, start_member: StartMember) -
         ("txn", "0a06 1a0162 820400 1205 1a03 0a0162", "0a03 1a0162 1205 1a03 0a0162"),
     ],
 )
-async def test_an_empty_range_end_is_not_put_into_the_log(
+async def test_an_empty_range_end_is_omitted_from_the_log(
     method: str, sent: str, logged: str, tmp_path: Path, start_member: StartMember
 ) -> None:
     """To a member of etcd that reads it there it means everything from the key on."""

@@ -37,6 +37,6 @@ async def test_slow_reads_are_logged_and_counted(tmp_path: Path, start_member: S
 
 
 @pytest.mark.parametrize("seconds", [3600.0])
-async def test_quick_reads_are_not(tmp_path: Path, start_member: StartMember, seconds: float) -> None:
+async def test_fast_reads_are_not_logged(tmp_path: Path, start_member: StartMember, seconds: float) -> None:
     async with start_member(tmp_path, slow_apply_seconds=seconds) as member:
         assert await read(member) == []

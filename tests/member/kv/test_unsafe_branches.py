@@ -23,7 +23,7 @@ HOLDS, FAILS = [pb.Compare(key=b"k", version=1)], [pb.Compare(key=b"k", version=
 
 
 @pytest.mark.parametrize("unsafe", UNSAFE)
-async def test_only_the_branch_that_is_taken_counts(tmp_path: Path, unsafe: list[pb.RequestOp]) -> None:
+async def test_an_unsafe_branch_fails_only_if_it_is_taken(tmp_path: Path, unsafe: list[pb.RequestOp]) -> None:
     safe = [put(b"other")]
     async with running_member(tmp_path) as member:
         await ask(member, requests.PUT, pb.PutRequest(key=b"k", value=b"v"))

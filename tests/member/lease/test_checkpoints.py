@@ -29,7 +29,7 @@ HASTY = {"lease_checkpoint_interval_seconds": 1.1, "lease_expiry_interval_second
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_kept", [False, True])
-async def test_checkpoints(tmp_path: Path, is_kept: bool) -> None:
+async def test_a_checkpoint_preserves_the_remaining_ttl(tmp_path: Path, is_kept: bool) -> None:
     options = {**HASTY, "lease_checkpoint": True, "lease_checkpoint_persist": is_kept}
     async with running_member(tmp_path, **options) as member:
         await granted(member)
@@ -41,7 +41,7 @@ async def test_checkpoints(tmp_path: Path, is_kept: bool) -> None:
         assert (remaining_seconds(member) > 0) is is_kept
 
 
-async def test_without_the_option_there_are_none(tmp_path: Path) -> None:
+async def test_checkpoints_are_disabled_by_default(tmp_path: Path) -> None:
     async with running_member(tmp_path, **HASTY) as member:
         await granted(member)
         assert member.lessor.due_checkpoints(trio.current_time() + 400, 10) == []

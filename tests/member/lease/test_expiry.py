@@ -57,7 +57,7 @@ async def test_a_follower_revokes_nothing(autojump_clock: Any) -> None:
         assert not scene.lessor.has(1)
 
 
-async def test_many_expire_together_and_are_bounded_in_flight(autojump_clock: Any) -> None:
+async def test_concurrent_revocations_are_bounded(autojump_clock: Any) -> None:
     scene = Scene(applies_at_once=False)
     count = 4 * LEASE_REVOKES_IN_FLIGHT
     for number in range(1, count + 1):
@@ -75,7 +75,7 @@ async def test_many_expire_together_and_are_bounded_in_flight(autojump_clock: An
         assert trio.current_time() - started < limits.LEASE_EXPIRY_INTERVAL_SECONDS, "the next round waits for no clock"
 
 
-async def test_a_lost_proposal_is_made_again(autojump_clock: Any) -> None:
+async def test_a_lost_proposal_is_retried(autojump_clock: Any) -> None:
     scene = Scene(applies_at_once=False)
     scene.lessor.grant(1, 5, trio.current_time())
     scene.rows.save(1, 5)
@@ -87,7 +87,7 @@ async def test_a_lost_proposal_is_made_again(autojump_clock: Any) -> None:
         assert (kind, request.ID) == (requests.LEASE_REVOKE, 1)
 
 
-async def test_a_refused_proposal_is_made_again(autojump_clock: Any) -> None:
+async def test_a_rejected_proposal_is_retried(autojump_clock: Any) -> None:
     scene = Scene()
     scene.lessor.grant(1, 5, trio.current_time())
     scene.rows.save(1, 5)
@@ -101,7 +101,7 @@ async def test_a_refused_proposal_is_made_again(autojump_clock: Any) -> None:
 
 
 @pytest.mark.parametrize("leads", [True, False])
-async def test_a_leader_that_is_not_sure_asks_before_it_revokes(autojump_clock: Any, leads: bool) -> None:
+async def test_an_unconfirmed_leader_confirms_leadership_before_revoking(autojump_clock: Any, leads: bool) -> None:
     """etcd#15247: a leader stuck in a slow sync revoked all leases although others had kept them alive."""
     scene = Scene()
     scene.lessor.grant(1, 5, trio.current_time())
@@ -128,7 +128,7 @@ async def test_checkpoints_are_proposed(autojump_clock: Any) -> None:
         assert scene.rows.saved == {1: (1000, 700)}
 
 
-async def test_an_election_with_many_leases(autojump_clock: Any) -> None:
+async def test_many_leases_all_expire_after_an_election(autojump_clock: Any) -> None:
     scene = Scene(is_primary=False)
     for number in range(1, 36):
         scene.lessor.grant(number, 5, 0.0)

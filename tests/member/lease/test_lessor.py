@@ -36,7 +36,7 @@ def refusal(action: object, *arguments: object) -> RpcError:
 
 
 @pytest.mark.parametrize(("election_seconds", "minimum"), [(1.0, 2), (0.1, 1), (2.0, 3), (5.0, 8), (50.0, 75)])
-def test_the_minimum_outlives_an_election(election_seconds: float, minimum: int) -> None:
+def test_the_minimum_ttl_outlasts_an_election(election_seconds: float, minimum: int) -> None:
     assert minimum_ttl_seconds(election_seconds) == minimum
 
 
@@ -48,13 +48,13 @@ def test_a_ttl_below_the_minimum_is_raised(asked: int, granted: int) -> None:
     assert lease.ttl_seconds == granted
 
 
-def test_a_negative_id_is_an_id() -> None:
+def test_a_negative_lease_id_is_valid() -> None:
     lessor = primary()
     lessor.grant(-1, 10, 0.0)
     assert lessor.has(-1)
 
 
-def test_a_lease_expires_once_and_is_asked_for_again_until_it_is_revoked() -> None:
+def test_an_expired_lease_is_reported_periodically_until_revoked() -> None:
     lessor = primary()
     lessor.grant(7, 10, 5.0)
     assert lessor.expired(14.9, 10) == []
@@ -68,7 +68,7 @@ def test_a_lease_expires_once_and_is_asked_for_again_until_it_is_revoked() -> No
     assert refusal(lessor.revoke, 7) == errors.LEASE_NOT_FOUND
 
 
-def test_keeping_alive_moves_the_expiry() -> None:
+def test_a_renewal_extends_the_expiry() -> None:
     lessor = primary()
     lease = lessor.grant(7, 10, 0.0)
     assert lessor.renew(7, 9.0) == 10
@@ -77,7 +77,7 @@ def test_keeping_alive_moves_the_expiry() -> None:
     assert lessor.expired(19.0, 10) == [7]
 
 
-def test_what_cannot_be_kept_alive() -> None:
+def test_unknown_expired_and_non_primary_renewals_fail() -> None:
     lessor = primary()
     lessor.grant(7, 10, 0.0)
     assert lessor.renew(8, 0.0) == 0
@@ -88,7 +88,7 @@ def test_what_cannot_be_kept_alive() -> None:
     assert lessor.renew(7, 0.0) == 0
 
 
-def test_only_the_primary_counts_time() -> None:
+def test_leases_expire_only_on_the_primary() -> None:
     lessor = Lessor(2)
     lease = lessor.grant(1, 10, 0.0)
     assert lessor.expired(1e9, 10) == []
@@ -100,7 +100,7 @@ def test_only_the_primary_counts_time() -> None:
     assert lessor.expired(111.0, 10) == [1]
 
 
-def test_an_election_starts_every_lease_anew() -> None:
+def test_an_election_restarts_every_ttl() -> None:
     lessor = primary()
     lessor.grant(1, 10, 0.0)
     lessor.grant(2, 20, 0.0)
@@ -114,7 +114,7 @@ def test_an_election_starts_every_lease_anew() -> None:
     assert lessor.expired(29.0, 10) == [1, 2]
 
 
-def test_a_lease_that_expired_under_an_older_reign_lives_again() -> None:
+def test_a_lease_that_expired_in_an_earlier_term_is_renewable() -> None:
     lessor = primary()
     lessor.grant(1, 10, 0.0)
     assert lessor.expired(10.0, 10) == [1]
@@ -124,7 +124,7 @@ def test_a_lease_that_expired_under_an_older_reign_lives_again() -> None:
     assert lessor.expired(14.0, 10) == []
 
 
-def test_an_election_with_many_leases_fills_the_heap_in_steps() -> None:
+def test_an_election_with_many_leases_fills_the_heap_incrementally() -> None:
     lessor = Lessor(2)
     lessor.load(Row(number, 10) for number in range(1, 26))
     lessor.promote(0.0, 0.0)
@@ -133,7 +133,7 @@ def test_an_election_with_many_leases_fills_the_heap_in_steps() -> None:
     assert len(lessor.expired(10.0, 100)) == 24
 
 
-def test_a_round_is_bounded() -> None:
+def test_expirations_per_round_are_bounded() -> None:
     lessor = primary()
     for number in range(1, 1001):
         lessor.grant(number, 10, 0.0)
@@ -144,7 +144,7 @@ def test_a_round_is_bounded() -> None:
     assert lessor.expired_total == 1000
 
 
-def test_what_a_restart_finds() -> None:
+def test_leases_are_restored_after_a_restart() -> None:
     lessor = Lessor(5)
     lessor.load([Row(1, 10), Row(2, 100, 30), Row(3, 1)])
     lessor.promote(0.0, 1.0)
@@ -153,7 +153,7 @@ def test_what_a_restart_finds() -> None:
     assert lessor.renew(2, 1.0) == 100
 
 
-def test_granting_and_revoking_without_end_leaves_no_heap_behind() -> None:
+def test_repeated_grants_and_revocations_do_not_grow_the_heap() -> None:
     lessor = primary()
     lessor.grant(1, 10, 0.0)
     for number in range(2, 10 * LEASE_DEAD_ENTRIES):
@@ -163,7 +163,7 @@ def test_granting_and_revoking_without_end_leaves_no_heap_behind() -> None:
     assert lessor.expired(10.0, 10) == [1]
 
 
-def test_a_lease_granted_again_under_its_old_id_has_its_own_time() -> None:
+def test_a_reused_lease_id_gets_its_own_expiry() -> None:
     lessor = primary()
     lessor.grant(1, 10, 0.0)
     lessor.revoke(1)
@@ -203,7 +203,7 @@ def test_checkpoints() -> None:
     assert lessor.checkpoint(99, 5, 0.0) is None
 
 
-def test_a_lease_is_not_renewed_at_once_while_a_checkpoint_is_on_its_way() -> None:
+def test_renew_declines_while_a_checkpoint_is_in_flight() -> None:
     lessor = primary(300.0)
     lessor.grant(1, 1000, 0.0)
     assert lessor.renew(1, 1.0) == 1000
@@ -213,7 +213,7 @@ def test_a_lease_is_not_renewed_at_once_while_a_checkpoint_is_on_its_way() -> No
     assert lessor.renew(1, 304.0) == 1000
 
 
-def test_checkpoints_are_given_in_bounded_batches() -> None:
+def test_checkpoints_are_returned_in_bounded_batches() -> None:
     lessor = primary(300.0)
     for number in range(1, 6):
         lessor.grant(number, 1000, 0.0)

@@ -69,7 +69,7 @@ async def test_revoke(autojump_clock: Any) -> None:
     assert scene.rows.saved == {}
 
 
-async def test_a_request_that_is_none(autojump_clock: Any) -> None:
+async def test_a_malformed_request_fails_with_internal(autojump_clock: Any) -> None:
     scene = Scene()
     with pytest.raises(RpcError) as caught:
         scene.service.grant(FakeCall(), b"\xff")
@@ -85,7 +85,7 @@ async def test_keep_alive_on_the_leader(autojump_clock: Any) -> None:
     assert time_to_live(scene, 9).TTL == 1
 
 
-async def test_keep_alive_of_a_lease_that_was_granted_anew(autojump_clock: Any) -> None:
+async def test_keep_alive_uses_the_new_ttl_of_a_regranted_lease(autojump_clock: Any) -> None:
     """What is remembered of a request is not believed beyond the lease."""
     scene = Scene()
     grant(scene, 9, 60)
@@ -97,7 +97,7 @@ async def test_keep_alive_of_a_lease_that_was_granted_anew(autojump_clock: Any) 
 
 
 @pytest.mark.parametrize("message", [b"\x08\x89\x00", b"\x08\x09\x10\x01", b"\x08\x07\x08\x09"])
-async def test_a_keep_alive_that_is_written_oddly(autojump_clock: Any, message: bytes) -> None:
+async def test_a_keep_alive_with_an_unusual_encoding_is_accepted(autojump_clock: Any, message: bytes) -> None:
     scene = Scene()
     grant(scene, 9, 60)
     stream = FakeStream()
@@ -106,7 +106,7 @@ async def test_a_keep_alive_that_is_written_oddly(autojump_clock: Any, message: 
     assert [(answer.ID, answer.TTL) for answer in stream.answers] == [(9, 60)]
 
 
-async def test_keep_alives_of_a_client_that_does_not_read_wait(autojump_clock: Any) -> None:
+async def test_keep_alives_wait_while_the_client_does_not_read(autojump_clock: Any) -> None:
     scene = Scene()
     grant(scene, 9, 60)
     stream = FakeStream(9)
@@ -119,7 +119,7 @@ async def test_keep_alives_of_a_client_that_does_not_read_wait(autojump_clock: A
     assert [(answer.ID, answer.TTL) for answer in stream.answers] == [(9, 60)]
 
 
-async def test_keep_alive_of_an_expired_lease_waits_for_its_end(autojump_clock: Any) -> None:
+async def test_keep_alive_of_an_expired_lease_waits_for_its_revocation(autojump_clock: Any) -> None:
     scene = Scene()
     grant(scene, 9, 5)
     await trio.sleep(5)
@@ -136,7 +136,7 @@ async def test_keep_alive_of_an_expired_lease_waits_for_its_end(autojump_clock: 
     assert answers == [(9, 0)]
 
 
-async def test_keep_alive_of_an_expired_lease_that_the_next_leader_spares(autojump_clock: Any) -> None:
+async def test_keep_alive_of_an_expired_lease_succeeds_after_a_leader_change(autojump_clock: Any) -> None:
     scene = Scene()
     grant(scene, 9, 5)
     await trio.sleep(5)
@@ -153,7 +153,7 @@ async def test_keep_alive_of_an_expired_lease_that_the_next_leader_spares(autoju
     assert answers == [(9, 5)]
 
 
-async def test_keep_alive_gives_up_after_the_request_timeout(autojump_clock: Any) -> None:
+async def test_keep_alive_fails_after_the_request_timeout(autojump_clock: Any) -> None:
     scene = Scene()
     grant(scene, 9, 5)
     await trio.sleep(5)
@@ -167,7 +167,9 @@ async def test_keep_alive_gives_up_after_the_request_timeout(autojump_clock: Any
     ("answer", "outcome"),
     [(30, [(9, 30)]), (0, [(9, 0)]), (errors.NO_LEADER, errors.TIMEOUT)],
 )
-async def test_keep_alive_on_a_follower_asks_the_leader(autojump_clock: Any, answer: Any, outcome: Any) -> None:
+async def test_keep_alive_on_a_follower_is_forwarded_to_the_leader(
+    autojump_clock: Any, answer: Any, outcome: Any
+) -> None:
     scene = Scene(is_primary=False)
     scene.leader.keep_alive_answer = answer
     if isinstance(outcome, RpcError):
@@ -178,7 +180,7 @@ async def test_keep_alive_on_a_follower_asks_the_leader(autojump_clock: Any, ans
         assert await keep_alive(scene, 9) == outcome
 
 
-async def test_keep_alive_asks_a_majority_when_it_is_not_sure_to_lead(autojump_clock: Any) -> None:
+async def test_keep_alive_on_an_unconfirmed_leader_requires_a_quorum(autojump_clock: Any) -> None:
     scene = Scene()
     grant(scene, 9, 60)
     scene.leader.is_confirmed = False
@@ -190,7 +192,7 @@ async def test_keep_alive_asks_a_majority_when_it_is_not_sure_to_lead(autojump_c
     assert caught.value == errors.TIMEOUT
 
 
-async def test_keep_alive_clears_a_checkpoint_before_it_answers(autojump_clock: Any) -> None:
+async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: Any) -> None:
     scene = Scene(applies_at_once=False)
     scene.lessor.grant(9, 1000, trio.current_time())
     scene.lessor.checkpoint(9, 600, trio.current_time())
@@ -211,7 +213,7 @@ async def test_keep_alive_clears_a_checkpoint_before_it_answers(autojump_clock: 
     assert scene.rows.saved == {9: (1000, 0)}
 
 
-async def test_keep_alive_clears_a_checkpoint_that_is_still_on_its_way(autojump_clock: Any) -> None:
+async def test_keep_alive_clears_an_in_flight_checkpoint(autojump_clock: Any) -> None:
     """It says what was left before, and is applied behind the keep-alive: the next leader would go by it."""
     scene = Scene(applies_at_once=False)
     lease = scene.lessor.grant(9, 1000, trio.current_time())
@@ -270,7 +272,9 @@ async def test_time_to_live(autojump_clock: Any) -> None:
         (errors.NO_LEADER, errors.TIMEOUT),
     ],
 )
-async def test_time_to_live_on_a_follower_asks_the_leader(autojump_clock: Any, answer: Any, outcome: Any) -> None:
+async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(
+    autojump_clock: Any, answer: Any, outcome: Any
+) -> None:
     scene = Scene(is_primary=False)
     scene.leader.time_to_live_answer = answer
     call, request = FakeCall(), pb.LeaseTimeToLiveRequest(ID=9)
@@ -285,7 +289,7 @@ async def test_time_to_live_on_a_follower_asks_the_leader(autojump_clock: Any, a
 
 
 @pytest.mark.parametrize(("leaders_revision", "told"), [(0, 5), (6, 6)])
-async def test_keys_from_the_leader_are_not_told_under_a_later_revision(
+async def test_keys_from_the_leader_are_not_reported_at_a_later_revision(
     autojump_clock: Any, leaders_revision: int, told: int
 ) -> None:
     """Who watches those keys from the next revision on hears of every change. etcd's leaders do not say theirs."""
@@ -306,7 +310,7 @@ async def test_keys_from_the_leader_are_not_told_under_a_later_revision(
     assert scene.outcome(call, request).header.revision == told
 
 
-async def test_time_to_live_on_a_follower_gives_up(autojump_clock: Any) -> None:
+async def test_time_to_live_on_a_follower_times_out(autojump_clock: Any) -> None:
     scene = Scene(is_primary=False)
 
     async def never(lease_id: int, with_keys: bool) -> Any:
@@ -319,7 +323,7 @@ async def test_time_to_live_on_a_follower_gives_up(autojump_clock: Any) -> None:
     assert call.error == errors.TIMEOUT
 
 
-async def test_leases_are_listed_in_the_order_of_their_end(autojump_clock: Any) -> None:
+async def test_leases_are_listed_in_expiry_order(autojump_clock: Any) -> None:
     scene = Scene()
     for lease_id, ttl in ((1, 60), (2, 30), (3, 90)):
         grant(scene, lease_id, ttl)
@@ -341,7 +345,7 @@ class Reader:
         return False
 
 
-async def test_who_may_not_read_the_keys_does_not_hear_of_them(autojump_clock: Any) -> None:
+async def test_listing_attached_keys_requires_read_permission(autojump_clock: Any) -> None:
     scene = Scene(guard=Reader())
     for lease_id in (1, 2, 3):
         grant(scene, lease_id, 60)

@@ -21,7 +21,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
 
 
 @pytest.mark.parametrize(("kind", "name"), [(NOSPACE, "NOSPACE"), (CORRUPT, "CORRUPT")])
-def test_an_alarm_is_told_when_it_is_raised_at_a_start_and_when_it_ends(store: Store, kind: int, name: str) -> None:
+def test_an_alarm_is_logged_when_raised_at_startup_and_when_disarmed(store: Store, kind: int, name: str) -> None:
     alarms = Alarms(store)
     raise_it = pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=0xA, alarm=kind)
     store.begin_pass()

@@ -44,15 +44,15 @@ def test_a_retention_of_an_hour() -> None:
     assert follow(PeriodicPlan(HOUR, 0.0), 4.5) == [(1, 1), (2, 55), (3, 115), (4, 175)]
 
 
-def test_a_long_retention_first_waits_for_all_of_it_then_compacts_every_hour() -> None:
+def test_a_long_retention_waits_one_full_period_then_compacts_hourly() -> None:
     assert follow(PeriodicPlan(5 * HOUR, 0.0), 8.5) == [(5, 1), (6, 55), (7, 115), (8, 175)]
 
 
-def test_a_short_retention_compacts_once_in_each() -> None:
+def test_a_short_retention_compacts_once_per_period() -> None:
     assert follow(PeriodicPlan(HOUR / 2, 0.0), 2) == [(0.5, 1), (1, 28), (1.5, 58), (2, 88)]
 
 
-def test_a_retention_that_is_no_multiple_of_the_interval_keeps_whole_intervals_only() -> None:
+def test_a_retention_is_rounded_to_whole_intervals() -> None:
     # 100 minutes have 16 whole intervals of 6, so 17 samples are kept: what is compacted is 102 minutes old.
     assert follow(PeriodicPlan(100 * 60, 0.0), 3) == [(1.7, 1), (2.7, 61)]
 
@@ -69,7 +69,7 @@ def test_an_idle_store_is_compacted_once() -> None:
     assert targets == [7]
 
 
-def test_a_failure_is_tried_again_in_the_next_interval() -> None:
+def test_a_failure_is_retried_in_the_next_interval() -> None:
     plan = PeriodicPlan(HOUR, 0.0)
     for _ in range(11):
         plan.sample(7)
@@ -78,7 +78,7 @@ def test_a_failure_is_tried_again_in_the_next_interval() -> None:
     assert plan.due(HOUR + plan.interval_seconds, 8) == 7
 
 
-def test_by_count() -> None:
+def test_revision_mode_retains_a_number_of_revisions() -> None:
     plan = RevisionPlan(1000)
     assert plan.interval_seconds == 300
     assert plan.due(0, 1000) is None
@@ -88,7 +88,7 @@ def test_by_count() -> None:
     assert plan.due(0, 1500) == 500
 
 
-def test_plans_of_options() -> None:
+def test_options_select_the_plan() -> None:
     assert make_plan("periodic", 0, 0, 0.0) is None
     assert make_plan("revision", 0, 0, 0.0) is None
     by_age, by_count = make_plan("periodic", HOUR, 0, 0.0), make_plan("revision", 0, 10, 0.0)
@@ -130,7 +130,7 @@ async def run_compactor(
     return store.compacted
 
 
-async def test_what_is_due_is_proposed_once(autojump_clock: MockClock) -> None:
+async def test_a_due_compaction_is_proposed_once(autojump_clock: MockClock) -> None:
     assert await run_compactor(RevisionPlan(1000), Store(), 1000) == [500]
 
 
@@ -148,7 +148,7 @@ async def test_a_follower_proposes_nothing_until_it_leads(autojump_clock: MockCl
 @pytest.mark.parametrize(
     ("error", "proposed"), [(errors.TIMEOUT, [500, 500, 500]), (errors.COMPACTED, [500]), (errors.NO_LEADER, [500] * 3)]
 )
-async def test_what_fails_is_tried_again(autojump_clock: MockClock, error: RpcError, proposed: list[int]) -> None:
+async def test_a_failed_compaction_is_retried(autojump_clock: MockClock, error: RpcError, proposed: list[int]) -> None:
     store = Store()
     store.error = error
     assert await run_compactor(RevisionPlan(1000), store, 1000) == proposed

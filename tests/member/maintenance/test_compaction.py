@@ -14,7 +14,7 @@ from tests.member.conftest import ask, running_member
 from tests.rpc.calling import call_unary
 
 
-async def test_a_compaction_in_the_pause_behind_the_one_before_is_done_when_answered(tmp_path: Path) -> None:
+async def test_a_physical_compaction_during_a_pause_completes_before_responding(tmp_path: Path) -> None:
     async with running_member(tmp_path, compaction_pause_seconds=0.05) as member:
         store, compactor = member.store, member.compactor
         for _ in range(3):
@@ -34,7 +34,7 @@ async def test_a_compaction_in_the_pause_behind_the_one_before_is_done_when_answ
             assert store.state.record_count == 1
 
 
-async def test_the_hash_of_each_compaction_is_kept_as_etcd_keeps_it(tmp_path: Path) -> None:
+async def test_compaction_hashes_match_etcd(tmp_path: Path) -> None:
     """The expected values are the responses of etcd 3.5.30 after the same requests."""
     async with running_member(tmp_path) as member:
         member.compactor.before_deletion = member.maintenance.hasher.keep_compaction_hash

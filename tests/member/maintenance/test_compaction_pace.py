@@ -10,7 +10,7 @@ from dualmode.member.maintenance.compaction import (
 AIM = COMPACTION_STEP_SECONDS
 
 
-def test_quick_steps_grow_to_the_most_that_is_allowed() -> None:
+def test_fast_steps_grow_to_the_maximum() -> None:
     pace = CompactionPace(1000, 0.002)
     assert pace.rows == 100
     assert pace.pause_seconds(AIM / 2) == AIM / 2 * COMPACTION_PAUSE_FACTOR
@@ -20,7 +20,7 @@ def test_quick_steps_grow_to_the_most_that_is_allowed() -> None:
     assert pace.rows == 1000
 
 
-def test_long_steps_shrink_but_never_to_nothing() -> None:
+def test_slow_steps_shrink_to_a_minimum() -> None:
     pace = CompactionPace(1000, 0.0)
     assert pace.pause_seconds(1.0) == COMPACTION_MAX_PAUSE_SECONDS
     assert pace.rows == 50
@@ -29,13 +29,13 @@ def test_long_steps_shrink_but_never_to_nothing() -> None:
     assert pace.rows == 20
 
 
-def test_a_step_of_about_the_time_aimed_at_changes_nothing() -> None:
+def test_a_step_near_the_target_duration_keeps_its_size() -> None:
     pace = CompactionPace(1000, 0.0)
     pace.pause_seconds(1.5 * AIM)
     assert pace.rows == 100
 
 
-def test_what_was_asked_for_is_kept_to() -> None:
+def test_a_configured_batch_size_and_pause_are_respected() -> None:
     pace = CompactionPace(5, 0.05)
     assert pace.rows == 5
     assert pace.pause_seconds(1.0) == 0.05

@@ -41,7 +41,7 @@ def everything(store: Store, budget_rows: int) -> int:
     return run.crc
 
 
-def test_an_empty_store_is_the_names_of_its_buckets(tmp_path: Path) -> None:
+def test_the_hash_of_an_empty_store_covers_only_bucket_names(tmp_path: Path) -> None:
     backend = Backend.open(tmp_path / "empty")
     names = b"alarmauthauthRolesauthUsersclusterkeyleasemembersmembers_removedmeta"
     assert everything(Store(backend), 10) == crc_of(names)
@@ -49,11 +49,11 @@ def test_an_empty_store_is_the_names_of_its_buckets(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("budget_rows", [1, 2, 3, 20, 21, 1000])
-def test_steps_of_any_size_give_the_same(store: Store, budget_rows: int) -> None:
+def test_the_hash_is_independent_of_the_step_size(store: Store, budget_rows: int) -> None:
     assert everything(store, budget_rows) == everything(store, 7)
 
 
-async def test_a_hash_tells_the_revision_it_is_of(store: Store) -> None:
+async def test_a_hash_reports_the_revision_that_it_covers(store: Store) -> None:
     """Whatever is written between its steps."""
     hashes = {store.revision: everything(store, 1000)}
     found: list[tuple[int, int]] = []
@@ -77,7 +77,9 @@ async def test_a_hash_tells_the_revision_it_is_of(store: Store) -> None:
 @pytest.mark.parametrize(
     ("bucket", "key", "counts"), [(b"auth", b"x", True), (b"meta", b"x", True), (b"meta", b"term", False)]
 )
-def test_what_counts(store: Store, bucket: bytes, key: bytes, counts: bool) -> None:
+def test_the_hash_covers_auth_and_meta_rows_but_not_the_term(
+    store: Store, bucket: bytes, key: bytes, counts: bool
+) -> None:
     before = everything(store, 10)
     store.begin_pass()
     store.bucket_put(bucket, key, b"1")
@@ -85,7 +87,7 @@ def test_what_counts(store: Store, bucket: bytes, key: bytes, counts: bool) -> N
     assert (everything(store, 10) != before) is counts
 
 
-def test_steps_grow_and_shrink_with_the_time_they_take() -> None:
+def test_the_step_size_adapts_to_the_step_duration() -> None:
     size = StepSize()
     for _ in range(20):
         size.note(0.0)
@@ -97,7 +99,7 @@ def test_steps_grow_and_shrink_with_the_time_they_take() -> None:
     assert size.rows == 1
 
 
-async def test_others_get_the_loop_between_steps(store: Store) -> None:
+async def test_hashing_yields_to_the_event_loop_between_steps(store: Store) -> None:
     turns = 0
 
     async def count_turns() -> None:
@@ -115,7 +117,7 @@ async def test_others_get_the_loop_between_steps(store: Store) -> None:
     assert found == store.hash_by_revision(0)
 
 
-async def test_only_so_many_are_computed_at_once(store: Store) -> None:
+async def test_concurrent_hashes_are_limited(store: Store) -> None:
     present = most = 0
 
     def counted(revision: int) -> object:

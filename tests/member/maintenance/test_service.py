@@ -54,7 +54,7 @@ async def test_status(member: MemberServer) -> None:
     assert not status.isLearner
 
 
-async def test_status_names_alarms(member: MemberServer) -> None:
+async def test_status_lists_alarms(member: MemberServer) -> None:
     await call(member, "Alarm", action=ACTIVATE, memberID=5, alarm=NOSPACE)
     await call(member, "Alarm", action=ACTIVATE, alarm=2)  # of no member: a text format leaves a zero out
     await call(member, "Alarm", action=ACTIVATE, memberID=7, alarm=9)  # a kind that nobody knows is raised like others
@@ -66,7 +66,7 @@ async def test_status_names_alarms(member: MemberServer) -> None:
     assert sorted(MemberFacts(member.replica).alarms) == ["CORRUPT", "NOSPACE", "UNKNOWN"]
 
 
-async def test_the_quota_raises_the_alarm_and_taking_it_back_restores(tmp_path: Path) -> None:
+async def test_exceeding_the_quota_raises_an_alarm_and_disarming_restores_writes(tmp_path: Path) -> None:
     async with running_member(tmp_path, quota_bytes=4000) as member:
         value = b"v" * 1000
         error = None
@@ -89,7 +89,7 @@ async def test_the_quota_raises_the_alarm_and_taking_it_back_restores(tmp_path: 
         await call(member, "Put", key=b"a", value=value)
 
 
-async def test_a_batch_that_passes_the_quota_is_answered_so_and_applied(tmp_path: Path) -> None:
+async def test_a_batch_that_exceeds_the_quota_is_applied_but_returns_no_space(tmp_path: Path) -> None:
     async with running_member(tmp_path, quota_bytes=3000) as member:
         replies = [AwaitableReply() for _ in range(4)]
         for number, reply in enumerate(replies):
@@ -115,7 +115,7 @@ async def test_without_a_quota_nothing_is_refused(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-async def test_hash_kv_in_steps_is_the_hash_at_once(member: MemberServer) -> None:
+async def test_incremental_hash_kv_equals_the_direct_hash(member: MemberServer) -> None:
     for number in range(300):
         await call(member, "Put", key=b"%d" % (number % 7), value=b"v" * number)
     await call(member, "Compact", revision=100, physical=True)
@@ -129,7 +129,7 @@ async def test_hash_kv_in_steps_is_the_hash_at_once(member: MemberServer) -> Non
     assert await refused(member, "HashKV", revision=999) == errors.FUTURE_REVISION
 
 
-async def test_hash_is_of_everything(member: MemberServer) -> None:
+async def test_hash_covers_both_keys_and_leases(member: MemberServer) -> None:
     empty = (await call(member, "Hash")).hash
     assert (await call(member, "Hash")).hash == empty
     await call(member, "LeaseGrant", ID=7, TTL=50)
@@ -138,7 +138,7 @@ async def test_hash_is_of_everything(member: MemberServer) -> None:
     assert len({empty, leased, (await call(member, "Hash")).hash}) == 3
 
 
-async def test_hash_and_its_header_are_of_one_revision(member: MemberServer) -> None:
+async def test_hash_and_its_header_share_one_revision(member: MemberServer) -> None:
     """Others write while it is computed."""
 
     class SlowHasher:
@@ -152,7 +152,7 @@ async def test_hash_and_its_header_are_of_one_revision(member: MemberServer) -> 
     assert (answer.hash, answer.header.revision) == (5, 1)
 
 
-async def test_defragmentation_is_announced_and_keeps_what_is_there(member: MemberServer) -> None:
+async def test_defragmentation_is_announced_and_preserves_data(member: MemberServer) -> None:
     heard: list[bool] = []
     member.maintenance.on_defragmentation = heard.append
     await call(member, "Put", key=b"a", value=b"1")
@@ -162,7 +162,7 @@ async def test_defragmentation_is_announced_and_keeps_what_is_there(member: Memb
     assert (await call(member, "Range", key=b"a")).kvs[0].value == b"1"
 
 
-async def test_moving_the_leader_of_one_member(member: MemberServer) -> None:
+async def test_move_leader_in_a_single_member_cluster(member: MemberServer) -> None:
     own_id = member.opened.member_id
     assert await refused(member, "MoveLeader", targetID=own_id + 1) == errors.BAD_LEADER_TRANSFEREE
     assert await refused(member, "MoveLeader") == errors.BAD_LEADER_TRANSFEREE

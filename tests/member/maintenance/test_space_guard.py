@@ -61,20 +61,20 @@ def refuse(guard: SpaceGuard) -> None:
     assert caught.value == errors.NO_SPACE
 
 
-def test_what_fits_is_admitted(guard: SpaceGuard, log: Log) -> None:
+def test_a_request_within_the_quota_is_admitted(guard: SpaceGuard, log: Log) -> None:
     guard.admit(requests.PUT, pb.PutRequest(key=b"k"), guard)
     guard.admit(requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k"), guard)
     assert log.alarms == []
 
 
-def test_the_alarm_is_proposed_once_while_it_is_on_its_way(guard: SpaceGuard, log: Log) -> None:
+def test_only_one_alarm_proposal_is_in_flight(guard: SpaceGuard, log: Log) -> None:
     refuse(guard)
     refuse(guard)
     (alarm,) = log.alarms
     assert (alarm.action, alarm.memberID, alarm.alarm) == (pb.AlarmRequest.ACTIVATE, MEMBER, NOSPACE)
 
 
-def test_it_is_tried_again_when_it_did_not_get_through(guard: SpaceGuard, log: Log) -> None:
+def test_a_failed_alarm_proposal_is_retried(guard: SpaceGuard, log: Log) -> None:
     refuse(guard)
     log.replies[0].fail(errors.TIMEOUT)
     log.refusal = errors.NO_LEADER
@@ -84,7 +84,7 @@ def test_it_is_tried_again_when_it_did_not_get_through(guard: SpaceGuard, log: L
     assert len(log.alarms) == 2
 
 
-def test_an_alarm_that_is_raised_is_not_raised_again_until_it_is_taken_back(store: Store, log: Log) -> None:
+def test_an_active_alarm_is_not_raised_again_until_disarmed(store: Store, log: Log) -> None:
     alarms = Alarms(store)
     guard = SpaceGuard(Quota(1000), store, alarms, MEMBER, log.propose)
     refuse(guard)
@@ -98,7 +98,7 @@ def test_an_alarm_that_is_raised_is_not_raised_again_until_it_is_taken_back(stor
     assert len(log.alarms) == 2
 
 
-def test_the_alarm_of_another_member_is_not_ours(store: Store, log: Log) -> None:
+def test_the_alarm_of_another_member_does_not_suppress_the_local_alarm(store: Store, log: Log) -> None:
     alarms = Alarms(store)
     store.begin_pass()
     alarms.apply(pb.AlarmRequest(action=pb.AlarmRequest.ACTIVATE, memberID=MEMBER + 1, alarm=NOSPACE))

@@ -83,7 +83,7 @@ async def is_taken(member: MemberServer, request: Any) -> bool:
     return True
 
 
-async def test_a_full_prefix_refuses_and_deletions_free_it(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_full_prefix_rejects_writes_until_keys_are_deleted(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, prefix_limits=LIMITS) as member:
         await until_counted(member)
         assert [await is_taken(member, put(b"a/%d" % number)) for number in range(8)] == [True] * 6 + [False] * 2
@@ -106,7 +106,7 @@ async def test_a_full_prefix_refuses_and_deletions_free_it(tmp_path: Path, start
         assert member.prefix_quotas.refusals == {"max-prefix-keys": 5, "max-prefix-bytes": 1}
 
 
-async def test_only_keys_that_are_really_deleted_make_room(tmp_path: Path, start_member: StartMember) -> None:
+async def test_only_keys_that_are_actually_deleted_free_quota(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
         await until_counted(member)
         await call(member, put(b"a/0"))
@@ -153,7 +153,7 @@ async def test_the_log_names_a_full_prefix(tmp_path: Path, start_member: StartMe
     assert (line["prefix"], line["limit"], line["untold"]) == ("b/", "--max-prefix-bytes", 0)
 
 
-async def test_writes_that_are_under_way_count(tmp_path: Path, start_member: StartMember) -> None:
+async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, prefix_limits=LIMITS) as member:
         await until_counted(member)
         calls = [LocalCall() for _ in range(10)]
@@ -171,7 +171,7 @@ async def test_writes_that_are_under_way_count(tmp_path: Path, start_member: Sta
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-async def test_usage_is_exact_after_whatever_happens(tmp_path: Path, start_member: StartMember, seed: int) -> None:
+async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_member: StartMember, seed: int) -> None:
     """Puts, deletions, transactions, leases, compactions, restarts."""
     dice, model = random.Random(seed), Model()
     leases: dict[int, set[bytes]] = {}
@@ -237,7 +237,7 @@ async def test_usage_is_exact_after_whatever_happens(tmp_path: Path, start_membe
             assert known(member) == sums(model)
 
 
-async def test_very_many_keys_are_counted_anew(tmp_path: Path, start_member: StartMember) -> None:
+async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path, start_member: StartMember) -> None:
     """Whoever deletes them does not say which they were."""
     many = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))
     async with start_member(tmp_path, prefix_limits=many) as member:

@@ -11,7 +11,7 @@ from dualmode.member.replica import disk_sync
 from dualmode.member.replica.disk_sync import DiskSync
 
 
-async def test_who_lets_it_finish_waits_until_it_has() -> None:
+async def test_let_finish_waits_for_the_sync_thread() -> None:
     sync, may_end, order = DiskSync(lambda _: None), threading.Event(), list[str]()
 
     async def work() -> None:
@@ -35,7 +35,7 @@ async def test_who_lets_it_finish_waits_until_it_has() -> None:
     assert order == ["thread", "others"]
 
 
-async def test_a_slow_disk_is_not_waited_for(autojump_clock: trio.testing.MockClock) -> None:
+async def test_waiting_for_a_slow_disk_is_time_limited(autojump_clock: trio.testing.MockClock) -> None:
     sync = DiskSync(lambda _: None)
     sync._is_busy = True
     began = trio.current_time()

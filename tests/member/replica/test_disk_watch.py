@@ -10,7 +10,7 @@ from structlog.testing import capture_logs
 from dualmode.member.replica.disk_watch import DiskWatch
 
 
-def test_it_is_said_once_and_taken_back() -> None:
+def test_a_disk_stall_and_its_recovery_are_each_logged_once() -> None:
     since = 0.0
     said: list[str] = []
 

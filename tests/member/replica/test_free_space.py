@@ -10,7 +10,7 @@ def disk(size: int, free: int) -> os.statvfs_result:
     return os.statvfs_result((1, 1, size, 0, free, 0, 0, 0, 0, 255))
 
 
-def test_the_answer_follows_the_disk(tmp_path: Path) -> None:
+def test_has_space_tracks_the_free_disk_space(tmp_path: Path) -> None:
     free_blocks = iter((50, 10, 11))
     answers, told = [], []
     space = FreeSpace(
@@ -23,7 +23,7 @@ def test_the_answer_follows_the_disk(tmp_path: Path) -> None:
     assert told == [False]
 
 
-def test_the_store_has_to_go_on_before_writes_are_accepted(tmp_path: Path) -> None:
+def test_the_store_must_resume_before_writes_are_accepted(tmp_path: Path) -> None:
     answers_of_store = iter((True, False, True))
     space = FreeSpace([tmp_path], 10, lambda _: disk(500, 50), lambda: next(answers_of_store))
     answers = []
@@ -33,7 +33,7 @@ def test_the_store_has_to_go_on_before_writes_are_accepted(tmp_path: Path) -> No
     assert answers == [True, False, True]
 
 
-def test_it_reads_the_real_file_system(tmp_path: Path) -> None:
+def test_free_space_is_read_from_the_real_file_system(tmp_path: Path) -> None:
     space = FreeSpace([tmp_path], 0)
     space.check()
     assert space.has_space

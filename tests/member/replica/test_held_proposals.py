@@ -8,7 +8,7 @@ def proposal(data: bytes) -> Message:
     return Message(MessageType.PROPOSAL, sender=3, to=1, entries=[Entry(data=data)])
 
 
-def test_they_keep_their_order_and_are_few() -> None:
+def test_held_proposals_are_ordered_and_bounded() -> None:
     held = HeldProposals(ticks=5, limit=2)
     assert [held.hold(proposal(data)) for data in (b"a", b"b", b"c")] == [True, True, False]
     assert not held.may_be_tried
@@ -18,7 +18,7 @@ def test_they_keep_their_order_and_are_few() -> None:
     assert len(held) == 0
 
 
-def test_each_has_its_own_time() -> None:
+def test_held_proposals_expire_individually() -> None:
     held = HeldProposals(ticks=2)
     held.hold(proposal(b"a"))
     held.tick()

@@ -44,7 +44,7 @@ def propose(member: MemberServer, kind: int, request: object) -> AwaitableReply:
     return reply
 
 
-async def test_others_go_on_and_see_all_or_nothing(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         await fill(member)
         before = member.store.revision
@@ -64,7 +64,9 @@ async def test_others_go_on_and_see_all_or_nothing(tmp_path: Path, start_member:
 
 
 @pytest.mark.parametrize("exists", [True, False])
-async def test_a_transaction_that_only_deletes(tmp_path: Path, start_member: StartMember, exists: bool) -> None:
+async def test_a_large_delete_transaction_responds_like_a_small_one(
+    tmp_path: Path, start_member: StartMember, exists: bool
+) -> None:
     """It answers as one that deletes few does."""
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
     other = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
@@ -92,7 +94,7 @@ async def test_a_transaction_that_only_deletes(tmp_path: Path, start_member: Sta
     assert answers[0] == answers[1]
 
 
-async def test_a_lease_with_very_many_keys(tmp_path: Path, start_member: StartMember) -> None:
+async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         await fill(member, LEASE)
         before = member.store.revision
@@ -102,7 +104,9 @@ async def test_a_lease_with_very_many_keys(tmp_path: Path, start_member: StartMe
 
 
 @pytest.mark.parametrize("lease", [0, LEASE])
-async def test_a_restart_in_the_middle(tmp_path: Path, start_member: StartMember, lease: int) -> None:
+async def test_an_interrupted_deletion_completes_after_a_restart(
+    tmp_path: Path, start_member: StartMember, lease: int
+) -> None:
     async with start_member(tmp_path) as member:
         await fill(member, lease)
         before, long = member.store.revision, member.replica.applying.large_deletions
@@ -122,7 +126,7 @@ async def test_a_restart_in_the_middle(tmp_path: Path, start_member: StartMember
 
 
 @pytest.mark.slow
-async def test_all_members_come_to_the_same_and_watchers_hear_of_all_of_it(tmp_path: Path) -> None:
+async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
@@ -146,7 +150,7 @@ async def test_all_members_come_to_the_same_and_watchers_hear_of_all_of_it(tmp_p
 
 
 @pytest.mark.slow
-async def test_a_snapshot_from_the_leader_ends_what_a_follower_prepares(tmp_path: Path) -> None:
+async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Path) -> None:
     """It has the deletion already; the log goes on behind it."""
     async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()

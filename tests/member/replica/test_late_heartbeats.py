@@ -6,7 +6,7 @@ from dualmode.member.replica.replica import LateHeartbeats
 from dualmode.member.replica.replica_counters import ReplicaCounters
 
 
-def test_a_line_a_minute_with_how_many_were_late() -> None:
+def test_late_heartbeats_are_logged_once_a_minute_with_a_count() -> None:
     counters = ReplicaCounters()
     late = LateHeartbeats(0.1, counters)
     with capture_logs() as lines:

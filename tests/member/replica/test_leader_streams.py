@@ -19,7 +19,7 @@ class FakeStream:
         self.ends.append(error)
 
 
-def test_streams_that_ask_for_a_leader_end_with_it_once_while_they_are_served() -> None:
+def test_only_active_require_leader_streams_are_closed_and_only_once() -> None:
     streams = LeaderStreams()
     asking, easy, over = (FakeStream(has_leader) for has_leader in (True, False, True))
     fakes: Any = (asking, easy, over)
@@ -33,7 +33,7 @@ def test_streams_that_ask_for_a_leader_end_with_it_once_while_they_are_served() 
     assert over.ends == []
 
 
-def test_three_election_timeouts_without_a_leader_in_a_row_are_too_many() -> None:
+def test_streams_close_after_three_consecutive_leaderless_election_timeouts() -> None:
     streams = LeaderStreams()
     fake: Any = FakeStream(has_leader=True)
     with streams.holding(fake):

@@ -33,7 +33,7 @@ def followed(is_connected: bool = True) -> tuple[Node, Leadership, list[object]]
     return node, leadership, heard
 
 
-def test_changes_are_told_once() -> None:
+def test_each_leader_change_is_reported_once() -> None:
     node, leadership, heard = followed()
     assert not leadership.look(0.0)
     node.leader, node.term = 1, 2
@@ -51,7 +51,7 @@ def test_changes_are_told_once() -> None:
     assert leadership.leader == 2
 
 
-def test_a_refusal_holds_until_the_next_tick_or_leader() -> None:
+def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> None:
     node, leadership, _ = followed()
     assert not leadership.takes_proposals
     node.leader = 2
@@ -80,7 +80,7 @@ def test_a_refusal_holds_until_the_next_tick_or_leader() -> None:
         ([], False, errors.TIMEOUT),
     ],
 )
-def test_a_request_that_began_at_5_is_told_why(
+def test_the_timeout_error_reflects_the_cause(
     leaders: list[tuple[float, int]], is_connected: bool, told: RpcError
 ) -> None:
     node, leadership, _ = followed(is_connected)
@@ -90,7 +90,7 @@ def test_a_request_that_began_at_5_is_told_why(
     assert leadership.timeout(5.0) == told
 
 
-async def test_the_first_leader_is_waited_for() -> None:
+async def test_waiting_blocks_until_the_first_leader_is_known() -> None:
     node, leadership, _ = followed()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(leadership.wait_for_leader)

@@ -67,7 +67,7 @@ def killed(directory: Path) -> Path:
     return Path(shutil.copytree(directory, directory.with_name(directory.name + "-killed")))
 
 
-async def test_a_member_killed_behind_a_log_snapshot_knows_the_others_at_every_later_start(tmp_path: Path) -> None:
+async def test_membership_survives_restarts_after_a_kill_following_a_log_snapshot(tmp_path: Path) -> None:
     """The log is replayed in passes: a log snapshot that is due in the first of them is of what the store has applied,
     not of where the pass is."""
     first = tmp_path / "first"
@@ -89,7 +89,7 @@ async def test_a_member_killed_behind_a_log_snapshot_knows_the_others_at_every_l
             await member.log_compactor.wait_until_taken()
 
 
-async def test_a_second_start_touches_nothing(tmp_path: Path) -> None:
+async def test_a_second_process_leaves_the_data_dir_untouched(tmp_path: Path) -> None:
     """It is refused before it looks around: a snapshot that the first one waits to take is no rubbish."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     waiting = store_directories.incoming(tmp_path, 500)
@@ -102,7 +102,7 @@ async def test_a_second_start_touches_nothing(tmp_path: Path) -> None:
     assert not waiting.exists()
 
 
-async def test_a_log_without_its_end_is_told_of_and_a_member_alone_goes_on_with_its_store(tmp_path: Path) -> None:
+async def test_a_truncated_log_is_reported_and_force_new_cluster_keeps_the_store(tmp_path: Path) -> None:
     wal, kept = tmp_path / "member" / "wal", tmp_path / "kept"
     async with running_member(tmp_path, segment_bytes=SMALL_SEGMENTS) as member:
         await put_many(member, 10)
@@ -125,7 +125,7 @@ async def test_a_log_without_its_end_is_told_of_and_a_member_alone_goes_on_with_
 # --- Full disks ------------------------------------------------------------------------------------------------
 
 
-async def test_a_log_snapshot_that_finds_no_room_waits_for_it(tmp_path: Path) -> None:
+async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Path) -> None:
     disk = TestedDisk()
     async with running_member(tmp_path, disk.calls, snapshot_count=20, disk_full_retry_seconds=0.01) as member:
         await put_many(member, 5)
@@ -146,7 +146,7 @@ async def test_a_log_snapshot_that_finds_no_room_waits_for_it(tmp_path: Path) ->
         await ask(member, requests.PUT, put(b"after"))
 
 
-async def test_a_store_that_cannot_be_flushed_ends_nothing(tmp_path: Path) -> None:
+async def test_a_failed_store_flush_does_not_stop_the_member(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_count=20, disk_full_retry_seconds=0.01) as member:
         backend: Any = member.store.backend
         database, backend._database = backend._database, FullDatabase(backend._database)
@@ -159,7 +159,7 @@ async def test_a_store_that_cannot_be_flushed_ends_nothing(tmp_path: Path) -> No
         assert member.store.get(b"39") is not None
 
 
-def test_a_member_stops_in_order_on_a_full_disk(tmp_path: Path) -> None:
+def test_a_member_shuts_down_gracefully_on_a_full_disk(tmp_path: Path) -> None:
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     backend: Any = opened.store.backend
     backend._database = FullDatabase(backend._database)
@@ -174,7 +174,7 @@ def entries(first: int, count: int) -> list[Entry]:
     ]
 
 
-async def test_a_follower_stopped_on_a_full_disk_does_not_speak_of_entries_it_does_not_have(tmp_path: Path) -> None:
+async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entries(tmp_path: Path) -> None:
     """The test is the leader: it sends what fits, then what does not."""
     urls = {f"m{number}": (f"http://127.0.0.1:{number}",) for number in range(1, 4)}
     bootstrap, disk = Bootstrap("m1", urls, "t"), TestedDisk()
@@ -201,7 +201,7 @@ async def test_a_follower_stopped_on_a_full_disk_does_not_speak_of_entries_it_do
 # --- One thing at a time ---------------------------------------------------------------------------------------
 
 
-async def test_while_the_log_syncs_nothing_else_is_done_to_it(tmp_path: Path) -> None:
+async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
     """Two syncs of one file at a time share one error: who does not get it takes its entries for durable."""
     in_flight = most = 0
 

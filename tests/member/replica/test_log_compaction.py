@@ -30,7 +30,7 @@ def entries_in_memory(member: MemberServer) -> int:
     return storage.last_index() - storage.first_index() + 1
 
 
-async def test_large_entries_are_let_go_of_before_there_are_many(tmp_path: Path) -> None:
+async def test_large_entries_trigger_compaction_by_size(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_bytes=100_000) as member:
         await put(member, 50, 10_000)
         assert member.log_compactor.newest.index > 30
@@ -39,14 +39,14 @@ async def test_large_entries_are_let_go_of_before_there_are_many(tmp_path: Path)
         assert member.opened.store.count(b"\0", b"\0") == 50
 
 
-async def test_small_entries_are_counted(tmp_path: Path) -> None:
+async def test_small_entries_trigger_compaction_by_count(tmp_path: Path) -> None:
     async with running_member(tmp_path, snapshot_count=20) as member:
         await put(member, 50, 1)
         assert member.log_compactor.newest.index >= 40
         assert entries_in_memory(member) < 20
 
 
-async def test_on_a_disk_that_is_nearly_full_no_more_is_kept_than_a_start_needs(tmp_path: Path) -> None:
+async def test_a_nearly_full_disk_retains_only_the_wal_needed_for_startup(tmp_path: Path) -> None:
     room = Room()
     async with running_member(tmp_path, segment_bytes=1 << 14, environment=Environment(statvfs=room)) as member:
         for _ in range(2):
@@ -65,7 +65,7 @@ async def test_on_a_disk_that_is_nearly_full_no_more_is_kept_than_a_start_needs(
         assert member.store.get(b"49") is not None
 
 
-async def test_below_both_bounds_nothing_is_done(tmp_path: Path) -> None:
+async def test_the_log_is_not_compacted_below_both_thresholds(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put(member, 50, 1)
         assert member.log_compactor.newest.index == 0
@@ -74,6 +74,6 @@ async def test_below_both_bounds_nothing_is_done(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("budget_bytes", "last"), [(0, 14), (9, 14), (10, 13), (25, 12), (30, 11), (49, 10), (50, 9), (1000, 9)]
 )
-def test_followers_find_the_newest_entries_that_fit(budget_bytes: int, last: int) -> None:
+def test_the_newest_entries_within_the_budget_are_retained_for_followers(budget_bytes: int, last: int) -> None:
     entries = [Entry(EntryType.NORMAL, 1, index, b"d" * 10) for index in range(10, 15)]
     assert index_before_tail(entries, budget_bytes) == last

@@ -15,7 +15,7 @@ from dualmode.storage.wal.replay import Replay
 from dualmode.storage.wal.scan import Damage
 
 
-async def test_a_writer_that_is_stopped_before_its_turn_commits_nothing_that_the_log_lacks(tmp_path: Path) -> None:
+async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path: Path) -> None:
     wal = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)
     disk_sync = DiskSync(lambda _: None)
     writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
@@ -32,7 +32,7 @@ async def test_a_writer_that_is_stopped_before_its_turn_commits_nothing_that_the
     assert recovered.hard_state == (1, 0, 0)
 
 
-async def test_a_change_of_members_is_committed_in_the_log_before_it_is_applied(tmp_path: Path) -> None:
+async def test_a_membership_change_is_committed_in_the_log_before_it_is_applied(tmp_path: Path) -> None:
     """Other commit indexes go with the next batch."""
     wal = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)
     disk_sync = DiskSync(lambda _: None)

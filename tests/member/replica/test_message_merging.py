@@ -25,16 +25,16 @@ def acknowledgement(index: int, *, to: int = 7, term: int = 2, reject: bool = Fa
     return Message(MessageType.APPEND_RESPONSE, to=to, sender=1, term=term, index=index, reject=reject)
 
 
-def test_a_commit_index_goes_with_the_entries_behind_it() -> None:
+def test_a_commit_update_merges_with_the_following_append() -> None:
     assert merged([append(5, [], 4), append(5, entries(6, 7), 5)]) == [append(5, entries(6, 7), 5)]
 
 
-def test_entries_behind_each_other_are_one_append() -> None:
+def test_consecutive_appends_are_merged() -> None:
     messages = [append(5, entries(6, 7), 5), append(7, entries(8, 8), 6), append(8, [], 7)]
     assert merged(messages) == [append(5, entries(6, 8), 7)]
 
 
-def test_each_member_is_told_by_itself() -> None:
+def test_messages_are_merged_per_recipient() -> None:
     messages = [append(5, [], 5, to=7), append(5, [], 5, to=8), append(5, entries(6, 6), 5, to=7)]
     assert merged(messages) == [append(5, entries(6, 6), 5, to=7), append(5, [], 5, to=8)]
 
@@ -55,22 +55,22 @@ def test_each_member_is_told_by_itself() -> None:
         (Message(MessageType.HEARTBEAT, to=7), Message(MessageType.HEARTBEAT, to=7)),
     ],
 )
-def test_what_does_not_say_the_same_stays(first: Message, second: Message) -> None:
+def test_incompatible_messages_are_not_merged(first: Message, second: Message) -> None:
     assert merged([first, second]) == [first, second]
 
 
-def test_the_last_acknowledgement_speaks_for_all() -> None:
+def test_the_last_acknowledgement_supersedes_earlier_ones() -> None:
     heartbeat = Message(MessageType.HEARTBEAT_RESPONSE, to=7)
     messages = [acknowledgement(5), heartbeat, acknowledgement(6), acknowledgement(6), acknowledgement(6, to=8)]
     assert merged(messages) == [acknowledgement(6), heartbeat, acknowledgement(6, to=8)]
 
 
-def test_an_append_does_not_grow_beyond_what_one_may_be() -> None:
+def test_a_merged_append_respects_the_size_limit() -> None:
     large = [Entry(term=2, index=6, data=bytes(APPEND_BYTES))]
     assert len(merged([append(5, large, 5), append(6, entries(7, 7), 5)])) == 2
 
 
-def test_the_messages_that_came_are_not_changed() -> None:
+def test_input_messages_are_not_mutated() -> None:
     first, second = append(5, entries(6, 6), 5), append(6, entries(7, 7), 6)
     merged([first, second])
     assert (first, second) == (append(5, entries(6, 6), 5), append(6, entries(7, 7), 6))
@@ -91,7 +91,7 @@ class Follower:
 
 
 @given(st.lists(st.tuples(st.integers(0, 3), st.integers(0, 3)), max_size=10))
-def test_a_follower_ends_where_it_would_have_ended(steps: list[tuple[int, int]]) -> None:
+def test_merging_does_not_change_the_resulting_follower_state(steps: list[tuple[int, int]]) -> None:
     messages, index, commit = [], 0, 0
     for count, ahead in steps:
         found = entries(index + 1, index + count)

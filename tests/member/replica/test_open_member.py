@@ -20,7 +20,7 @@ from tests.member.conftest import BOOTSTRAP, ask, running_member
 VALUE = b"v" * 20_000
 
 
-def test_who_took_a_snapshot_closes_the_store_it_has_now(tmp_path: Path) -> None:
+def test_closing_after_a_snapshot_install_closes_the_new_store(tmp_path: Path) -> None:
     opened = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     former = opened.store.backend
     store_directories.incoming(tmp_path, 1).mkdir()
@@ -35,7 +35,7 @@ def test_who_took_a_snapshot_closes_the_store_it_has_now(tmp_path: Path) -> None
     again.close()
 
 
-def test_a_member_whose_log_is_not_there_does_not_begin_anew(tmp_path: Path) -> None:
+def test_a_member_with_a_missing_log_does_not_bootstrap_again(tmp_path: Path) -> None:
     """Its disk is not mounted, say; and it was killed, so its store has nothing of what the log has."""
     (tmp_path / "member").mkdir()
     open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP).close()

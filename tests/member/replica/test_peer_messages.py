@@ -70,7 +70,7 @@ def message(kind: MessageType = MessageType.HEARTBEAT, sender: int = 2, to: int 
     return Message(kind, sender=sender, to=to)
 
 
-def test_what_arrives_waits_for_the_next_turn() -> None:
+def test_incoming_messages_are_queued_until_the_next_iteration() -> None:
     peers, node, woken = exchange()
     assert not peers.has_arrived
     first, second = message(), message(sender=3)
@@ -86,7 +86,7 @@ def test_what_arrives_waits_for_the_next_turn() -> None:
     assert not peers.has_arrived
 
 
-def test_what_the_node_refuses_does_not_keep_it_from_the_rest() -> None:
+def test_a_rejected_message_does_not_block_later_messages() -> None:
     peers, node, _ = exchange()
     peers.receive(message(sender=9))
     peers.receive(message())
@@ -95,7 +95,7 @@ def test_what_the_node_refuses_does_not_keep_it_from_the_rest() -> None:
 
 
 @pytest.mark.parametrize(("leader", "said"), [(8, REPLACE), (1, "start 8 once with --force-new-cluster")])
-def test_who_has_lost_data_is_told_by_who_leads(leader: int, said: str) -> None:
+def test_the_data_loss_error_depends_on_which_member_leads(leader: int, said: str) -> None:
     """Where the leader lacks it, the only copy may be that of who is ahead: nobody is told to delete that."""
     peers, node, _ = exchange()
     node.leader = leader
@@ -106,7 +106,7 @@ def test_who_has_lost_data_is_told_by_who_leads(leader: int, said: str) -> None:
     assert ("Do not delete any data directory" in str(ended.value)) is (leader == 1)
 
 
-def test_what_finds_no_room_is_lost() -> None:
+def test_messages_are_dropped_when_the_queue_is_full() -> None:
     peers, node, _ = exchange(max_arrived=2)
     for _ in range(5):
         peers.receive(message())
@@ -140,7 +140,7 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
     assert not peers.has_arrived
 
 
-def test_what_this_members_clients_have_proposed_goes_back_to_them() -> None:
+def test_local_proposals_are_returned_to_their_clients() -> None:
     peers, node, _ = exchange()
     returned: list[Entry] = []
 
@@ -157,7 +157,7 @@ def test_what_this_members_clients_have_proposed_goes_back_to_them() -> None:
     assert [message.entries for message in node.told] == [[theirs]]
 
 
-def test_a_proposal_whose_client_has_given_up_is_not_passed_on() -> None:
+def test_an_abandoned_proposal_is_not_forwarded() -> None:
     node = Node()
     peers = PeerMessages(cast(RawNode, node), lambda: None, cast(Any, Wire()), cast(Any, Snapshots()), proposal_ticks=3)
     node.takes_proposals = False
@@ -170,7 +170,7 @@ def test_a_proposal_whose_client_has_given_up_is_not_passed_on() -> None:
     assert not peers.has_arrived
 
 
-def test_the_same_report_is_made_once_in_a_turn() -> None:
+def test_duplicate_reports_are_merged_within_an_iteration() -> None:
     snapshots = Snapshots()
     peers, node, _ = exchange(snapshots=snapshots)
     for _ in range(1000):
@@ -184,7 +184,7 @@ def test_the_same_report_is_made_once_in_a_turn() -> None:
     assert len(node.told) == 3
 
 
-def test_snapshots_leave_by_their_own_way() -> None:
+def test_snapshots_bypass_the_message_transport() -> None:
     wire, snapshots = Wire(), Snapshots()
     peers, _, _ = exchange(wire, snapshots)
     one, snapshot, two = message(to=2), message(MessageType.SNAPSHOT, to=3), message(to=3)
@@ -194,7 +194,7 @@ def test_snapshots_leave_by_their_own_way() -> None:
     assert snapshots.wanted == [snapshot]
 
 
-def test_a_member_alone_sends_to_nobody() -> None:
+def test_a_single_member_sends_no_messages() -> None:
     peers, node, _ = exchange(NoPeers())
     peers.send([message(), message(MessageType.SNAPSHOT)])
     assert node.told == []
@@ -204,7 +204,7 @@ def acknowledgement(index: int, *, reject: bool = False) -> Message:
     return Message(MessageType.APPEND_RESPONSE, sender=1, to=2, term=3, index=index, reject=reject)
 
 
-def test_an_acknowledgement_is_not_given_twice_for_a_commit_index_alone() -> None:
+def test_a_commit_only_append_gets_no_duplicate_acknowledgement() -> None:
     wire = Wire()
     peers, _, _ = exchange(wire)
     peers.send([acknowledgement(5)])
@@ -215,7 +215,7 @@ def test_an_acknowledgement_is_not_given_twice_for_a_commit_index_alone() -> Non
     assert wire.sent[1:] == [[acknowledgement(6)], [acknowledgement(6, reject=True)]]
 
 
-def test_a_leader_that_asks_again_is_answered_again() -> None:
+def test_a_repeated_append_is_acknowledged_again() -> None:
     """Without a new commit index it has not heard the answer; and after a tick one is given in any case."""
     wire = Wire()
     peers, _, _ = exchange(wire)

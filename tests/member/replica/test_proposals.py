@@ -24,7 +24,7 @@ def test_a_proposal_is_found_once_at_its_index_and_term() -> None:
     assert len(waiting) == 1
 
 
-def test_an_entry_of_another_term_displaces_it() -> None:
+def test_an_entry_of_another_term_displaces_a_proposal() -> None:
     waiting, one = WaitingProposals(), proposal()
     waiting.enter(7, 3, [one])
     assert waiting.take(7, 4) is None
@@ -32,7 +32,7 @@ def test_an_entry_of_another_term_displaces_it() -> None:
     assert waiting.displaced(7) is None
 
 
-def test_only_what_is_over_its_time_expires_oldest_first() -> None:
+def test_only_overdue_proposals_expire_oldest_first() -> None:
     waiting, early, late = WaitingProposals(), proposal(1.0), proposal(2.0)
     waiting.enter(1, 1, [early, late])
     assert list(waiting.expired(1.5)) == [early]
@@ -40,7 +40,7 @@ def test_only_what_is_over_its_time_expires_oldest_first() -> None:
     assert len(waiting) == 0
 
 
-def test_a_batch_at_the_place_of_an_older_one_displaces_it() -> None:
+def test_a_batch_displaces_older_proposals_at_the_same_indexes() -> None:
     """This member led, lost entries to another leader's, and leads again: its log is shorter than it was."""
     waiting, lost = WaitingProposals(), [proposal() for _ in range(3)]
     kept, fresh = proposal(), [proposal(), proposal()]
@@ -53,7 +53,7 @@ def test_a_batch_at_the_place_of_an_older_one_displaces_it() -> None:
     assert waiting.all() == [kept]
 
 
-def test_what_was_sent_to_the_leader_is_found_by_its_id() -> None:
+def test_a_forwarded_proposal_is_found_by_its_id() -> None:
     waiting, one, two = WaitingProposals(), proposal(), proposal(20.0)
     one.request_id, two.request_id = 5, 6
     assert waiting.take_forwarded(5) is None
@@ -80,7 +80,7 @@ def test_a_batch_is_bounded_by_number() -> None:
     assert waiting.take_batch() == []
 
 
-def test_a_batch_is_bounded_by_size_but_takes_one_at_least() -> None:
+def test_a_batch_is_bounded_by_size_but_takes_at_least_one_proposal() -> None:
     proposals = [proposal() for _ in range(3)]
     waiting = incoming(*proposals, bytes_per_batch=3 * len(b"data") - 1)
     assert waiting.take_batch() == proposals[:2]
@@ -108,7 +108,7 @@ def test_incoming_proposals_expire() -> None:
     assert waiting.all() == [late]
 
 
-def test_what_was_decided_in_one_term_is_not_proposed_in_another() -> None:
+def test_a_term_bound_proposal_is_not_proposed_in_another_term() -> None:
     incoming, anytime, bound = IncomingProposals(), proposal(), proposal()
     bound.term = 3
     incoming.proposals += [anytime, bound]

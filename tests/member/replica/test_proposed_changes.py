@@ -19,7 +19,7 @@ def change(number: int) -> ConfChange:
     return ConfChange(ConfChangeType.ADD_NODE, number, id=number)
 
 
-def test_a_change_enters_once_and_its_asker_is_found_once() -> None:
+def test_a_change_is_proposed_once_and_its_reply_is_taken_once() -> None:
     changes, reply, proposed = ProposedChanges(), Nobody(), []
     changes.add(change(1), reply, 5.0)
     assert changes.are_waiting_to_enter
@@ -30,7 +30,7 @@ def test_a_change_enters_once_and_its_asker_is_found_once() -> None:
     assert changes.take(1) is None
 
 
-def test_what_is_refused_waits_on_in_its_place() -> None:
+def test_a_dropped_change_keeps_its_queue_position() -> None:
     changes, proposed = ProposedChanges(), []
 
     def only_first(one: ConfChange) -> None:
@@ -48,7 +48,7 @@ def test_what_is_refused_waits_on_in_its_place() -> None:
     assert proposed == [change(1), change(2), change(3)]
 
 
-def test_one_that_nobody_waits_for_does_not_enter() -> None:
+def test_an_abandoned_change_is_not_proposed() -> None:
     changes, reply, proposed = ProposedChanges(retry_seconds=1), Nobody(), []
     changes.add(change(1), reply, 9.0)
     changes.enter(proposed.append, 0.0)
@@ -59,7 +59,7 @@ def test_one_that_nobody_waits_for_does_not_enter() -> None:
     assert not changes.are_waiting_to_enter
 
 
-def test_one_whose_entry_does_not_come_is_proposed_again() -> None:
+def test_a_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
     changes, replies, proposed = ProposedChanges(retry_seconds=1), [Nobody() for _ in range(3)], []
     for number, reply in enumerate(replies, 1):
         changes.add(change(number), reply, 9.0)
@@ -74,7 +74,7 @@ def test_one_whose_entry_does_not_come_is_proposed_again() -> None:
     assert changes.take(3) is replies[2]
 
 
-def test_other_urls_are_asked_for_once() -> None:
+def test_a_peer_url_update_is_not_retried() -> None:
     """Done again they could undo a later change."""
     changes = ProposedChanges(retry_seconds=1)
     changes.add(ConfChange(ConfChangeType.UPDATE_NODE, 1, id=1), Nobody(), 9.0)
@@ -82,7 +82,7 @@ def test_other_urls_are_asked_for_once() -> None:
     assert not changes.retry(5.0)
 
 
-def test_those_out_of_time_are_taken_out_wherever_they_are() -> None:
+def test_overdue_changes_expire_in_any_state() -> None:
     changes = ProposedChanges()
     for number, deadline in ((1, 1.0), (2, 9.0)):
         changes.add(change(number), Nobody(), deadline)

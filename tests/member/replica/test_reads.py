@@ -57,7 +57,7 @@ def test_reads_that_come_during_a_round_wait_for_the_next_one() -> None:
     assert len(rounds) == 0
 
 
-def test_a_round_without_an_answer_is_asked_again_under_a_context_of_its_own() -> None:
+def test_an_unanswered_round_is_retried_with_a_new_context() -> None:
     rounds, one = reads(), read(Client())
     rounds.add(one)
     assert rounds.begin(0.0) == context(1)
@@ -96,7 +96,7 @@ class OldLeader:
         return released
 
 
-def test_a_late_answer_to_the_first_question_confirms_no_read_of_another_member() -> None:
+def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -> None:
     rounds, leader = reads(), OldLeader()
     rounds.add(read(Client()))
     first = rounds.begin(0.0)
@@ -110,7 +110,7 @@ def test_a_late_answer_to_the_first_question_confirms_no_read_of_another_member(
     assert leader.heartbeat_answer(3, first) == []
 
 
-def test_an_answer_that_comes_twice_or_is_not_ours_says_nothing() -> None:
+def test_duplicate_and_foreign_responses_are_ignored() -> None:
     rounds, one = reads(), read(Client())
     rounds.add(one)
     rounds.begin(0.0)
@@ -122,13 +122,13 @@ def test_an_answer_that_comes_twice_or_is_not_ours_says_nothing() -> None:
     assert rounds.applied(3) == []
 
 
-def test_the_error_of_a_read_is_its_client_s() -> None:
+def test_a_read_error_is_returned_to_its_client() -> None:
     client = Client(errors.PERMISSION_DENIED)
     read(client).serve()
     assert client.told == [errors.PERMISSION_DENIED]
 
 
-def test_reads_expire_wherever_they_are() -> None:
+def test_overdue_reads_expire_in_any_state() -> None:
     rounds = reads()
     late = [read(Client(), 1.0) for _ in range(3)]
     kept = [read(Client(), 9.0) for _ in range(3)]
@@ -146,7 +146,7 @@ def test_reads_expire_wherever_they_are() -> None:
     assert len(rounds) == 0
 
 
-def test_reads_that_give_up_before_there_is_a_leader_to_ask_were_slow_and_failed() -> None:
+def test_reads_that_expire_without_a_leader_count_as_slow_and_failed() -> None:
     rounds = reads()
     rounds.add(read(Client(), 1.0))
     rounds.add(read(Client(), 1.0))

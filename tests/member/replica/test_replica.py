@@ -29,9 +29,7 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
     return pb.PutRequest(key=key, value=value)
 
 
-async def test_what_is_proposed_together_is_synced_and_applied_together(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_concurrent_proposals_are_synced_and_applied_together(tmp_path: Path, start_member: StartMember) -> None:
     disk = TestedDisk()
     async with start_member(tmp_path, disk=disk.calls) as member:
         disk.notes.clear()
@@ -44,7 +42,7 @@ async def test_what_is_proposed_together_is_synced_and_applied_together(
         assert disk.notes.count("sync") == 1
 
 
-async def test_a_restart_finds_what_was_acknowledged(tmp_path: Path, start_member: StartMember) -> None:
+async def test_acknowledged_writes_survive_a_restart(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         for number in range(20):
             await ask(member, requests.PUT, put(b"k%d" % number))
@@ -103,9 +101,7 @@ async def test_a_change_that_was_refused_stays_refused(
             assert member.replica.conf_state == expected == ConfState((member.opened.member_id,), (8,))
 
 
-async def test_a_full_disk_holds_writes_up_and_room_lets_them_through(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_full_disk_blocks_writes_until_space_is_freed(tmp_path: Path, start_member: StartMember) -> None:
     disk, refusals = TestedDisk(), [no_room()] * 3
     async with start_member(tmp_path, disk=disk.calls, disk_full_retry_seconds=0.01) as member:
         disk.faults["write"] = lambda: refusals.pop() if refusals else None
@@ -114,9 +110,7 @@ async def test_a_full_disk_holds_writes_up_and_room_lets_them_through(
         assert answer.header.revision == 2
 
 
-async def test_writes_are_refused_while_space_is_short_and_deletions_are_not(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_low_disk_space_rejects_writes_but_allows_deletions(tmp_path: Path, start_member: StartMember) -> None:
     room = Room()
     async with start_member(tmp_path, environment=Environment(statvfs=room)) as member:
         await ask(member, requests.PUT, put(b"a"))
@@ -138,7 +132,7 @@ async def test_a_request_that_is_too_large_is_refused_before_the_log(tmp_path: P
         assert caught.value == errors.REQUEST_TOO_LARGE
 
 
-async def test_whoever_waits_at_the_end_is_told_so(tmp_path: Path, start_member: StartMember) -> None:
+async def test_pending_requests_fail_at_shutdown(tmp_path: Path, start_member: StartMember) -> None:
     reply, disk = AwaitableReply(), TestedDisk()
     async with start_member(tmp_path, disk=disk.calls) as member:
         disk.faults["write"] = no_room
@@ -152,7 +146,7 @@ async def test_whoever_waits_at_the_end_is_told_so(tmp_path: Path, start_member:
     assert caught.value == errors.STOPPED
 
 
-async def test_a_proposal_that_does_not_get_through_times_out(
+async def test_an_uncommitted_proposal_times_out(
     tmp_path: Path, start_member: StartMember, autojump_clock: trio.testing.MockClock
 ) -> None:
     disk = TestedDisk()
@@ -204,7 +198,7 @@ def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -
 
 
 @pytest.mark.parametrize("is_from_read", [True, False])
-async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written_later(
+async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_later(
     tmp_path: Path, start_member: StartMember, is_from_read: bool
 ) -> None:
     """A quota: nobody sees that there is no room before the store has refused something."""
@@ -233,12 +227,12 @@ async def test_a_pass_that_the_store_has_no_room_for_is_seen_at_once_and_written
 
 
 @pytest.mark.slow
-def test_a_disk_that_refuses_files_though_it_has_room_ends_no_member(tmp_path: Path) -> None:
+def test_a_member_survives_a_disk_that_has_space_but_cannot_create_files(tmp_path: Path) -> None:
     run_with_own_mounts("tests.member.replica.on_a_disk_without_inodes", tmp_path)
 
 
 @pytest.mark.parametrize("is_from_read", [True, False])
-async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_write_before_there_is(
+async def test_a_write_is_not_published_while_its_log_sync_lacks_space(
     tmp_path: Path, start_member: StartMember, is_from_read: bool
 ) -> None:
     disk, bounds = TestedDisk(), {"disk_full_retry_seconds": 0.01}
@@ -268,7 +262,7 @@ async def test_where_the_log_finds_no_room_when_it_is_synced_nobody_hears_of_a_w
 
 
 @pytest.mark.plain  # It replaces a method of a compiled class.
-async def test_what_a_former_leader_has_decided_is_not_sent_to_its_successor(
+async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor(
     tmp_path: Path, start_member: StartMember
 ) -> None:
     """The successor may have kept alive what the former leader takes for expired."""

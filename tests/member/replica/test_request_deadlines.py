@@ -3,7 +3,7 @@
 from dualmode.member.replica.pending_requests import RequestDeadlines
 
 
-def test_nobody_is_late_before_their_time_and_everybody_a_tick_behind_it() -> None:
+def test_requests_expire_never_early_and_at_most_one_tick_late() -> None:
     deadlines = RequestDeadlines(7.0, 100.0)
     marks = {}
     for tick in range(1, 200):
@@ -18,7 +18,7 @@ def test_nobody_is_late_before_their_time_and_everybody_a_tick_behind_it() -> No
                 assert deadline <= over
 
 
-def test_who_comes_while_the_loop_is_held_up_has_all_of_the_time() -> None:
+def test_a_request_that_arrives_during_a_loop_stall_gets_its_full_timeout() -> None:
     deadlines = RequestDeadlines(7.0, 100.0)
     before = deadlines.deadline
     assert deadlines.tick(110.0) < before  # it may have come at 109.9

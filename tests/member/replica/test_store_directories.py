@@ -52,7 +52,7 @@ def record(member_dir: Path, index: int = INDEX) -> None:
     wal.close()
 
 
-def test_a_store_that_found_no_room_is_taken_when_there_is(member_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_store_install_that_lacked_space_succeeds_on_retry(member_dir: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     for name in ("rename", "fsync"):
         with monkeypatch.context() as patched:
@@ -79,7 +79,7 @@ def test_without_a_snapshot_nothing_changes(member_dir: Path) -> None:
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
-def test_a_store_that_was_being_filled_is_dropped(member_dir: Path) -> None:
+def test_a_partially_loaded_store_is_dropped(member_dir: Path) -> None:
     make_store(store_directories.loading(member_dir), INDEX)
     assert settled(member_dir) == (member_dir / "store", 5)
 
@@ -89,7 +89,7 @@ def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> N
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
-def test_a_record_that_was_cut_does_not_count(member_dir: Path) -> None:
+def test_a_partially_written_snapshot_record_is_ignored(member_dir: Path) -> None:
     """The record is there, the commit of its index is not: the crash came in between."""
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     wal, _ = WriteAheadLog.open(member_dir / "wal")
@@ -99,13 +99,13 @@ def test_a_record_that_was_cut_does_not_count(member_dir: Path) -> None:
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
-def test_a_store_that_the_log_has_recorded_is_taken(member_dir: Path) -> None:
+def test_a_store_recorded_in_the_log_is_installed(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record(member_dir)
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
-def test_the_newest_recorded_one_is_taken(member_dir: Path) -> None:
+def test_the_newest_recorded_store_is_installed(member_dir: Path) -> None:
     for index in (8, INDEX, 0x30):
         make_store(store_directories.incoming(member_dir, index), index)
     record(member_dir, 8)
@@ -113,7 +113,7 @@ def test_the_newest_recorded_one_is_taken(member_dir: Path) -> None:
     assert settled(member_dir) == (member_dir / f"store-{INDEX:016x}", INDEX)
 
 
-def test_after_it_was_taken_the_former_store_goes(member_dir: Path) -> None:
+def test_the_former_store_is_removed_after_an_install(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     record(member_dir)
     assert store_directories.take(member_dir, INDEX) == member_dir / f"store-{INDEX:016x}"
@@ -137,13 +137,13 @@ def test_a_second_snapshot_follows_the_first(member_dir: Path) -> None:
     assert settled(member_dir) == (member_dir / f"store-{0x40:016x}", 0x40)
 
 
-def test_an_old_snapshot_is_not_taken_over_a_store_that_has_applied_more(member_dir: Path) -> None:
+def test_an_old_snapshot_does_not_replace_a_newer_store(member_dir: Path) -> None:
     make_store(store_directories.incoming(member_dir, 3), 3)
     record(member_dir, 3)
     assert settled(member_dir) == (member_dir / "store", 5)
 
 
-def test_only_what_is_older_is_dropped(member_dir: Path) -> None:
+def test_only_older_incoming_stores_are_dropped(member_dir: Path) -> None:
     for index in (3, 5, 9):
         store_directories.incoming(member_dir, index).mkdir()
     store_directories.drop_older(member_dir, 5)
@@ -153,13 +153,13 @@ def test_only_what_is_older_is_dropped(member_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["store-backup", "store.incoming-old", "store-1f", "store-000000000000001f.bak"])
-def test_a_folder_of_somebody_else_is_left_alone(member_dir: Path, name: str) -> None:
+def test_an_unrelated_directory_is_left_untouched(member_dir: Path, name: str) -> None:
     (member_dir / name).mkdir()
     assert store_directories.select(member_dir, member_dir / "wal") == member_dir / "store"
     store_directories.remove_unused(member_dir)
     assert (member_dir / name).exists()
 
 
-def test_a_store_that_is_not_there_cannot_be_taken(member_dir: Path) -> None:
+def test_a_missing_store_cannot_be_installed(member_dir: Path) -> None:
     with pytest.raises(StorageError, match="cannot install the snapshot"):
         store_directories.take(member_dir, INDEX)

@@ -5,7 +5,7 @@ import pytest
 from dualmode.member.replica.trace import Trace
 
 
-def test_each_step_is_told_with_what_it_took() -> None:
+def test_each_step_is_reported_with_its_duration() -> None:
     times = iter((10.0, 10.5, 10.52))
     trace = Trace(lambda: next(times))
     assert trace.took_seconds() == 0.0

@@ -16,7 +16,7 @@ def nothing(member_id: int) -> int:
     return 0
 
 
-def test_it_is_kept_until_the_member_follows() -> None:
+def test_the_log_is_retained_until_the_member_catches_up() -> None:
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     assert wanted.needed_index(nothing) is None
@@ -31,7 +31,7 @@ def test_it_is_kept_until_the_member_follows() -> None:
     assert wanted.needed_index({2: 0, 3: 401}.__getitem__) == 500
 
 
-def test_nobody_is_waited_for_for_ever() -> None:
+def test_log_retention_for_a_member_times_out() -> None:
     clock = Clock()
     wanted = WantedSnapshots(clock, hold_seconds=30)
     wanted.begin(2, 500)
@@ -47,7 +47,7 @@ def test_nobody_is_waited_for_for_ever() -> None:
     assert wanted.needed_index(nothing) is None
 
 
-def test_a_member_gets_one_at_a_time() -> None:
+def test_a_member_gets_one_snapshot_at_a_time() -> None:
     woken: list[None] = []
     wanted = WantedSnapshots(Clock(), lambda: woken.append(None))
     for term in (1, 2):

@@ -43,7 +43,7 @@ def put_from_read(member: MemberServer, reply: Any) -> None:
         member.replica.pending.propose(requests.PUT, PUT.SerializeToString(), PUT, reply)
 
 
-async def test_a_learner_hears_of_it_at_once(tmp_path: Path, start_member: StartMember) -> None:
+async def test_a_write_is_sent_to_a_learner_immediately(tmp_path: Path, start_member: StartMember) -> None:
     learners = Learners()
     async with start_member(tmp_path, environment=QUICK_DISK, peers=learners) as member:
         added, replica = AwaitableReply(), member.replica
@@ -92,9 +92,7 @@ async def test_a_round_of_writes_shares_one_sync_that_precedes_the_responses(
         assert at_sync == [(2, False)]
 
 
-async def test_where_there_is_no_room_the_write_waits_for_it_and_happens_once(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_write_waits_for_disk_space_and_is_applied_once(tmp_path: Path, start_member: StartMember) -> None:
     disk, refusals = TestedDisk(), [no_room()]
     async with start_member(tmp_path, disk=disk.calls, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, PUT)
@@ -108,7 +106,7 @@ async def test_where_there_is_no_room_the_write_waits_for_it_and_happens_once(
     assert member.store.revision == revision + 2
 
 
-async def test_a_restart_finds_the_writes(tmp_path: Path, start_member: StartMember) -> None:
+async def test_writes_survive_a_restart(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, PUT)
         for _ in range(3):
@@ -122,7 +120,7 @@ async def test_a_restart_finds_the_writes(tmp_path: Path, start_member: StartMem
 
 
 @pytest.mark.parametrize(("is_watched", "way"), [(False, "inline"), (True, "thread")])
-async def test_a_slow_disk_is_waited_for_in_place_while_nobody_else_is_there(
+async def test_a_slow_disk_is_synced_inline_for_a_single_client(
     tmp_path: Path, start_member: StartMember, is_watched: bool, way: str
 ) -> None:
     ways: list[str] = []
@@ -155,14 +153,14 @@ async def test_a_slow_disk_is_waited_for_in_place_while_nobody_else_is_there(
     assert ways[-3 - WRITES_UNTIL_SINGLE_CLIENT // 2] == "thread"  # The client does not count as alone at first.
 
 
-def test_a_disk_is_slow_for_one_client_later_than_for_many() -> None:
+def test_a_single_client_has_a_higher_slow_disk_threshold() -> None:
     disk = DiskSync(lambda _: None, quick_seconds=0, bearable_seconds=60)
     for _ in range(2):
         disk.sync_inline(lambda: None)
     assert (disk.is_quick, disk.is_bearable) == (False, True)
 
 
-def test_one_client_minds_a_disk_that_is_mostly_slow() -> None:
+def test_a_mostly_slow_disk_exceeds_the_single_client_threshold() -> None:
     disk = DiskSync(lambda _: None, quick_seconds=0, bearable_seconds=0)
     for _ in range(15):
         disk.sync_inline(lambda: None)

@@ -37,14 +37,14 @@ async def made_by(files: SnapshotFiles, member: MemberServer) -> bytes:
     return data
 
 
-async def test_it_is_whole_and_has_no_name(tmp_path: Path) -> None:
+async def test_the_snapshot_file_is_complete_and_unlinked(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         names = names_in(tmp_path)
         check(BboltFile(await made(member)))
         assert names_in(tmp_path) == names
 
 
-async def test_making_it_ends_when_nobody_wants_it(tmp_path: Path) -> None:
+async def test_cancellation_stops_snapshot_creation(tmp_path: Path) -> None:
     makes = threading.Event()
     rounds = 0
 
@@ -65,7 +65,7 @@ async def test_making_it_ends_when_nobody_wants_it(tmp_path: Path) -> None:
     assert rounds == 1
 
 
-async def test_a_disk_that_does_not_take_it(tmp_path: Path) -> None:
+async def test_a_missing_directory_fails_snapshot_creation(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         files = SnapshotFiles(member.store, tmp_path / "nowhere", run_in_thread)
         with (
@@ -75,13 +75,13 @@ async def test_a_disk_that_does_not_take_it(tmp_path: Path) -> None:
             await files.make(stack, lambda: member.replica.conf_state, None)
 
 
-async def test_it_does_not_take_the_room_of_the_store(tmp_path: Path) -> None:
+async def test_a_snapshot_file_respects_the_disk_space_reserve(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         with pytest.raises(NoSpaceError, match="no space left on device"):
             await made(member, reserve_bytes=1 << 60)
 
 
-async def test_one_is_made_at_a_time(tmp_path: Path) -> None:
+async def test_one_snapshot_file_is_created_at_a_time(tmp_path: Path) -> None:
     at_work: list[int] = []
     most = 0
 

@@ -34,7 +34,9 @@ def target(tmp_path: Path) -> Iterator[Path]:
 @pytest.mark.parametrize(
     ("applied", "snapshot", "waiting"), [(10, 0, 0), (10, 8, 0), (6, 0, 4), (6, 5, 4), (2, 0, 8), (6, 8, 4)]
 )
-async def test_the_member_goes_on(etcd: EtcdDir, target: Path, applied: int, snapshot: int, waiting: int) -> None:
+async def test_an_imported_member_starts_with_its_identity_and_data(
+    etcd: EtcdDir, target: Path, applied: int, snapshot: int, waiting: int
+) -> None:
     """Entry 11 is in the log and not committed; a member alone commits it when it leads again, as etcd does. A log
     snapshot that the database has not reached (the last case) has an invalid offset the log is read from."""
     etcd.write(applied, 11, 10, snapshot)
@@ -55,7 +57,7 @@ async def test_the_member_goes_on(etcd: EtcdDir, target: Path, applied: int, sna
         assert member.replica.applier.membership.cluster_version == "3.5.0"
 
 
-async def test_a_data_dir_of_the_newest_etcd(etcd: EtcdDir, target: Path) -> None:
+async def test_a_data_dir_of_the_newest_etcd_is_imported(etcd: EtcdDir, target: Path) -> None:
     """Bucket `meta` has a storage version besides, and the cluster keeps its own."""
     etcd.write(10, 11, 10, 8)
     etcd.write_database(10, version=b"3.7.0")
@@ -66,7 +68,7 @@ async def test_a_data_dir_of_the_newest_etcd(etcd: EtcdDir, target: Path) -> Non
         assert member.opened.store.get(b"k10") is not None
 
 
-async def test_who_was_promoted_votes_though_a_table_says_otherwise(etcd: EtcdDir, target: Path) -> None:
+async def test_a_promoted_member_stored_as_a_learner_is_imported_as_a_voter(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 10, 10)
     etcd.write_database(10, isLearner=True)
     import_data_dir(etcd.path, target)
@@ -74,7 +76,7 @@ async def test_who_was_promoted_votes_though_a_table_says_otherwise(etcd: EtcdDi
         assert [one.is_learner for one in member.replica.applier.membership.members()] == [False]
 
 
-def test_directories_may_lie_elsewhere(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
+def test_custom_wal_directories_are_supported(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
     etcd.write(10, 10, 10)
     etcd.wal_dir.rename(tmp_path / "old-wal")
     import_data_dir(etcd.path, target, tmp_path / "old-wal", tmp_path / "new-wal")
@@ -82,7 +84,7 @@ def test_directories_may_lie_elsewhere(etcd: EtcdDir, target: Path, tmp_path: Pa
     assert not (target / "member" / "wal").exists()
 
 
-def test_what_is_not_as_it_should_be_is_named(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
+def test_invalid_source_and_target_directories_are_reported(etcd: EtcdDir, target: Path, tmp_path: Path) -> None:
     with pytest.raises(StartError, match="is not an etcd data dir: there is no "):
         import_data_dir(tmp_path, target)
     etcd.write(10, 10, 10)
@@ -112,7 +114,7 @@ def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: P
     assert not target.exists()
 
 
-def test_a_log_without_its_beginning_needs_its_snapshot_file(etcd: EtcdDir, target: Path) -> None:
+def test_a_compacted_log_requires_its_snapshot_file(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 10, 10, 8)
     path = etcd.write_snap(8)
     # Without the file the log is read from its beginning, which is there.
@@ -131,7 +133,7 @@ def test_a_log_without_its_beginning_needs_its_snapshot_file(etcd: EtcdDir, targ
         ),
     ],
 )
-def test_a_damaged_snapshot_file_is_named(etcd: EtcdDir, target: Path, content: bytes, complaint: str) -> None:
+def test_a_damaged_snapshot_file_is_reported(etcd: EtcdDir, target: Path, content: bytes, complaint: str) -> None:
     etcd.write(10, 10, 10, 8)
     etcd.write_snap(8).write_bytes(content)
     with pytest.raises(StorageError, match=rf"\.snap: {complaint}"):
@@ -139,7 +141,7 @@ def test_a_damaged_snapshot_file_is_named(etcd: EtcdDir, target: Path, content: 
     assert not target.exists()
 
 
-def test_an_entry_that_nobody_can_apply_is_found_now(etcd: EtcdDir, target: Path) -> None:
+def test_an_invalid_log_entry_fails_the_import(etcd: EtcdDir, target: Path) -> None:
     etcd.snap_dir.mkdir(parents=True)
     etcd.write_database(3)
     log = WriteAheadLog.create(etcd.wal_dir, etcdserverpb.Metadata(NodeID=1, ClusterID=1).SerializeToString())
@@ -156,11 +158,11 @@ def test_an_entry_that_nobody_can_apply_is_found_now(etcd: EtcdDir, target: Path
     "conf_state",
     [ConfState(), ConfState(voters=(1, 1 << 63)), ConfState((1,), (2,), (3,), (4,), True)],
 )
-def test_who_votes_in_etcds_json(conf_state: ConfState) -> None:
+def test_conf_state_round_trips_through_json(conf_state: ConfState) -> None:
     assert decode_conf_state(encode_conf_state(conf_state)) == conf_state
 
 
-def test_who_votes_as_etcd_writes_it() -> None:
+def test_conf_state_json_matches_etcd() -> None:
     text = b'{"voters":[8634260996663806492],"auto_leave":false}'
     assert encode_conf_state(ConfState(voters=(8634260996663806492,))) == text
     assert decode_conf_state(b'{"voters":null}') == ConfState()

@@ -67,7 +67,7 @@ def left(member_dir: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("size", [0, 1, 4096, -1, -5000])
-async def test_a_database_that_is_cut_is_refused(tmp_path: Path, start_member: StartMember, size: int) -> None:
+async def test_a_truncated_database_is_rejected(tmp_path: Path, start_member: StartMember, size: int) -> None:
     async with start_member(tmp_path) as member:
         for number in range(50):
             await ask(member, requests.PUT, pb.PutRequest(key=b"k%d" % number, value=bytes(500)))
@@ -81,7 +81,7 @@ async def test_a_database_that_is_cut_is_refused(tmp_path: Path, start_member: S
 
 
 @pytest.mark.parametrize("data", [b"{}", b"rubbish", b'{"Root":3}'])
-async def test_a_snapshot_whose_membership_is_rubbish_is_refused(
+async def test_a_snapshot_with_invalid_membership_is_rejected(
     tmp_path: Path, start_member: StartMember, data: bytes
 ) -> None:
     async with start_member(tmp_path) as member:
@@ -95,7 +95,7 @@ async def test_a_snapshot_whose_membership_is_rubbish_is_refused(
         assert left(tmp_path / "member") == set()
 
 
-async def test_one_that_is_older_than_what_is_there_is_passed_over(tmp_path: Path, start_member: StartMember) -> None:
+async def test_an_outdated_snapshot_is_skipped(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         file = tmp_path / "db"
         message = await made(member, file)
@@ -105,7 +105,7 @@ async def test_one_that_is_older_than_what_is_there_is_passed_over(tmp_path: Pat
 
 
 @pytest.mark.plain
-async def test_two_that_come_at_once_are_loaded_one_after_the_other(
+async def test_concurrent_snapshots_are_loaded_sequentially(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     filling: list[int] = [0]
@@ -135,7 +135,7 @@ async def test_two_that_come_at_once_are_loaded_one_after_the_other(
 
 
 @pytest.mark.plain
-async def test_stores_that_nobody_took_do_not_heap_up(
+async def test_uninstalled_stores_do_not_accumulate(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with start_member(tmp_path) as member:
@@ -151,9 +151,7 @@ async def test_stores_that_nobody_took_do_not_heap_up(
         assert left(tmp_path / "member") == {store_directories.incoming(tmp_path, 1000).name}
 
 
-async def test_raft_never_takes_a_snapshot_whose_database_is_not_there(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         snapshot = Snapshot(b"", SnapshotMetadata(ConfState((1,)), 1000, 5))
         ready: Any = None
@@ -161,9 +159,7 @@ async def test_raft_never_takes_a_snapshot_whose_database_is_not_there(
             await member.replica.install(ready, snapshot)
 
 
-async def test_a_snapshot_is_taken_while_the_store_is_being_defragmented(
-    tmp_path: Path, start_member: StartMember
-) -> None:
+async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, start_member: StartMember) -> None:
     """That takes minutes, and a member that waits for it answers no heartbeat."""
     async with start_member(tmp_path) as member:
         await ask(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
@@ -183,7 +179,7 @@ async def test_a_snapshot_is_taken_while_the_store_is_being_defragmented(
 
 
 @pytest.mark.parametrize("is_from_3_6", [False, True])
-async def test_a_learner_that_etcd_has_written_down_for_a_voter(
+async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(
     tmp_path: Path, start_member: StartMember, is_from_3_6: bool
 ) -> None:
     """Raft knows better, and a restart goes by the members of the store."""

@@ -53,7 +53,7 @@ def plan(tmp_path: Path, **changes: object) -> RestorePlan:
     return replace(PLAN, data_dir=tmp_path / "new", **changes)
 
 
-async def test_a_member_starts_on_it(snapshot: Path, tmp_path: Path) -> None:
+async def test_a_member_starts_from_a_restored_snapshot(snapshot: Path, tmp_path: Path) -> None:
     told: list[tuple[str, int | None]] = []
     loaded = restore_snapshot(snapshot, plan(tmp_path), lambda doing, count: told.append((doing, count)))
     assert (loaded.records, loaded.state.revision) == (2, 3)
@@ -72,7 +72,7 @@ async def test_a_member_starts_on_it(snapshot: Path, tmp_path: Path) -> None:
         assert store.revision == 4
 
 
-def test_every_member_of_the_new_cluster_is_restored_for_itself(snapshot: Path, tmp_path: Path) -> None:
+def test_each_member_of_the_new_cluster_is_restored_separately(snapshot: Path, tmp_path: Path) -> None:
     cluster = {"a": ["http://10.0.0.1:2380"], "b": ["http://10.0.0.2:2380", "http://10.0.0.3:2380"]}
     seen = []
     for name in cluster:
@@ -94,7 +94,7 @@ def test_every_member_of_the_new_cluster_is_restored_for_itself(snapshot: Path, 
     assert seen[0] == seen[1]
 
 
-def test_plans_that_cannot_be_followed(snapshot: Path, tmp_path: Path) -> None:
+def test_invalid_restore_plans_are_rejected(snapshot: Path, tmp_path: Path) -> None:
     one = {"default": ["http://a:1", "http://b:1"]}
     for changes, complaint in (
         ({"name": "x"}, 'couldn\'t find local name "x"'),
@@ -121,7 +121,7 @@ def test_plans_that_cannot_be_followed(snapshot: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("had_data_dir", [True, False])
-def test_damage_leaves_nothing_behind(snapshot: Path, tmp_path: Path, had_data_dir: bool) -> None:
+def test_a_damaged_snapshot_leaves_no_files(snapshot: Path, tmp_path: Path, had_data_dir: bool) -> None:
     if had_data_dir:
         (tmp_path / "new").mkdir()
     data = bytearray(snapshot.read_bytes())
@@ -148,7 +148,7 @@ def test_damage_leaves_nothing_behind(snapshot: Path, tmp_path: Path, had_data_d
 
 
 @pytest.mark.slow
-def test_every_flipped_byte_of_a_saved_file_is_found(snapshot: Path, tmp_path: Path) -> None:
+def test_every_flipped_byte_of_a_saved_file_is_detected(snapshot: Path, tmp_path: Path) -> None:
     data = snapshot.read_bytes()
     for place in range(0, len(data), 11):
         damaged = bytearray(data)

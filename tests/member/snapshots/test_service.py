@@ -86,7 +86,7 @@ async def test_blobs_count_down_and_the_hash_comes_last(tmp_path: Path, size: in
     assert list(file.items(b"members"))
 
 
-async def test_what_is_written_meanwhile_is_not_in_it(tmp_path: Path) -> None:
+async def test_concurrent_writes_are_not_in_the_snapshot(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         for number in range(3):
             await put(member, b"before%d" % number, bytes(1_000_000))
@@ -111,7 +111,7 @@ def with_views(member: MemberServer, view: Callable[[tuple[bytes, bytes]], Any])
     return SimpleNamespace(conf_state=replica.conf_state, store=store, applier=replica.applier)
 
 
-async def test_a_client_that_goes_leaves_nothing_behind(tmp_path: Path) -> None:
+async def test_a_client_disconnect_releases_all_resources(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(100_000))
         views: list[View] = []
@@ -129,7 +129,7 @@ async def test_a_client_that_goes_leaves_nothing_behind(tmp_path: Path) -> None:
             left.get(b"")
 
 
-async def test_one_piece_is_made_at_a_time(tmp_path: Path) -> None:
+async def test_one_chunk_is_produced_at_a_time(tmp_path: Path) -> None:
     at_work = most = calls = 0
 
     async def run(function: Callable[..., Any], *arguments: Any) -> Any:
@@ -154,7 +154,7 @@ async def test_one_piece_is_made_at_a_time(tmp_path: Path) -> None:
     assert len({stream.answers[-1].blob for stream in streams}) == 1
 
 
-async def test_a_store_that_counts_too_little_fails_once(tmp_path: Path) -> None:
+async def test_an_underestimated_store_size_fails_only_the_first_snapshot(tmp_path: Path) -> None:
     async with running_member(tmp_path) as member:
         await put(member, b"k", bytes(1_000_000))
         service = SnapshotService(member.replica, run_in_thread, uncounted_pages=-100)
@@ -166,7 +166,7 @@ async def test_a_store_that_counts_too_little_fails_once(tmp_path: Path) -> None
     assert len(list(stream.file().items(b"key"))) == 1
 
 
-async def test_a_store_that_cannot_be_read(tmp_path: Path) -> None:
+async def test_a_store_read_error_fails_the_snapshot(tmp_path: Path) -> None:
     def fail(*_: object, **__: object) -> None:
         raise StorageError("a block is damaged")
 

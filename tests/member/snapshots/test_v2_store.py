@@ -14,7 +14,7 @@ VOTER = Member(0x77D30EA154280A1C, ("http://127.0.0.1:22480",), "one", ("http://
 LEARNER = Member(0x76E8D99BA7E21DD7, ("http://a:1", "http://b:1"), is_learner=True)
 
 
-def test_what_etcd_expects_to_find_is_there() -> None:
+def test_the_encoding_has_the_structure_that_etcd_expects() -> None:
     store = json.loads(encode([VOTER, LEARNER], [0xDEAD], "3.5.0", 42))
     assert store["CurrentIndex"] == 42
     root = store["Root"]
@@ -51,12 +51,12 @@ members = st.builds(
     st.lists(st.integers(1, 2**64 - 1), max_size=4, unique=True),
     st.none() | texts,
 )
-def test_there_and_back(found: list[Member], removed: list[int], version: str | None) -> None:
+def test_cluster_state_round_trips(found: list[Member], removed: list[int], version: str | None) -> None:
     expected = ClusterState(tuple(sorted(found, key=lambda one: one.id)), tuple(sorted(removed)), version)
     assert decode(encode(found, removed, version, 7)) == expected
 
 
-def test_a_cluster_that_never_removed_anyone_may_leave_that_out() -> None:
+def test_removed_members_may_be_omitted() -> None:
     store = json.loads(encode([VOTER], [], None, 1))
     del store["Root"]["Children"]["0"]["Children"]["removed_members"]
     assert decode(json.dumps(store).encode()) == ClusterState((VOTER,), (), None)
@@ -71,13 +71,13 @@ json_values = st.recursive(
 
 @pytest.mark.slow
 @given(st.binary(max_size=40) | json_values.map(lambda value: json.dumps(value).encode()))
-def test_rubbish_is_refused(data: bytes) -> None:
+def test_invalid_input_is_rejected(data: bytes) -> None:
     with pytest.raises(StorageError, match="v2 store"):
         decode(data)
 
 
 @given(st.sampled_from(["members", "removed_members", "version"]), json_values)
-def test_rubbish_in_the_right_place_is_refused_or_read(name: str, value: object) -> None:
+def test_arbitrary_node_contents_are_rejected_or_decoded(name: str, value: object) -> None:
     store = json.loads(encode([VOTER], [1], "3.5.0", 1))
     store["Root"]["Children"]["0"]["Children"][name] = value
     try:
@@ -87,12 +87,12 @@ def test_rubbish_in_the_right_place_is_refused_or_read(name: str, value: object)
     assert found.version is None or isinstance(found.version, str)
 
 
-def test_json_that_nests_without_end_is_refused() -> None:
+def test_excessively_nested_json_is_rejected() -> None:
     with pytest.raises(StorageError):
         decode(b"[" * 200_000)
 
 
-def test_a_version_that_is_no_text_is_refused() -> None:
+def test_a_non_string_version_is_rejected() -> None:
     store = json.loads(encode([VOTER], [], "3.5.0", 1))
     store["Root"]["Children"]["0"]["Children"]["version"]["Value"] = 3.5
     with pytest.raises(StorageError, match="not a string"):

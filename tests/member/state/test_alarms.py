@@ -50,7 +50,7 @@ def leased(bench: Bench) -> Bench:
 
 
 @pytest.mark.parametrize(("kind", "request_", "response", "no_space", "corrupt"), REQUESTS)
-def test_what_alarms_refuse(
+def test_each_alarm_rejects_the_expected_requests(
     leased: Bench, kind: int, request_: Any, response: Any, no_space: bool, corrupt: bool
 ) -> None:
     revision = leased.store.revision
@@ -66,7 +66,7 @@ def test_what_alarms_refuse(
         assert not isinstance(leased.apply(kind, request_, response), RpcError)
 
 
-def test_asking_raising_and_taking_back(bench: Bench) -> None:
+def test_alarms_are_listed_raised_and_disarmed(bench: Bench) -> None:
     assert alarm(bench, GET, 0) == []
     assert alarm(bench, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
     assert alarm(bench, ACTIVATE, NOSPACE, 3) == [(3, NOSPACE)]
@@ -78,7 +78,7 @@ def test_asking_raising_and_taking_back(bench: Bench) -> None:
     assert alarm(bench, GET, 0) == [(0, CORRUPT)]
 
 
-def test_an_alarm_of_one_member_ends_nothing_that_another_has_raised(bench: Bench) -> None:
+def test_disarming_one_members_alarm_leaves_other_alarms_active(bench: Bench) -> None:
     alarm(bench, ACTIVATE, NOSPACE, 3)
     alarm(bench, ACTIVATE, NOSPACE, 4)
     alarm(bench, DEACTIVATE, NOSPACE, 3)
@@ -86,7 +86,7 @@ def test_an_alarm_of_one_member_ends_nothing_that_another_has_raised(bench: Benc
 
 
 @pytest.mark.parametrize("is_before_3_6", [True, False])
-def test_two_types_beside_a_member_before_3_6(bench: Bench, is_before_3_6: bool) -> None:
+def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench, is_before_3_6: bool) -> None:
     """It goes by the one that was raised last, and by none as soon as one has ended; so do we then, also restarted."""
     bench.apply(
         requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
@@ -132,7 +132,7 @@ def test_alarms_survive_a_restart(bench: Bench) -> None:
     assert again.refusal(requests.PUT, grows=True) == errors.NO_SPACE
 
 
-def test_what_passes_the_quota_is_applied_and_answered_with_no_space(bench: Bench) -> None:
+def test_a_write_that_exceeds_the_quota_is_applied_but_returns_no_space(bench: Bench) -> None:
     told = []
     bench.applier.quota = Quota(600)
     bench.applier.on_quota_exceeded = lambda: told.append(bench.store.revision)
@@ -146,7 +146,7 @@ def test_what_passes_the_quota_is_applied_and_answered_with_no_space(bench: Benc
     assert deletion.deleted == 1
 
 
-def test_what_fails_is_not_said_to_have_had_no_room(bench: Bench) -> None:
+def test_a_failed_write_over_the_quota_keeps_its_own_error(bench: Bench) -> None:
     bench.applier.quota = Quota(1)
     bench.applier.on_quota_exceeded = lambda: pytest.fail("nothing was written")
     put = pb.PutRequest(key=b"a", lease=9)

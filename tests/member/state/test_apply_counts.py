@@ -71,7 +71,7 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Server]]:
 
 @pytest.mark.interop
 @pytest.mark.parametrize("name", CALLS)
-def test_operations_count_as_with_etcd(servers: list[Server], name: str) -> None:
+def test_operation_counts_match_etcd(servers: list[Server], name: str) -> None:
     method, fields = CALLS[name]
     grown = []
     for server in servers:
@@ -83,7 +83,7 @@ def test_operations_count_as_with_etcd(servers: list[Server], name: str) -> None
 
 
 @pytest.mark.interop
-def test_keys_that_go_with_their_lease_count_too(servers: list[Server]) -> None:
+def test_keys_deleted_with_their_lease_are_counted(servers: list[Server]) -> None:
     grown = []
     for server in servers:
         with Client(server.target) as client:

@@ -7,7 +7,7 @@ from dualmode.member.state import requests
 from tests.member.state.conftest import Bench
 
 
-def test_what_was_applied_and_what_was_refused(bench: Bench) -> None:
+def test_successful_and_failed_requests_are_timed_separately(bench: Bench) -> None:
     times = iter(range(100))
     found = time_effects(bench.applier, lambda: float(next(times)))
     bench.apply(requests.PUT, pb.PutRequest(key=b"k"), pb.PutResponse)

@@ -23,12 +23,12 @@ from dualmode.storage.mvcc.store import Store
         ("10.20.30", (10, 20)),
     ],
 )
-def test_versions_are_read(text: str, target: tuple[int, int]) -> None:
+def test_valid_versions_are_parsed(text: str, target: tuple[int, int]) -> None:
     assert parse_version(text) == target
 
 
 @pytest.mark.parametrize("text", ["", "3", "3.", "v3.5", "3.5.x", "3.5.0.1", "-3.5", "3.5-alpha", "3.5\n"])
-def test_other_texts_are_refused(text: str) -> None:
+def test_malformed_versions_are_rejected(text: str) -> None:
     with pytest.raises(RpcError) as caught:
         parse_version(text)
     assert caught.value == errors.WRONG_DOWNGRADE_VERSION_FORMAT
@@ -44,7 +44,7 @@ def test_other_texts_are_refused(text: str) -> None:
         ((3, 5), "3.6.0", True, errors.DOWNGRADE_IN_PROCESS),
     ],
 )
-def test_targets_that_are_refused(
+def test_invalid_targets_are_rejected(
     target: tuple[int, int], cluster_version: str | None, is_enabled: bool, error: RpcError
 ) -> None:
     with pytest.raises(RpcError) as caught:
@@ -67,7 +67,7 @@ def store(tmp_path: Path) -> Iterator[Store]:
     backend.close()
 
 
-def test_it_survives_a_restart_and_its_end_too(store: Store) -> None:
+def test_enabling_and_canceling_a_downgrade_survive_a_restart(store: Store) -> None:
     downgrade = Downgrade(store)
     assert not downgrade.is_enabled
     store.begin_pass()

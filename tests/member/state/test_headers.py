@@ -12,7 +12,7 @@ ids = st.integers(1, 2**64 - 1)
 
 @pytest.mark.slow
 @given(ids, ids, st.integers(0, 2**63 - 1), st.integers(0, 2**64 - 1))
-def test_header_bytes_are_protobufs(cluster: int, member: int, revision: int, term: int) -> None:
+def test_header_bytes_match_protobuf(cluster: int, member: int, revision: int, term: int) -> None:
     headers = ResponseHeaders(cluster, member)
     headers.term = term
     expected = etcdserverpb.ResponseHeader(cluster_id=cluster, member_id=member, revision=revision, raft_term=term)
@@ -20,7 +20,7 @@ def test_header_bytes_are_protobufs(cluster: int, member: int, revision: int, te
 
 
 @pytest.mark.parametrize("change", ["revision", "term"])
-def test_kept_bytes_follow_what_they_are_made_from(change: str) -> None:
+def test_cached_header_bytes_are_updated_when_their_fields_change(change: str) -> None:
     headers = ResponseHeaders(1, 2)
     before = headers.field(5)
     assert headers.field(5) == before

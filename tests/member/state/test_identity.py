@@ -12,7 +12,7 @@ from dualmode.member.state.identity import RequestIds, cluster_id, member_id
         ("http://127.0.0.1:22380", 0x9E737FEBB6B99EEE, 0xC8730D66636FF140),
     ],
 )
-def test_ids_are_etcds(url: str, member: int, cluster: int) -> None:
+def test_ids_match_etcd(url: str, member: int, cluster: int) -> None:
     assert member_id([url], "etcd-cluster") == member
     assert cluster_id([member]) == cluster
 
@@ -26,7 +26,7 @@ def test_ids_do_not_depend_on_the_order_given() -> None:
     assert cluster_id([2, 1]) == cluster_id([1, 2])
 
 
-def test_request_ids_carry_member_time_and_a_counter_that_carries_over() -> None:
+def test_request_ids_combine_member_id_time_and_an_overflowing_counter() -> None:
     ids = RequestIds(0xABCD_0000_0000_1234, 0x1_00_0000_0001)
     first = ids.next()
     assert first >> 48 == 0x1234

@@ -113,14 +113,14 @@ def test_revoking_deletes_the_keys_in_order_at_one_revision(scene: Scene) -> Non
     assert [lease.lease_id for lease in scene.lessor.by_expiry()] == [6]
 
 
-def test_revoking_a_lease_without_keys_is_no_revision(scene: Scene) -> None:
+def test_revoking_a_lease_without_keys_does_not_advance_the_revision(scene: Scene) -> None:
     scene.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
     answer, commits = scene.apply(pb.LeaseRevokeRequest(ID=5))
     assert (answer.header.revision, commits) == (1, [])
     assert scene.apply(pb.LeaseRevokeRequest(ID=5)) == (errors.LEASE_NOT_FOUND, [])
 
 
-def test_keys_attached_in_the_same_pass_are_deleted_too(scene: Scene) -> None:
+def test_keys_attached_in_the_same_apply_batch_are_deleted_too(scene: Scene) -> None:
     scene.apply(pb.LeaseGrantRequest(ID=5, TTL=60))
     store = scene.store
     store.begin_pass()
@@ -134,7 +134,7 @@ def test_keys_attached_in_the_same_pass_are_deleted_too(scene: Scene) -> None:
     assert store.get(b"a") is None
 
 
-def test_checkpoints_of_leases_that_are_gone_are_passed_over(scene: Scene) -> None:
+def test_checkpoints_of_revoked_leases_are_ignored(scene: Scene) -> None:
     answer, commits = scene.apply(pb.LeaseCheckpointRequest(checkpoints=[pb.LeaseCheckpoint(ID=5, remaining_TTL=40)]))
     assert (answer.header.revision, commits) == (1, [])
     assert scene.store.leases.all() == []

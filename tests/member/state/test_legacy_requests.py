@@ -21,7 +21,7 @@ def legacy(**fields: Any) -> bytes:
     return bytes(request.SerializeToString())
 
 
-def test_attributes_of_a_member() -> None:
+def test_member_attributes_are_translated() -> None:
     value = '{"name":"one","clientURLs":["http://127.0.0.1:2379"]}'
     decoded = requests.decode(legacy(ID=5, Method="PUT", Path="/0/members/2e1259d415f2a040/attributes", Val=value))
     assert decoded.kind == requests.CLUSTER_MEMBER_ATTR_SET
@@ -30,7 +30,7 @@ def test_attributes_of_a_member() -> None:
     assert list(decoded.request.member_attributes.client_urls) == ["http://127.0.0.1:2379"]
 
 
-def test_the_version_of_the_cluster() -> None:
+def test_the_cluster_version_is_translated() -> None:
     decoded = requests.decode(legacy(ID=1 << 63, Method="PUT", Path="/0/version", Val="3.5.0"))
     assert (decoded.kind, decoded.request.ver) == (requests.CLUSTER_VERSION_SET, "3.5.0")
 
@@ -44,7 +44,7 @@ def test_the_version_of_the_cluster() -> None:
         {"Method": "PUT", "Path": "/0/members/1/raftAttributes", "Val": "{}"},
     ],
 )
-def test_everything_else_does_nothing(fields: dict[str, Any]) -> None:
+def test_other_v2_requests_are_no_ops(fields: dict[str, Any]) -> None:
     assert requests.decode(legacy(ID=7, **fields)).kind == 0
 
 
@@ -52,12 +52,12 @@ def test_everything_else_does_nothing(fields: dict[str, Any]) -> None:
     ("path", "value"),
     [("/0/members/x/attributes", "{}"), ("/0/members/1/attributes", "{"), ("/0/members/1/attributes", "[]")],
 )
-def test_attributes_that_etcd_would_not_write_are_damage(path: str, value: str) -> None:
+def test_malformed_attributes_raise_a_decode_error(path: str, value: str) -> None:
     with pytest.raises(DecodeError):
         requests.decode(legacy(ID=7, Method="PUT", Path=path, Val=value))
 
 
-def test_requests_of_v3_are_not_taken_for_them() -> None:
+def test_v3_requests_are_not_mistaken_for_v2_requests() -> None:
     for kind, message in (
         (requests.PUT, etcdserverpb.PutRequest(key=b"PUT", value=b"PUT")),
         (requests.COMPACTION, etcdserverpb.CompactionRequest(revision=1)),

@@ -23,7 +23,7 @@ def nested(depth: int) -> bytes:
 
 
 @pytest.mark.parametrize("depth", [2, 49, 51, 128])
-def test_a_transaction_is_done_however_deep_it_is(bench: Bench, depth: int) -> None:
+def test_a_deeply_nested_transaction_is_applied(bench: Bench, depth: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, nested(depth), 77))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, 77)
     bench.store.begin_pass()
@@ -36,7 +36,7 @@ def test_a_transaction_is_done_however_deep_it_is(bench: Bench, depth: int) -> N
 LATIN = "m\xfcller".encode("latin-1")
 
 
-def test_names_that_are_no_text(bench: Bench) -> None:
+def test_non_utf8_names_are_preserved(bench: Bench) -> None:
     """They are kept as they came, and found again."""
     name = pb.AuthUserAddRequest(name="123456").SerializeToString().replace(b"123456", LATIN)
     for kind, data in (
@@ -57,7 +57,7 @@ def test_names_that_are_no_text(bench: Bench) -> None:
     assert (accounts.roles(), list(accounts.users()[0].roles)) == ([], [])
 
 
-def test_who_proposes_may_have_such_a_name() -> None:
+def test_a_caller_may_have_a_non_utf8_name() -> None:
     put, header = pb.PutRequest(key=b"a", value=b"1").SerializeToString(), b"\x08\x07\x12\x01\xfc\x18\x03"
     data = b"\x22" + varint(len(put)) + put + b"\xa2\x06" + varint(len(header)) + header
     decoded = requests.decode(data)
@@ -68,7 +68,7 @@ def test_who_proposes_may_have_such_a_name() -> None:
 
 
 @pytest.mark.parametrize("name", ["", "anna", "m\xfcller", "\U0001f600", "\U0010ff7f"])
-def test_names_that_are_text(name: str) -> None:
+def test_utf8_names_are_encoded_as_by_protobuf(name: str) -> None:
     assert names.encode(name) == name.encode()
     user = authpb.User(name=name.encode(), password=b"p", roles=[name])
     assert (
@@ -91,7 +91,7 @@ NONSENSE = bytes.fromhex("9301 7001 9b06 9c06 9c06")
         (requests.TXN, b"\x0a\x0d\x1a\x01a" + NONSENSE + nested(1)),
     ],
 )
-def test_unknown_fields_may_be_nonsense(kind: int, data: bytes) -> None:
+def test_malformed_unknown_fields_are_tolerated(kind: int, data: bytes) -> None:
     decoded = requests.decode(requests.encode(kind, data, 77))
     assert (decoded.kind, decoded.request_id) == (kind, 77)
     if kind == requests.TXN:
@@ -101,6 +101,6 @@ def test_unknown_fields_may_be_nonsense(kind: int, data: bytes) -> None:
 
 
 @pytest.mark.parametrize("data", [b"\x32\x05\x0a", b"\x33\x00", b"\x32", b"\xff" * 12])
-def test_what_is_no_entry(data: bytes) -> None:
+def test_an_invalid_entry_raises_a_decode_error(data: bytes) -> None:
     with pytest.raises(DecodeError):
         requests.decode(data)

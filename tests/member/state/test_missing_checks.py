@@ -63,7 +63,7 @@ def say(bench: Bench, checks: int) -> None:
 
 
 @given(st.integers(0, 127), st.integers(0, 2**64 - 1))
-def test_an_entry_comes_back_and_is_a_checkpoint_of_no_lease_to_etcd(checks: int, request_id: int) -> None:
+def test_the_entry_round_trips_and_is_an_empty_lease_checkpoint_to_etcd(checks: int, request_id: int) -> None:
     data = encode(checks, request_id)
     assert read(data) == (checks, request_id)
     decoded = requests.decode(data)
@@ -75,7 +75,7 @@ def test_an_entry_comes_back_and_is_a_checkpoint_of_no_lease_to_etcd(checks: int
 
 
 @given(st.binary(max_size=30))
-def test_other_entries_are_none(data: bytes) -> None:
+def test_other_entries_are_not_parsed_as_missing_checks(data: bytes) -> None:
     checkpoint = pb.InternalRaftRequest(lease_checkpoint=pb.LeaseCheckpointRequest(), header=pb.RequestHeader(ID=5))
     assert read(checkpoint.SerializeToString()) is None
     for start in (b"", encode(3, 5)[:6], encode(3, 5)):
@@ -90,7 +90,7 @@ def test_other_entries_are_none(data: bytes) -> None:
         (PUT_PERMISSIONS, in_txn(request_put=pb.PutRequest(key=b"w", lease=7))),
     ],
 )
-def test_rights(town: Town, check: int, request_: Any) -> None:
+def test_missing_permission_checks_are_skipped(town: Town, check: int, request_: Any) -> None:
     say(town.bench, sum(ALL) - check)
     assert town.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
     say(town.bench, check)
@@ -98,12 +98,12 @@ def test_rights(town: Town, check: int, request_: Any) -> None:
 
 
 @pytest.mark.parametrize("request_", [in_txn(request_put=PUT), in_txn(request_range=pb.RangeRequest(key=b"s"))])
-def test_rights_that_every_release_checks(town: Town, request_: Any) -> None:
+def test_permission_checks_common_to_all_releases_still_apply(town: Town, request_: Any) -> None:
     say(town.bench, sum(ALL))
     assert town.apply(requests.TXN, request_, "alice") == errors.PERMISSION_DENIED
 
 
-def test_rights_under_an_alarm(town: Town) -> None:
+def test_permission_checks_under_an_alarm_can_be_disabled(town: Town) -> None:
     delete = pb.DeleteRangeRequest(key=b"s")
     say(town.bench, PERMISSIONS_UNDER_ALARM)
     assert town.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
@@ -114,7 +114,7 @@ def test_rights_under_an_alarm(town: Town) -> None:
     assert town.apply(requests.DELETE_RANGE, delete, "alice") == errors.PERMISSION_DENIED
 
 
-def test_a_permission_for_no_key(town: Town) -> None:
+def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(town: Town) -> None:
     """It is kept, as by releases that do not refuse it, and permits nothing."""
     grant, upside_down = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
     revision = town.accounts.revision
@@ -127,7 +127,7 @@ def test_a_permission_for_no_key(town: Town) -> None:
     assert town.change(grant, name="reader") == errors.PERMISSION_NOT_GIVEN
 
 
-def test_space_for_what_is_nested(bench: Bench) -> None:
+def test_the_space_check_for_nested_puts_can_be_disabled(bench: Bench) -> None:
     bench.apply(requests.ALARM, pb.AlarmRequest(action=1, memberID=1, alarm=NOSPACE), pb.AlarmResponse)
     assert bench.apply(requests.TXN, NESTED_PUT, pb.TxnResponse) == errors.NO_SPACE
     say(bench, NESTED_SPACE)
@@ -135,7 +135,7 @@ def test_space_for_what_is_nested(bench: Bench) -> None:
     assert bench.apply(requests.TXN, in_txn(request_put=PUT), pb.TxnResponse) == errors.NO_SPACE
 
 
-def test_it_is_kept_and_a_snapshot_that_does_not_say_it_changes_nothing(bench: Bench, other_bench: Bench) -> None:
+def test_missing_checks_persist_and_survive_a_snapshot_without_them(bench: Bench, other_bench: Bench) -> None:
     say(bench, NESTED_SPACE)
     again = MissingChecks(bench.store)
     assert (again.checks, again.is_kept) == (NESTED_SPACE, True)

@@ -37,7 +37,7 @@ COSTS = [
 
 
 @pytest.mark.parametrize(("kind", "request_", "cost"), COSTS)
-def test_costs(kind: int, request_: Any, cost: int) -> None:
+def test_request_costs(kind: int, request_: Any, cost: int) -> None:
     assert cost_bytes(kind, parse_transaction(request_) if kind == requests.TXN else request_) == cost
 
 
@@ -48,7 +48,7 @@ def test_a_request_fits_when_the_limit_is_not_reached(size_bytes: int, has_capac
     assert Quota(1000).has_capacity(size_bytes, requests.PUT, PUT) is has_capacity
 
 
-def test_what_costs_nothing_always_fits() -> None:
+def test_a_zero_cost_request_always_fits() -> None:
     assert Quota(1000).has_capacity(5000, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"))
 
 
@@ -57,6 +57,6 @@ def test_without_a_quota_everything_fits() -> None:
     assert not UNLIMITED.is_to_warn(1 << 60)
 
 
-def test_it_warns_once_each_time_the_store_comes_close() -> None:
+def test_a_warning_is_due_once_each_time_the_store_nears_the_quota() -> None:
     quota = Quota(1000)
     assert [quota.is_to_warn(size) for size in (799, 800, 950, 799, 801)] == [False, True, False, False, True]

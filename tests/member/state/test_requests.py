@@ -26,7 +26,7 @@ PUT = etcdserverpb.PutRequest(key=b"key", value=b"value", lease=7).SerializeToSt
     value=st.integers(0, 20_000),
     request_id=st.sampled_from([1, 127, 128, 2**35, 2**63, 2**64 - 1]),
 )
-def test_a_put_comes_back_as_it_went(key: bytes, value: int, request_id: int) -> None:
+def test_a_put_round_trips(key: bytes, value: int, request_id: int) -> None:
     request = etcdserverpb.PutRequest(key=key, value=b"v" * value, prev_kv=True)
     data = etcdserverpb.InternalRaftRequest(
         header=etcdserverpb.RequestHeader(ID=request_id), put=request
@@ -38,7 +38,7 @@ def test_a_put_comes_back_as_it_went(key: bytes, value: int, request_id: int) ->
 
 @pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([1, 2**63, 2**64 - 1]))
-def test_a_txn_comes_back_as_it_went(request_: Any, request_id: int) -> None:
+def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     decoded = requests.decode(requests.encode(requests.TXN, request_.SerializeToString(), request_id))
     assert (decoded.kind, decoded.request_id) == (requests.TXN, request_id)
     assert facts(decoded.request) == facts(parse_transaction(request_))
@@ -49,7 +49,7 @@ def test_a_txn_comes_back_as_it_went(request_: Any, request_id: int) -> None:
         st.tuples(st.sampled_from([0, 1, 2**14, 2**40, 2**63, 2**64 - 2**14]), st.integers(0, 2**14 - 1)), max_size=8
     ),
 )
-def test_ids_that_have_their_high_bytes_in_common(parts: list[tuple[int, int]]) -> None:
+def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tuple[int, int]]) -> None:
     """Each is read by itself, whatever was read before; bits above the sixty-fourth are no part of it."""
     for high, low in parts:
         request_id = high + low
@@ -71,11 +71,11 @@ def test_ids_that_have_their_high_bytes_in_common(parts: list[tuple[int, int]]) 
         (requests.LEASE_GRANT, etcdserverpb.LeaseGrantRequest(ID=7), False),
     ],
 )
-def test_what_may_delete_many_keys(kind: int, request_: Any, may: bool) -> None:
+def test_potentially_large_deletions_are_detected(kind: int, request_: Any, may: bool) -> None:
     assert requests.may_delete_many(requests.encode(kind, request_.SerializeToString(), 1)) is may
 
 
-def test_a_put_for_somebody_keeps_its_caller() -> None:
+def test_an_authenticated_put_keeps_its_caller() -> None:
     decoded = requests.decode(requests.encode(requests.PUT, PUT, 300, Caller("root", 5)))
     assert (decoded.request_id, decoded.caller) == (300, Caller("root", 5))
 
@@ -101,7 +101,7 @@ def test_entries_of_a_user_take_the_fast_path() -> None:
 
 
 @given(st.integers(0, 40), st.binary(max_size=3))
-def test_other_bytes_are_read_as_protobuf_reads_them(cut: int, tail: bytes) -> None:
+def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> None:
     """Cut anywhere, with anything behind: the same request, or the same refusal, but for what etcd would read."""
     whole = requests.encode(requests.PUT, PUT, 300)
     data = whole[:cut] + tail
@@ -120,7 +120,7 @@ def test_other_bytes_are_read_as_protobuf_reads_them(cut: int, tail: bytes) -> N
     assert decoded.request_id == (expected.header.ID or expected.ID)
 
 
-def test_a_txn_in_the_log_that_puts_a_key_twice_is_taken_as_it_stands(bench: Bench) -> None:
+def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(bench: Bench) -> None:
     """No member proposes one, but what is in a log is applied."""
     puts = [
         etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=b"a", value=value)) for value in (b"1", b"2")

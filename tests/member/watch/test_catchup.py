@@ -23,7 +23,7 @@ def revisions_of(scene: Scene, fake: object) -> list[int]:
     return [event.kv.mod_revision for one in fake.take() for event in one.events]  # type: ignore[attr-defined]
 
 
-def test_watchers_from_the_same_place_share_one_read() -> None:
+def test_watchers_at_the_same_revision_share_one_read() -> None:
     scene = written(50)
     fake, stream = scene.open()
     for number in range(100):
@@ -33,7 +33,7 @@ def test_watchers_from_the_same_place_share_one_read() -> None:
     assert len(revisions_of(scene, fake)) == 100 * 50
 
 
-def test_a_revision_with_very_many_changes_comes_by_and_by_and_in_one_piece() -> None:
+def test_a_large_revision_is_read_incrementally_and_sent_in_one_response() -> None:
     bounds = WatchBounds(long_revision_changes=10, long_slice_changes=4)
     scene, keys = Scene(fragment_bytes=200, bounds=bounds), [b"k%02d" % number for number in range(30)]
     scene.write(*[(key, b"v") for key in keys])
@@ -81,7 +81,7 @@ def test_a_watcher_near_the_head_does_not_wait_for_one_far_behind() -> None:
 
 
 @pytest.mark.slow
-def test_one_far_behind_does_not_wait_for_those_near_the_head() -> None:
+def test_a_watcher_far_behind_does_not_wait_for_those_near_the_head() -> None:
     scene = written(5_000)
     far, far_stream = scene.open()
     scene.create(far_stream, key=b"a", start_revision=2)
@@ -96,7 +96,7 @@ def test_one_far_behind_does_not_wait_for_those_near_the_head() -> None:
 
 
 @pytest.mark.slow
-def test_all_of_history_is_read_at_most_twice_however_many_places_there_are() -> None:
+def test_history_is_read_at_most_twice_for_any_number_of_start_revisions() -> None:
     scene = written(10_000)
     fakes = []
     for start in range(2, 10_000, 97):
@@ -123,7 +123,7 @@ def test_a_slice_is_bounded(watchers: int) -> None:
     assert stream.lagging == 0
 
 
-def test_a_slice_reads_no_more_bytes_than_it_may() -> None:
+def test_a_slice_respects_its_byte_limit() -> None:
     scene = Scene()
     for _ in range(8):
         scene.history.write((b"a", b"v" * (WATCH_SLICE_BYTES // 2)))
@@ -135,7 +135,7 @@ def test_a_slice_reads_no_more_bytes_than_it_may() -> None:
 
 
 @pytest.mark.slow
-def test_a_stream_that_fills_again_while_its_watchers_come_back_does_not_spin() -> None:
+def test_a_stream_that_fills_again_during_catch_up_does_not_spin() -> None:
     scene = Scene()
     fake, stream = scene.open()
     for _ in range(3 * WATCH_SLICE_WATCHERS):
@@ -170,7 +170,7 @@ def test_watchers_catching_up_are_canceled_when_a_compaction_overtakes_them() ->
     assert scene.hub.slow_watchers == 0
 
 
-def test_one_of_a_line_whose_own_start_a_compaction_spares_goes_on() -> None:
+def test_a_grouped_watcher_that_starts_after_a_compaction_continues() -> None:
     scene = written(1_000)
     behind, behind_stream = scene.open()
     scene.create(behind_stream, key=b"a", start_revision=2)
@@ -184,7 +184,7 @@ def test_one_of_a_line_whose_own_start_a_compaction_spares_goes_on() -> None:
     assert revisions_of(scene, ahead) == list(range(500, 1_002))
 
 
-def test_a_stream_with_nobody_behind_any_more_is_not_drained_for() -> None:
+def test_closing_a_drained_stream_clears_its_lagging_watchers() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a")

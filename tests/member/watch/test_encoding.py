@@ -38,7 +38,7 @@ def event(revision: int, value: bytes = b"", is_delete: bool = False) -> encodin
         (FakeChange(b"k", DELETED, True, BEFORE), 1, {"type": 1, "kv": DELETED, "prev_kv": BEFORE}),
     ],
 )
-def test_an_event_is_what_protobuf_would_write(change: FakeChange, wants: int, expected: dict[str, Any]) -> None:
+def test_event_encoding_matches_protobuf(change: FakeChange, wants: int, expected: dict[str, Any]) -> None:
     fields = {
         name: mvccpb.KeyValue.FromString(value) if isinstance(value, bytes) else value
         for name, value in expected.items()
@@ -54,7 +54,7 @@ def test_an_event_is_encoded_once() -> None:
 
 
 @pytest.mark.parametrize("watch_id", [0, 1, 127, 128, 1 << 40, (1 << 63) - 1, -1, -(1 << 63)])
-def test_every_watch_id_is_read_back(watch_id: int) -> None:
+def test_every_watch_id_round_trips(watch_id: int) -> None:
     assert response(HEADER + encoding.watch_id_field(watch_id)).watch_id == watch_id
 
 
@@ -85,7 +85,7 @@ def test_filters_drop_events(wants: int, expected: list[int]) -> None:
 
 
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 40)), max_size=30))
-def test_batches_part_only_between_revisions(revisions: list[tuple[int, int]]) -> None:
+def test_batches_split_only_between_revisions(revisions: list[tuple[int, int]]) -> None:
     events = [event(number, b"x" * size) for number, (count, size) in enumerate(revisions, 2) for _ in range(count)]
     found = encoding.batches(events, 0, response_bytes=100)
     assert b"".join(batch.body for batch in found) == b"".join(one.encoded(0) for one in events)
@@ -99,7 +99,7 @@ def test_batches_part_only_between_revisions(revisions: list[tuple[int, int]]) -
 
 
 @given(st.lists(st.integers(0, 60), min_size=1, max_size=20))
-def test_fragments_are_smaller_than_asked_or_of_one_event(sizes: list[int]) -> None:
+def test_fragments_fit_the_size_limit_or_hold_one_event(sizes: list[int]) -> None:
     events = [event(2, b"x" * size).encoded(0) for size in sizes]
     head = HEADER + encoding.watch_id_field(5)
     parts = encoding.fragments(head, events, 100)

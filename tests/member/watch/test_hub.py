@@ -40,7 +40,7 @@ def test_intervals(key: bytes, range_end: bytes, expected: object) -> None:
     assert interval_of(key, range_end) == expected
 
 
-def test_created_comes_first_and_tells_the_current_revision() -> None:
+def test_the_created_response_comes_first_with_the_current_revision() -> None:
     scene = Scene()
     scene.put(b"a")
     fake, stream = scene.open()
@@ -78,7 +78,7 @@ def test_ids_are_counted_from_zero_and_skip_those_in_use() -> None:
         ({"key": b"b", "range_end": b"a", "watch_id": 5}, "mvcc: watcher range is empty"),
     ],
 )
-def test_refused_creations_leave_the_stream_as_it_was(fields: dict[str, Any], reason: str) -> None:
+def test_a_rejected_creation_leaves_the_stream_unchanged(fields: dict[str, Any], reason: str) -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a", watch_id=5)
@@ -92,7 +92,7 @@ def test_refused_creations_leave_the_stream_as_it_was(fields: dict[str, Any], re
     assert heard(fake.take()) == [(5, 0, b"a", 2)]
 
 
-def test_a_stream_takes_so_many_watchers_and_no_more() -> None:
+def test_watchers_per_stream_are_limited() -> None:
     scene = Scene(bounds=WatchBounds(watchers_per_stream=2))
     fake, stream = scene.open()
     for _ in range(3):
@@ -116,7 +116,7 @@ def test_all_events_of_a_revision_are_in_one_response() -> None:
     assert heard([response]) == [(0, 0, b"a1", 2), (0, 0, b"a2", 2)]
 
 
-def test_the_commits_of_one_pass_share_a_response() -> None:
+def test_commits_of_one_apply_batch_share_a_response() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a")
@@ -128,7 +128,7 @@ def test_the_commits_of_one_pass_share_a_response() -> None:
     assert response.header.revision == 4
 
 
-def test_a_long_pass_is_cut_between_revisions_with_a_header_that_promises_no_more() -> None:
+def test_a_large_batch_is_split_between_revisions_with_matching_headers() -> None:
     scene = Scene(bounds=WatchBounds(response_bytes=100))
     fake, stream = scene.open()
     scene.create(stream, key=b"a")
@@ -152,7 +152,7 @@ def test_deletions_have_key_and_revision() -> None:
     assert (plain[2].kv.version, plain[2].kv.create_revision, plain[2].kv.value) == (0, 0, b"")
 
 
-def test_previous_records() -> None:
+def test_prev_kv_is_included_on_request() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a", prev_kv=True)
@@ -180,7 +180,7 @@ def test_filters(filters: list[int], expected: list[int]) -> None:
     assert len(responses) == len(expected), "nothing is sent when everything was filtered out"
 
 
-def test_a_start_to_come_hears_nothing_before_it() -> None:
+def test_a_future_start_revision_receives_no_earlier_events() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a", start_revision=4)
@@ -198,7 +198,7 @@ def test_a_start_to_come_hears_nothing_before_it() -> None:
     ]
 
 
-def test_fragments_only_for_those_who_asked() -> None:
+def test_responses_are_fragmented_only_on_request() -> None:
     scene = Scene(fragment_bytes=200)
     fake, stream = scene.open()
     scene.create(stream, key=b"a", range_end=b"b")
@@ -214,7 +214,7 @@ def test_fragments_only_for_those_who_asked() -> None:
 # --- Canceling -----------------------------------------------------------------------------------------------
 
 
-def test_after_cancel_nothing_more_comes() -> None:
+def test_a_canceled_watch_receives_no_events() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a")
@@ -249,7 +249,7 @@ def test_a_closed_stream_leaves_nothing_behind() -> None:
 # --- History -------------------------------------------------------------------------------------------------
 
 
-def test_a_start_in_the_past_hears_everything_since_in_order() -> None:
+def test_a_past_start_revision_replays_history_in_order() -> None:
     scene = Scene()
     for key in (b"a", b"b", b"a"):
         scene.put(key)
@@ -305,7 +305,7 @@ def test_a_compacted_start_is_created_then_canceled(start_revision: int) -> None
     ]
 
 
-def test_the_compacted_revision_itself_can_be_started_from() -> None:
+def test_a_watch_can_start_at_the_compacted_revision() -> None:
     scene = Scene()
     for _ in range(5):
         scene.put(b"a")
@@ -316,7 +316,7 @@ def test_the_compacted_revision_itself_can_be_started_from() -> None:
     assert [revision for *_, revision in heard(fake.take())] == [4, 5, 6]
 
 
-def test_another_store_after_a_snapshot() -> None:
+def test_watchers_catch_up_or_are_canceled_after_a_snapshot_install() -> None:
     """A snapshot from the leader moves the store ahead: what it brought is caught up with, or has been compacted."""
     scene = Scene()
     scene.put(b"a")
@@ -370,7 +370,7 @@ def test_a_stalled_stream_is_bounded_and_gets_everything_when_it_drains() -> Non
     assert scene.hub.slow_watchers == 0
 
 
-def test_what_is_too_much_for_one_turn_comes_in_the_next() -> None:
+def test_excess_output_is_deferred_to_the_next_iteration() -> None:
     """What a turn sends is not unsent yet, so a client that reads could otherwise be sent any amount at once."""
     scene = Scene(bounds=WatchBounds(turn_bytes=4 * limits.WATCH_STREAM_UNSENT_BYTES))
     fake, stream = scene.open()
@@ -387,7 +387,7 @@ def test_what_is_too_much_for_one_turn_comes_in_the_next() -> None:
     assert sorted(one for one, *_ in heard(fake.take())) == list(range(20))
 
 
-def test_a_stream_that_drains_unheard_is_found() -> None:
+def test_a_stream_that_drains_without_notification_resumes() -> None:
     scene = Scene()
     fake, _ = stalled(scene)
     for _ in range(100):
@@ -413,7 +413,7 @@ def test_a_watcher_stalled_past_a_compaction_is_canceled() -> None:
     assert (scene.hub.slow_watchers, stream.lagging) == (0, 0)
 
 
-def test_watchers_of_a_full_stream_that_hear_of_nothing_stay_synced() -> None:
+def test_watchers_without_events_on_a_full_stream_stay_synced() -> None:
     scene = Scene()
     fake, stream = stalled(scene)
     scene.create(stream, key=b"b")
@@ -433,7 +433,7 @@ def progress(responses: list[Any]) -> list[tuple[int, int]]:
     return [(one.watch_id, one.header.revision) for one in responses if not (one.events or one.created or one.canceled)]
 
 
-def test_progress_is_answered_when_all_are_synced() -> None:
+def test_a_progress_request_is_answered_once_all_watchers_are_synced() -> None:
     scene = Scene()
     scene.put(b"a")
     fake, stream = scene.open()
@@ -449,7 +449,7 @@ def test_progress_is_answered_when_all_are_synced() -> None:
     assert progress(fake.take()) == [(-1, 3)]
 
 
-def test_a_stream_without_watchers_is_not_answered() -> None:
+def test_a_progress_request_without_watchers_gets_no_response() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.hub.request_progress(stream)
@@ -457,7 +457,7 @@ def test_a_stream_without_watchers_is_not_answered() -> None:
 
 
 @pytest.mark.parametrize(("start_revision", "answered"), [(2, True), (3, False)])
-def test_progress_never_lets_a_client_go_on_before_its_start(start_revision: int, answered: bool) -> None:
+def test_progress_never_resumes_a_client_before_its_start_revision(start_revision: int, answered: bool) -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, key=b"a", start_revision=start_revision, progress_notify=True)
@@ -467,7 +467,7 @@ def test_progress_never_lets_a_client_go_on_before_its_start(start_revision: int
     assert progress(fake.take()) == ([(-1, 1), (0, 1)] if answered else [])
 
 
-def test_progress_notify_tells_the_quiet_ones() -> None:
+def test_progress_notifications_go_to_idle_watchers() -> None:
     scene = Scene()
     fake, stream = scene.open()
     scene.create(stream, now=10.0, key=b"a", progress_notify=True)
@@ -486,7 +486,7 @@ def test_progress_notify_tells_the_quiet_ones() -> None:
     assert fake.take() == []
 
 
-def test_nobody_behind_is_notified_of_progress() -> None:
+def test_lagging_watchers_get_no_progress_notification() -> None:
     scene = Scene()
     scene.put(b"a")
     fake, stream = scene.open()

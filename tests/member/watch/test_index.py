@@ -60,7 +60,7 @@ def test_watchers_of_one_interval_share_a_group() -> None:
     st.lists(KEYS, min_size=1, max_size=20),
     st.randoms(use_true_random=False),
 )
-def test_it_finds_what_a_list_finds(
+def test_lookups_match_a_linear_scan(
     changes: list[tuple[tuple[bytes, bytes | None], bool]], keys: list[bytes], random: Any
 ) -> None:
     index = WatchIndex()

@@ -31,7 +31,7 @@ def check_tree(node: Node | None) -> list[Node]:
 
 @pytest.mark.slow
 @given(st.lists(INTERVALS, max_size=40, unique=True), KEYS, st.randoms(use_true_random=False))
-def test_it_finds_what_a_list_finds(intervals: list[tuple[bytes, bytes | None]], key: bytes, random: Any) -> None:
+def test_lookups_match_a_linear_scan(intervals: list[tuple[bytes, bytes | None]], key: bytes, random: Any) -> None:
     tree: IntervalTree[Node] = IntervalTree()
     nodes = [Node(low, high) for low, high in intervals]
     for node in nodes:
@@ -49,7 +49,7 @@ def test_it_finds_what_a_list_finds(intervals: list[tuple[bytes, bytes | None]],
         tree.remove(nodes.pop())
 
 
-def test_ten_thousand_intervals_make_a_flat_tree() -> None:
+def test_the_tree_stays_shallow_with_ten_thousand_intervals() -> None:
     tree: IntervalTree[Node] = IntervalTree()
     for number in range(10_000):
         tree.add(Node(b"k%06d/" % number, b"k%06d0" % number))

@@ -16,7 +16,7 @@ def watching(scene: Scene, address: str, *requests: dict[str, object]) -> FakeSt
     return fake
 
 
-def test_watches_of_one_client_on_one_interval_are_one_line() -> None:
+def test_watches_are_grouped_by_client_and_interval() -> None:
     scene = Scene()
     scene.put(b"a")
     key, folder, all_from = {"key": b"a"}, {"key": b"a/", "range_end": b"a0"}, {"key": b"b", "range_end": b"\0"}
@@ -30,7 +30,7 @@ def test_watches_of_one_client_on_one_interval_are_one_line() -> None:
     ]
 
 
-def test_who_has_not_heard_everything_is_behind() -> None:
+def test_a_lagging_watcher_is_listed_as_behind() -> None:
     scene = Scene()
     for _ in range(3):
         scene.put(b"a")

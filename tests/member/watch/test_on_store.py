@@ -47,7 +47,7 @@ def events(fake: FakeStream) -> list[bytes]:
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_live_and_caught_up_are_the_same(store: Store, seed: int) -> None:
+def test_live_and_catch_up_events_are_identical(store: Store, seed: int) -> None:
     dice = random.Random(seed)
     hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0)
     wishes: list[dict[str, Any]] = [
@@ -71,7 +71,7 @@ def test_live_and_caught_up_are_the_same(store: Store, seed: int) -> None:
         assert events(fake) == events(heard)
 
 
-def test_a_compaction_ends_who_is_too_far_behind(store: Store) -> None:
+def test_a_compaction_cancels_watchers_that_are_too_far_behind(store: Store) -> None:
     hub = WatchHub(store, ResponseHeaders(1, 2).field, interval_seconds=lambda: 600.0)
     for _ in range(5):
         store.begin_pass()

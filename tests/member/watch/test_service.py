@@ -78,7 +78,7 @@ async def stage(**options: Any) -> AsyncIterator[Stage]:
         nursery.cancel_scope.cancel()
 
 
-async def test_create_hear_cancel(autojump_clock: Any) -> None:
+async def test_create_receive_and_cancel(autojump_clock: Any) -> None:
     async with stage() as one:
         one.stream.request(create_request={"key": b"a"})
         (created,) = await one.settle()
@@ -93,7 +93,7 @@ async def test_create_hear_cancel(autojump_clock: Any) -> None:
         assert (progress.watch_id, canceled.canceled) == (-1, True)
 
 
-async def test_history_is_caught_up_with_by_the_task(autojump_clock: Any) -> None:
+async def test_the_background_task_replays_history(autojump_clock: Any) -> None:
     async with stage() as one:
         for _ in range(3 * WATCH_SLICE_CHANGES):
             one.scene.put(b"a")
@@ -105,7 +105,7 @@ async def test_history_is_caught_up_with_by_the_task(autojump_clock: Any) -> Non
         assert len(await one.settle()) == 2, "it works again after it has had nothing to do"
 
 
-async def test_a_client_that_has_half_closed_still_hears(autojump_clock: Any) -> None:
+async def test_a_half_closed_client_still_receives_events(autojump_clock: Any) -> None:
     async with stage() as one:
         one.stream.request(create_request={"key": b"a"})
         one.stream.half_close()
@@ -119,7 +119,7 @@ async def test_a_client_that_has_half_closed_still_hears(autojump_clock: Any) ->
         assert one.scene.hub.streams == 0
 
 
-async def test_a_client_that_does_not_read_is_not_read_from(autojump_clock: Any) -> None:
+async def test_requests_are_paused_while_the_client_does_not_read(autojump_clock: Any) -> None:
     async with stage() as one:
         one.stream.request(create_request={"key": b"a"})
         await one.settle()
@@ -144,7 +144,7 @@ async def test_a_client_that_does_not_read_is_not_read_from(autojump_clock: Any)
         assert one.outcome == "ended"
 
 
-async def test_progress_is_notified_by_the_clock(autojump_clock: Any) -> None:
+async def test_progress_notifications_are_sent_periodically(autojump_clock: Any) -> None:
     async with stage() as one:
         one.stream.request(create_request={"key": b"a", "progress_notify": True})
         await one.settle()
@@ -173,14 +173,14 @@ async def test_a_refused_watch_leaves_the_stream_open(autojump_clock: Any) -> No
 
 
 @pytest.mark.parametrize("has_leader", [True, False])
-async def test_the_leader_is_lost(autojump_clock: Any, has_leader: bool) -> None:
+async def test_leader_loss_closes_only_require_leader_streams(autojump_clock: Any, has_leader: bool) -> None:
     async with stage(has_leader=has_leader) as one:
         await one.settle()
         one.leader_streams.leader_lost()
         assert one.stream.ended_with == (errors.NO_LEADER if has_leader else None)
 
 
-async def test_bytes_that_are_no_request_end_the_call(autojump_clock: Any) -> None:
+async def test_a_malformed_request_fails_the_call(autojump_clock: Any) -> None:
     async with stage() as one:
         one.stream._to_server.send_nowait(b"\xff")
         await one.settle()

@@ -71,7 +71,7 @@ def kind_of(request: Any) -> int:
     return requests.PUT if isinstance(request, pb.PutRequest) else requests.DELETE_RANGE
 
 
-def test_table_of_single_operations(town: Town) -> None:
+def test_single_operations_require_the_expected_permissions(town: Town) -> None:
     for request in FORBIDDEN:
         assert town.apply(kind_of(request), request, "alice") == DENIED, request
         assert not isinstance(town.apply(kind_of(request), request, "root"), RpcError)
@@ -96,7 +96,7 @@ def nestings(inner: Any) -> list[Any]:
 
 
 @pytest.mark.parametrize("inner", [*FORBIDDEN, *FORBIDDEN_READS], ids=lambda one: str(one).replace("\n", " "))
-def test_no_nesting_hides_an_operation(town: Town, inner: Any) -> None:
+def test_nesting_does_not_bypass_authorization(town: Town, inner: Any) -> None:
     revision = town.bench.store.revision
     for request in nestings(inner):
         assert town.apply(requests.TXN, request, "alice") == DENIED
@@ -104,13 +104,13 @@ def test_no_nesting_hides_an_operation(town: Town, inner: Any) -> None:
 
 
 @pytest.mark.parametrize("inner", [*ALLOWED, *ALLOWED_READS], ids=lambda one: str(one).replace("\n", " "))
-def test_what_is_allowed_is_allowed_at_every_depth(town: Town, inner: Any) -> None:
+def test_permitted_operations_are_allowed_at_every_depth(town: Town, inner: Any) -> None:
     for request in nestings(inner):
         assert not isinstance(town.apply(requests.TXN, request, "alice"), RpcError)
 
 
 @pytest.mark.parametrize("compare", [(b"s1", b""), (b"w1", b""), (b"r", b"\0"), (b"r", b"t")])
-def test_compares_read(town: Town, compare: tuple[bytes, bytes]) -> None:
+def test_compares_require_read_permission(town: Town, compare: tuple[bytes, bytes]) -> None:
     """What a compare tells is one bit of what is stored, also at depth and in the branch that is not taken."""
     key, range_end = compare
     asking = pb.TxnRequest(compare=[pb.Compare(key=key, range_end=range_end, target=3, value=b"old")])
@@ -133,7 +133,7 @@ def leased(town: Town) -> Town:
     return town
 
 
-def test_who_cannot_end_a_lease_ties_no_key_to_it(leased: Town) -> None:
+def test_attaching_a_key_requires_permission_to_revoke_the_lease(leased: Town) -> None:
     for request in (pb.TxnRequest(success=[operation(put(b"w2", lease=7))]), *nestings(put(b"w2", lease=7))):
         assert leased.apply(requests.TXN, request, "alice") == DENIED
     assert leased.apply(requests.PUT, put(b"w2", lease=7), "alice") == DENIED
@@ -142,7 +142,7 @@ def test_who_cannot_end_a_lease_ties_no_key_to_it(leased: Town) -> None:
     assert leased.apply(requests.PUT, put(b"w2", lease=99), "alice") == errors.LEASE_NOT_FOUND
 
 
-def test_ending_a_lease_deletes_its_keys(leased: Town) -> None:
+def test_revoking_a_lease_requires_write_permission_on_its_keys(leased: Town) -> None:
     def revoke(lease_id: int, user: str | Caller) -> Any:
         return leased.apply(requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease_id), user)
 
@@ -158,17 +158,17 @@ def test_ending_a_lease_deletes_its_keys(leased: Town) -> None:
 # --- Who asks ----------------------------------------------------------------------------------------------------
 
 
-def test_nobody_writes(town: Town) -> None:
+def test_anonymous_writes_are_rejected(town: Town) -> None:
     assert town.apply(requests.PUT, put(b"w1")) == errors.USER_EMPTY
     assert town.apply(requests.DELETE_RANGE, delete(b"w1")) == errors.USER_EMPTY
     assert town.apply(requests.TXN, pb.TxnRequest(success=[operation(put(b"w1"))])) == errors.USER_EMPTY
 
 
-def test_a_user_that_is_gone_writes_nothing(town: Town) -> None:
+def test_a_deleted_user_cannot_write(town: Town) -> None:
     assert town.apply(requests.PUT, put(b"w1"), "eve") == DENIED
 
 
-def test_a_change_between_proposal_and_entry_refuses_the_write(town: Town) -> None:
+def test_an_auth_change_between_proposal_and_apply_rejects_the_write(town: Town) -> None:
     proposed_by, root = town.as_user("alice"), town.as_user("root")
     town.done(requests.AUTH_ROLE_ADD, name="another")
     assert town.apply(requests.PUT, put(b"w1"), proposed_by) == errors.AUTH_OLD_REVISION
@@ -176,20 +176,20 @@ def test_a_change_between_proposal_and_entry_refuses_the_write(town: Town) -> No
     assert not isinstance(town.apply(requests.PUT, put(b"w1"), "alice"), RpcError)
 
 
-def test_a_right_that_is_taken_away_is_gone_at_once(town: Town) -> None:
+def test_revoking_a_permission_takes_effect_immediately(town: Town) -> None:
     town.done(requests.AUTH_ROLE_REVOKE_PERMISSION, role="reader", key=b"w", range_end=b"x")
     assert town.apply(requests.PUT, put(b"w1"), "alice") == DENIED
     town.done(requests.AUTH_USER_GRANT_ROLE, user="alice", role="root")
     assert not isinstance(town.apply(requests.PUT, put(b"s1"), "alice"), RpcError)
 
 
-def test_nothing_is_asked_while_it_is_off(town: Town) -> None:
+def test_nothing_is_checked_while_authentication_is_disabled(town: Town) -> None:
     town.done(requests.AUTH_DISABLE)
     assert not isinstance(town.apply(requests.PUT, put(b"s1")), RpcError)
 
 
 @pytest.mark.parametrize("kind", sorted(ROOT_KINDS), ids=lambda kind: CHANGES[kind])
-def test_management_is_for_root(town: Town, kind: int) -> None:
+def test_auth_management_requires_root(town: Town, kind: int) -> None:
     before = (town.accounts.revision, town.accounts.is_enabled)
     assert town.change(kind, town.as_user("alice")) == DENIED
     assert town.change(kind, town.as_user("eve")) == errors.USER_NOT_FOUND

@@ -14,7 +14,9 @@ names = st.text(st.characters(exclude_categories=["Cs"]), max_size=300)
 
 
 @given(names, st.integers(1, 2**64 - 1), st.integers(1 << 14, 2**64 - 1), st.sampled_from([requests.PUT, 1100]))
-def test_written_as_protobuf_writes_it_and_read_back(name: str, revision: int, request_id: int, kind: int) -> None:
+def test_a_caller_is_encoded_as_by_protobuf_and_round_trips(
+    name: str, revision: int, request_id: int, kind: int
+) -> None:
     message = pb.PutRequest(key=b"k") if kind == requests.PUT else pb.AuthUserAddRequest(name="k")
     field = "put" if kind == requests.PUT else "auth_user_add"
     caller = Caller(name, revision)
@@ -28,7 +30,7 @@ def test_written_as_protobuf_writes_it_and_read_back(name: str, revision: int, r
 
 
 @pytest.mark.parametrize("kind", [requests.PUT, requests.AUTH_ENABLE])
-def test_nobody_is_not_written(kind: int) -> None:
+def test_an_anonymous_caller_is_omitted(kind: int) -> None:
     data = requests.encode(kind, b"", 1 << 20)
     assert pb.InternalRaftRequest.FromString(data).header == pb.RequestHeader(ID=1 << 20)
     assert requests.decode(data).caller is ANONYMOUS

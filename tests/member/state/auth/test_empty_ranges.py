@@ -20,12 +20,14 @@ SINGLE = [(bytes((letter,)), bytes((letter, 0))) for letter in b"mgtcpwek"]
         ([(b"m", b"zz"), (b"c", b"c\0")], b"n", b"abcdefghijklmn"),
     ],
 )
-def test_where_a_range_may_end(intervals: list[tuple[bytes, bytes | None]], low: bytes, highs: bytes) -> None:
+def test_allowed_ends_of_an_empty_range_match_etcd(
+    intervals: list[tuple[bytes, bytes | None]], low: bytes, highs: bytes
+) -> None:
     tree = PermissionTree(intervals)
     assert bytes(high for high in range(ord("a"), low[0] + 1) if tree.allows(low, bytes((high,)))) == highs
 
 
-def test_every_permission_is_found_where_nothing_is_left_out() -> None:
+def test_an_empty_range_is_allowed_exactly_at_each_permitted_key() -> None:
     for count in range(1, len(SINGLE) + 1):
         tree = PermissionTree(SINGLE[:count])
         found = [low for low, _ in SINGLE if tree.allows(low, low)]

@@ -34,7 +34,9 @@ PROBES = [b"".join(letters) for length in (1, 2, 3, 4) for letters in product(AL
         ([(b"a", b"a\0"), (b"a\0", b"a\0\0")], [(b"a", b"a\0\0")]),
     ],
 )
-def test_merged(intervals: list[tuple[bytes, bytes | None]], merged: list[tuple[bytes, bytes | None]]) -> None:
+def test_intervals_are_merged(
+    intervals: list[tuple[bytes, bytes | None]], merged: list[tuple[bytes, bytes | None]]
+) -> None:
     assert KeySet(intervals).intervals == merged
 
 
@@ -62,7 +64,7 @@ def test_merged(intervals: list[tuple[bytes, bytes | None]], merged: list[tuple[
         (b"a", b"a", False),
     ],
 )
-def test_covered_by_two_ranges_and_a_tail(key: bytes, range_end: bytes, is_covered: bool) -> None:
+def test_coverage_by_two_ranges_and_an_open_ended_range(key: bytes, range_end: bytes, is_covered: bool) -> None:
     held = KeySet([(b"b", b"c"), (b"c", b"d"), (b"x", None)])
     assert held.covers(*interval(key, range_end)) is is_covered
 
@@ -73,7 +75,7 @@ pairs = st.tuples(st.sampled_from(KEYS), st.sampled_from([b"", *KEYS]))
 @given(st.lists(pairs, max_size=6), pairs)
 @example([(b"a", b"\x00")], (b"a", b"\x00"))
 @example([(b"\x00", b"a"), (b"a", b"\xff")], (b"\x00", b"\xff"))
-def test_covers_as_key_by_key(granted: list[tuple[bytes, bytes]], asked: tuple[bytes, bytes]) -> None:
+def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], asked: tuple[bytes, bytes]) -> None:
     granted_intervals = [interval(*one) for one in granted]
     low, high = interval(*asked)
     wanted = [key for key in PROBES if contains(low, high, key)]
@@ -86,7 +88,7 @@ def test_covers_as_key_by_key(granted: list[tuple[bytes, bytes]], asked: tuple[b
 
 
 @given(st.lists(pairs, max_size=8))
-def test_intervals_stay_apart_and_ascend(granted: list[tuple[bytes, bytes]]) -> None:
+def test_intervals_are_disjoint_and_sorted(granted: list[tuple[bytes, bytes]]) -> None:
     merged = KeySet(interval(*one) for one in granted).intervals
     for (low, high), (next_low, _) in pairwise(merged):
         assert high is not None

@@ -36,7 +36,7 @@ def refused(town: Town, kind: int, error: RpcError, **fields: Any) -> None:
     assert (town.accounts.revision, town.accounts.users(), town.accounts.roles()) == before
 
 
-def test_a_user_as_etcd_stores_it(town: Town) -> None:
+def test_a_user_is_stored_in_the_etcd_format(town: Town) -> None:
     town.done(ADD, name="alice", password="", hashedPassword="aGFzaA==")
     # name, password, and options that are there though they say nothing
     assert town.bench.store.bucket_get(b"authUsers", b"alice") == b"\x0a\x05alice\x12\x04hash\x22\x00"
@@ -44,7 +44,7 @@ def test_a_user_as_etcd_stores_it(town: Town) -> None:
     assert town.bench.store.bucket_get(b"auth", b"authRevision") == (2).to_bytes(8, "big")
 
 
-def test_users(town: Town) -> None:
+def test_users_are_added_changed_and_deleted(town: Town) -> None:
     refused(town, ADD, errors.USER_EMPTY, name="")
     town.done(ADD, name="bob", hashedPassword=hashed("b"))
     refused(town, ADD, errors.USER_EXISTS, name="bob")
@@ -67,12 +67,12 @@ def test_a_user_without_password_never_gets_one(town: Town) -> None:
     assert town.accounts.user("cert").options.no_password
 
 
-def test_an_entry_of_etcd_3_4_carries_the_password_itself(town: Town) -> None:
+def test_an_etcd_3_4_entry_carries_the_plaintext_password(town: Town) -> None:
     town.done(ADD, name="old", password="plain")
     assert bcrypt.checkpw(b"plain", town.accounts.user("old").password)
 
 
-def test_roles_of_users(town: Town) -> None:
+def test_roles_are_granted_and_revoked(town: Town) -> None:
     town.done(ADD, name="bob")
     refused(town, GRANT, errors.USER_NOT_FOUND, user="eve", role="root")
     refused(town, GRANT, errors.ROLE_NOT_FOUND, user="bob", role="r")
@@ -92,7 +92,7 @@ def test_roles_of_users(town: Town) -> None:
     assert list(town.accounts.user("bob").roles) == ["Z", "root", "\u00e9"]
 
 
-def test_roles_stand_in_the_order_of_their_bytes(town: Town) -> None:
+def test_roles_are_sorted_bytewise(town: Town) -> None:
     """Members of etcd look for them so. One has a name that is no UTF-8, the byte 0x80."""
     town.done(ADD, name="bob", hashedPassword="aGFzaA==")
     for role in ("\u00fc", "\U0010ff80", "r"):
@@ -102,7 +102,7 @@ def test_roles_stand_in_the_order_of_their_bytes(town: Town) -> None:
     assert stored == b"\x0a\x03bob\x12\x04hash" + b"\x1a\x01r\x1a\x01\x80\x1a\x02\xc3\xbc" + b"\x22\x00"
 
 
-def test_a_role_that_is_deleted_is_taken_from_everyone(town: Town) -> None:
+def test_a_deleted_role_is_revoked_from_all_users(town: Town) -> None:
     refused(town, ROLE_ADD, errors.ROLE_EMPTY, name="")
     town.settle(permission(READ, b"a"))
     town.done(ADD, name="bob")
@@ -115,7 +115,7 @@ def test_a_role_that_is_deleted_is_taken_from_everyone(town: Town) -> None:
     assert town.accounts.role("reader") is None
 
 
-def test_permissions(town: Town) -> None:
+def test_permissions_are_granted_and_revoked(town: Town) -> None:
     refused(town, PERMIT, errors.PERMISSION_NOT_GIVEN, name="r")
     refused(town, PERMIT, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"", b"\0"))
     refused(town, PERMIT, errors.INVALID_AUTH_MANAGEMENT, name="r", perm=permission(READ, b"b", b"a"))
@@ -131,7 +131,7 @@ def test_permissions(town: Town) -> None:
     assert list(town.accounts.role("r").keyPermission) == [permission(READWRITE, b"m")]
 
 
-def test_what_nobody_knows_of_a_permission_is_not_kept(town: Town) -> None:
+def test_unknown_permission_fields_are_not_stored(town: Town) -> None:
     town.done(ROLE_ADD, name="r")
     perm = authpb.Permission.FromString(permission(WRITE, b"a").SerializeToString() + b"\x88\x01\x01")
     town.done(PERMIT, name="r", perm=perm)
@@ -139,7 +139,7 @@ def test_what_nobody_knows_of_a_permission_is_not_kept(town: Town) -> None:
     assert town.bench.store.bucket_get(b"authRoles", b"r") == b"\x0a\x01r\x12\x05\x08\x01\x12\x01a"
 
 
-def test_ranges_that_begin_with_one_key_stand_as_in_etcd(town: Town) -> None:
+def test_ranges_with_the_same_start_key_are_stored_as_in_etcd(town: Town) -> None:
     """Only the first of a key is found; granting another one again adds it again, revoking it takes all of them."""
     town.done(ROLE_ADD, name="r")
     granted = [permission(WRITE, b"a", b"c"), permission(READ, b"a", b"d"), permission(READWRITE, b"a", b"d")]
@@ -150,7 +150,7 @@ def test_ranges_that_begin_with_one_key_stand_as_in_etcd(town: Town) -> None:
     assert list(town.accounts.role("r").keyPermission) == granted[:1]
 
 
-def test_the_switch(town: Town) -> None:
+def test_authentication_is_enabled_and_disabled(town: Town) -> None:
     refused(town, ENABLE, errors.ROOT_USER_MISSING)
     town.done(ADD, name="root")
     refused(town, ENABLE, errors.ROOT_ROLE_MISSING)
@@ -168,7 +168,7 @@ def test_the_switch(town: Town) -> None:
     assert town.bench.store.bucket_get(b"auth", b"authEnabled") == b"\x00"
 
 
-def test_root_is_protected_while_it_is_needed(town: Town) -> None:
+def test_root_is_protected_while_authentication_is_enabled(town: Town) -> None:
     town.enable()
     town.done(ROLE_ADD, name="root")
     refused(town, DELETE, errors.INVALID_AUTH_MANAGEMENT, name="root")
@@ -179,7 +179,7 @@ def test_root_is_protected_while_it_is_needed(town: Town) -> None:
     town.done(DELETE, name="root")
 
 
-def test_all_of_it_is_there_after_a_restart(town: Town) -> None:
+def test_auth_state_survives_a_restart(town: Town) -> None:
     town.settle(permission(READ, b"a", b"c"))
     town.enable()
     again = Accounts(town.bench.store)
@@ -203,7 +203,7 @@ def log_in(town: Town, name: str, prefix: str = "x" * 16) -> Any:
     return town.bench.apply(requests.AUTHENTICATE, request, pb.AuthenticateResponse)
 
 
-def test_a_token_is_named_by_its_entry(town: Town) -> None:
+def test_a_token_contains_the_index_of_its_log_entry(town: Town) -> None:
     assert log_in(town, "root") == errors.AUTH_NOT_ENABLED
     town.enable()
     answer = log_in(town, "root")
@@ -211,7 +211,7 @@ def test_a_token_is_named_by_its_entry(town: Town) -> None:
     assert answer.header.revision == 1
 
 
-def test_a_login_of_who_is_gone_or_has_no_password(town: Town) -> None:
+def test_login_fails_for_a_missing_or_passwordless_user(town: Town) -> None:
     town.settle()
     town.enable()
     assert log_in(town, "eve") == errors.AUTH_FAILED
@@ -226,7 +226,7 @@ def test_a_login_of_who_is_gone_or_has_no_password(town: Town) -> None:
         (DISABLE, {}),
     ],
 )
-def test_what_ends_tokens(town: Town, kind: int, fields: dict[str, Any]) -> None:
+def test_account_changes_invalidate_tokens(town: Town, kind: int, fields: dict[str, Any]) -> None:
     town.done(ADD, name="bob", hashedPassword=hashed("old"))
     town.enable()
     tokens = town.bench.applier._management.tokens

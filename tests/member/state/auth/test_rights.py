@@ -15,7 +15,7 @@ def role(*permissions: Any) -> Any:
     return authpb.Role(name=b"r", keyPermission=permissions)
 
 
-def test_read_and_write_are_apart_and_all_roles_count() -> None:
+def test_read_and_write_permissions_are_merged_separately_across_roles() -> None:
     rights = permissions_of(
         authpb.User(name=b"u", roles=["r", "s"]),
         [role(permission(READ, b"a", b"c"), permission(WRITE, b"x")), role(permission(READWRITE, b"c", b"d"))],
@@ -25,7 +25,7 @@ def test_read_and_write_are_apart_and_all_roles_count() -> None:
     assert rights.writable.intervals == [(b"c", b"d"), (b"x", b"x\0")]
 
 
-def test_from_key_on() -> None:
+def test_a_from_key_permission_is_open_ended() -> None:
     rights = permissions_of(authpb.User(roles=["r"]), [role(permission(READ, b"m", b"\0"))])
     assert rights.readable.intervals == [(b"m", None)]
 
@@ -34,12 +34,12 @@ def test_root_needs_no_record_of_its_role() -> None:
     assert permissions_of(authpb.User(roles=["a", "root"]), []).is_root
 
 
-def test_nothing_without_roles() -> None:
+def test_a_user_without_roles_has_no_permissions() -> None:
     rights = permissions_of(authpb.User(), [])
     assert (rights.is_root, rights.readable.intervals, rights.writable.intervals) == (False, [], [])
 
 
-def test_what_an_older_etcd_let_through_means_nothing() -> None:
+def test_invalid_permissions_from_an_older_etcd_grant_nothing() -> None:
     """An empty key, and a range that ends before it begins; a type of a later version gives nothing either."""
     odd = [permission(READ, b"", b"\0"), permission(READ, b"x", b"a"), permission(7, b"k")]
     assert permissions_of(authpb.User(roles=["r"]), [role(*odd)]).readable.intervals == []
@@ -60,5 +60,5 @@ def test_what_an_older_etcd_let_through_means_nothing() -> None:
         (b"a", b"a\0", True),
     ],
 )
-def test_permission_ranges(key: bytes, range_end: bytes, is_one: bool) -> None:
+def test_permission_ranges_are_validated(key: bytes, range_end: bytes, is_one: bool) -> None:
     assert is_permission_range(key, range_end) is is_one

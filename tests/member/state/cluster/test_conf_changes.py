@@ -116,14 +116,14 @@ def test_a_member_is_added_promoted_updated_removed(group: Group) -> None:
         (ConfChange(add_change(1, NEW).type, 3, b"[]", 1), errors.BAD_MEMBER_URLS),
     ],
 )
-def test_what_does_not_hold_changes_nothing(group: Group, change: ConfChange, fault: RpcError) -> None:
+def test_an_invalid_change_has_no_effect(group: Group, change: ConfChange, fault: RpcError) -> None:
     assert group.apply(change) == (fault, ((1, 2), ()))
     assert group.membership.members() == [ONE, TWO]
     assert group.membership.removed == []
 
 
 @pytest.mark.parametrize("forgets", [True, False])
-def test_a_learner_that_members_of_etcd_take_for_a_voter(group: Group, forgets: bool) -> None:
+def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(group: Group, forgets: bool) -> None:
     """After an update that says nothing of it. To Raft it stays a learner; nobody promotes it, until one says so."""
     group.membership.forgets_learners = lambda: forgets
     moved, url = (None, ((1, 2), (3,))), ("http://elsewhere:2380",)
@@ -138,7 +138,7 @@ def test_a_learner_that_members_of_etcd_take_for_a_voter(group: Group, forgets: 
     assert group.membership.get(3) == Member(3, url)
 
 
-def test_such_a_learner_stays_one_when_the_members_that_forget_have_left(group: Group) -> None:
+def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(group: Group) -> None:
     """Later releases of etcd change its URLs alone, so to them it is a voter for good."""
     group.apply(add_change(1, LEARNER))
     group.membership.forgets_learners = lambda: True
@@ -153,13 +153,13 @@ def test_an_id_is_never_used_again(group: Group) -> None:
     assert group.apply(add_change(2, TWO)) == (errors.MEMBER_NOT_FOUND, ((1,), ()))
 
 
-def test_learners_are_few(group: Group) -> None:
+def test_the_number_of_learners_is_limited(group: Group) -> None:
     assert group.apply(add_change(1, LEARNER))[0] is None
     more = Member(4, ("http://four:2380",), is_learner=True)
     assert group.apply(add_change(2, more)) == (errors.TOO_MANY_LEARNERS, ((1, 2), (3,)))
 
 
-def test_which_entries_change_members() -> None:
+def test_membership_change_entries_are_detected() -> None:
     assert not changes_members([Entry(), Entry()])
     assert changes_members([Entry(), Entry(EntryType.CONF_CHANGE)])
     assert changes_members([Entry(EntryType.CONF_CHANGE_V2)])

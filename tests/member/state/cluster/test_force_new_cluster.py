@@ -20,7 +20,7 @@ def changes(entries: list[Entry]) -> list[tuple[ConfChangeType, int]]:
     return found
 
 
-def test_everybody_else_is_removed() -> None:
+def test_all_other_members_are_removed() -> None:
     entries = single_member_entries(1, URLS, ConfState((1, 2, 3), (4,)), [], 7, 20)
     assert changes(entries) == [(ConfChangeType.REMOVE_NODE, one) for one in (2, 3, 4)]
     assert [(one.term, one.index) for one in entries] == [(7, 21), (7, 22), (7, 23)]
@@ -32,17 +32,17 @@ def test_a_learner_becomes_a_voter_first() -> None:
     assert b'"isPromote":true' in entries[0].data
 
 
-def test_a_member_that_was_removed_comes_back() -> None:
+def test_a_removed_member_is_added_again() -> None:
     entries = single_member_entries(9, URLS, ConfState((1, 2)), [], 7, 20)
     assert changes(entries)[0] == (ConfChangeType.ADD_NODE, 9)
     assert b"http://one:2380" in entries[0].data
 
 
-def test_a_member_alone_has_nothing_to_do() -> None:
+def test_a_single_member_needs_no_entries() -> None:
     assert single_member_entries(1, URLS, ConfState((1,)), [], 7, 20) == []
 
 
-def test_the_log_behind_the_snapshot_counts() -> None:
+def test_membership_changes_after_the_snapshot_are_included() -> None:
     log = [
         add_member_entry(21, 7, Member(5, ("http://five:1",))),
         Entry(EntryType.NORMAL, 7, 22, b"x"),
@@ -59,7 +59,7 @@ ids = st.lists(st.integers(1, 6), unique=True, max_size=4)
 
 
 @given(ids, ids, st.integers(1, 6))
-def test_whoever_there_was_one_voter_is_left_and_there_is_always_one(
+def test_any_membership_is_reduced_to_one_voter_and_never_to_none(
     voters: list[int], learners: list[int], own_id: int
 ) -> None:
     now, later = set(voters), set(learners) - set(voters)

@@ -8,7 +8,7 @@ from dualmode.member.state.kv.counts import LONG_BLOCK_PARTS, SHORT_BLOCK_DELTAS
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_it_is_the_difference_of_two_counts(seed: int) -> None:
+def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
     dice = random.Random(seed)
     deltas = KeyCountDeltas(1, dice.choice((1, 10, 100)))
     keys: set[bytes] = set()
@@ -30,7 +30,7 @@ def test_it_is_the_difference_of_two_counts(seed: int) -> None:
     assert deltas.start > 1
 
 
-def test_enough_is_remembered() -> None:
+def test_enough_history_is_retained() -> None:
     """In long blocks and short ones; a revision within any of them is told of."""
     deltas = KeyCountDeltas(1, 10_000)
     for revision in range(2, 30_000):

@@ -73,7 +73,7 @@ def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: b
     store.end_pass(store.applied_index + 1, 1)
 
 
-def test_what_was_counted_is_summed_up(store: CountingStore) -> None:
+def test_cached_counts_are_summed(store: CountingStore) -> None:
     counts = store.counts(step_keys=10)
     count(counts, store, *ALL)
     store.walked_keys = 0
@@ -94,7 +94,7 @@ def test_what_was_counted_is_summed_up(store: CountingStore) -> None:
         ((), b"nothing", 100),
     ],
 )
-def test_what_changed_is_counted_in(store: CountingStore, keys: tuple[bytes, ...], delete: bytes, total: int) -> None:
+def test_changes_update_cached_counts(store: CountingStore, keys: tuple[bytes, ...], delete: bytes, total: int) -> None:
     counts = store.counts()
     counts.total(store, *ALL, 0)
     before = store.revision
@@ -105,7 +105,7 @@ def test_what_changed_is_counted_in(store: CountingStore, keys: tuple[bytes, ...
     assert store.walked_keys == 0
 
 
-def test_behind_more_births_than_are_remembered_history_is_walked(store: CountingStore) -> None:
+def test_revisions_older_than_the_retained_deltas_are_scanned(store: CountingStore) -> None:
     counts = store.counts(deltas=10)
     for number in range(50):
         write(store, b"new%d" % number)
@@ -113,7 +113,7 @@ def test_behind_more_births_than_are_remembered_history_is_walked(store: Countin
     assert store.views == 2
 
 
-def test_a_long_past_is_counted_in_steps_and_then_known(store: CountingStore) -> None:
+def test_a_large_historical_count_is_incremental_and_then_cached(store: CountingStore) -> None:
     counts = store.counts(deltas=0, past_rows=30)
     with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 90)
@@ -127,7 +127,7 @@ def test_a_long_past_is_counted_in_steps_and_then_known(store: CountingStore) ->
 
 
 @pytest.mark.parametrize(("revision", "error"), [(4, errors.COMPACTED), (200, errors.FUTURE_REVISION)])
-def test_a_past_that_nobody_can_read_is_not_counted(store: CountingStore, revision: int, error: RpcError) -> None:
+def test_counting_an_unreadable_revision_fails(store: CountingStore, revision: int, error: RpcError) -> None:
     counts = store.counts(deltas=0)
     store.begin_pass()
     store.compact(5)
@@ -138,7 +138,7 @@ def test_a_past_that_nobody_can_read_is_not_counted(store: CountingStore, revisi
 
 
 @pytest.mark.parametrize("end", [lambda store: write(store, b"k" * 2000), lambda store: store.on_change(None)])
-def test_what_ends_the_memory_of_births(store: CountingStore, end: Any) -> None:
+def test_counts_stay_exact_when_the_deltas_are_reset(store: CountingStore, end: Any) -> None:
     counts = store.counts()
     counts.total(store, *ALL, 0)
     end(store)
@@ -146,7 +146,7 @@ def test_what_ends_the_memory_of_births(store: CountingStore, end: Any) -> None:
     assert counts.total(store, *ALL, 100) == 99
 
 
-def test_a_long_count_goes_on_while_keys_come_and_go(store: CountingStore) -> None:
+def test_an_incremental_count_tolerates_concurrent_writes(store: CountingStore) -> None:
     counts = store.counts(step_keys=10)
     with pytest.raises(CountIncompleteError) as caught:
         counts.total(store, *ALL, 0)
@@ -157,7 +157,7 @@ def test_a_long_count_goes_on_while_keys_come_and_go(store: CountingStore) -> No
     assert count(counts, store, *ALL) == store.itself.count(*ALL) == 104
 
 
-def test_what_compaction_has_removed_is_not_missed(store: CountingStore) -> None:
+def test_counts_stay_exact_after_a_compaction(store: CountingStore) -> None:
     counts = store.counts()
     counts.total(store, *ALL, 0)
     write(store, b"new")
@@ -171,7 +171,7 @@ def test_what_compaction_has_removed_is_not_missed(store: CountingStore) -> None
     assert counts.total(store, *ALL, 0) == 101
 
 
-def test_pages_are_remembered_at_their_revision_only(store: CountingStore) -> None:
+def test_page_counts_are_cached_only_for_their_revision(store: CountingStore) -> None:
     counts = store.counts()
     counts.note_page(b"050", b"\0", 101, 50)
     assert counts.total(store, b"050", b"\0", 101) == 50
@@ -205,7 +205,7 @@ def count(counts: Counts, store: CountingStore, key: bytes, range_end: bytes) ->
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_random_work(store: CountingStore, seed: int) -> None:
+def test_counts_stay_exact_under_random_operations(store: CountingStore, seed: int) -> None:
     dice = random.Random(seed)
     counts = store.counts(step_keys=dice.choice((4, 7, 16)), deltas=dice.choice((5, 100)))
     counts._blocks._most_kept = dice.choice((20, 10_000))
@@ -227,7 +227,7 @@ def test_random_work(store: CountingStore, seed: int) -> None:
         assert counts.total(store, *interval, past) == store.itself.count(*interval, past)
 
 
-def test_paging_what_is_there_now_counts_once_whatever_is_written(store: CountingStore) -> None:
+def test_paging_the_current_revision_counts_once_despite_writes(store: CountingStore) -> None:
     counts, key, view = store.counts(), b"0", cast(Any, store)
     for left in range(100, 0, -10):
         request = pb.RangeRequest(key=key, range_end=b"\0", limit=10)

@@ -39,7 +39,7 @@ def name(number: int) -> bytes:
 
 @pytest.mark.parametrize("kept", [1000, 20])
 @pytest.mark.parametrize("seed", range(30))
-def test_a_count_is_what_the_store_has(seed: int, kept: int) -> None:
+def test_a_count_matches_the_store(seed: int, kept: int) -> None:
     draw, store = Random(seed), Keys()
     blocks = KeyBlocks(store, BLOCK_KEYS, kept)
     for _ in range(600):
@@ -62,7 +62,7 @@ def test_a_count_is_what_the_store_has(seed: int, kept: int) -> None:
 
 
 @pytest.mark.parametrize("high", [None, b"z", name(299), name(95)])
-def test_who_counts_again_walks_over_nothing(high: bytes | None) -> None:
+def test_a_repeated_count_needs_no_scan(high: bytes | None) -> None:
     """Also where the interval ends before its last block does, as that of a prefix."""
     store = Keys()
     store.all = [name(number) for number in range(100)]

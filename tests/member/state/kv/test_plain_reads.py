@@ -40,12 +40,12 @@ OTHERS = [
 
 
 @pytest.mark.parametrize("message", OTHERS)
-def test_what_else_is_asked_for_is_left_to_others(message: bytes) -> None:
+def test_the_fast_path_declines_other_requests(message: bytes) -> None:
     assert fast_path.parse_gets(message, 3) is None
 
 
 @given(st.lists(st.binary(min_size=1, max_size=123), min_size=1, max_size=5), st.data())
-def test_whatever_the_bytes_are(keys: list[bytes], data: st.DataObject) -> None:
+def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes], data: st.DataObject) -> None:
     """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
     message = bytearray(encoded(*map(get, keys)))
     assert fast_path.parse_gets(bytes(message), 5) == keys
@@ -60,7 +60,7 @@ def test_whatever_the_bytes_are(keys: list[bytes], data: st.DataObject) -> None:
         assert pb.TxnRequest.FromString(bytes(message)) == pb.TxnRequest(success=map(get, found))
 
 
-def test_the_answer_is_that_of_the_long_way(bench: Bench) -> None:
+def test_the_response_matches_the_general_path(bench: Bench) -> None:
     for key, size in ((b"a", 1), (b"b", 5000), (b"c", 0), (b"a", 130)):
         bench.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]

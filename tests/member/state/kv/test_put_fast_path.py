@@ -22,7 +22,7 @@ def facts(request: Any) -> list[Any]:
 
 
 @given(KEYS, VALUES)
-def test_a_put_of_key_and_value_is_read(key: bytes, value: bytes) -> None:
+def test_a_put_of_key_and_value_is_parsed(key: bytes, value: bytes) -> None:
     request = pb.PutRequest(key=key, value=value)
     read = fast_path.parse_put(request.SerializeToString())
     assert (read is None) == (not key or not value)
@@ -38,13 +38,13 @@ def test_any_other_put_is_left_to_protobuf(more: dict[str, Any]) -> None:
 @example(b"\x0a\x01a\x12\x01b\x0a\x01c")  # the key comes twice: the last one counts
 @example(b"\x0a\x81\x00a\x12\x01b")  # a length that no serialiser writes
 @example(b"\x0a\x01a\x12" + b"\xff" * 11)
-def test_bytes_that_are_taken_are_what_protobuf_makes_of_them(data: bytes) -> None:
+def test_accepted_bytes_are_parsed_as_by_protobuf(data: bytes) -> None:
     read = fast_path.parse_put(data)
     if read is not None:
         assert facts(read) == facts(pb.PutRequest.FromString(data))
 
 
-def test_bytes_that_are_no_request_are_left_to_protobuf() -> None:
+def test_malformed_bytes_are_left_to_protobuf() -> None:
     whole = pb.PutRequest(key=b"key", value=b"value").SerializeToString()
     for end in range(len(whole)):
         if fast_path.parse_put(whole[:end]) is not None:

@@ -33,7 +33,7 @@ def answer(store: Store, counts: Counts, chunk_keys: int = KEYS_ONLY_CHUNK, **fi
 
 
 @pytest.mark.parametrize("limit", [1, 3, 19, 20, 21])
-def test_pages_are_the_whole_and_each_says_how_many_are_left(store: Store, limit: int) -> None:
+def test_pages_cover_the_range_and_report_the_remaining_count(store: Store, limit: int) -> None:
     counts, key = Counts(store), b"0"
     store.on_change = counts.on_change
     found: list[Any] = []

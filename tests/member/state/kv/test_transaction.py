@@ -60,7 +60,7 @@ def put_together(transaction: Transaction) -> Any:
 
 
 @given(TRANSACTIONS)
-def test_nothing_is_lost(request_: Any) -> None:
+def test_parsing_preserves_all_fields(request_: Any) -> None:
     transaction = parse_transaction(request_)
     assert put_together(transaction) == request_
     for compare in transaction.compares:
@@ -73,7 +73,7 @@ def operations_of(transaction: Transaction) -> int:
     )
 
 
-def test_what_is_too_long_is_not_taken_apart() -> None:
+def test_an_oversized_transaction_is_not_parsed() -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     assert operations_of(parse_transaction(pb.TxnRequest(success=[put] * 3), 3)) == 3
     too_long = parse_transaction(pb.TxnRequest(success=[put] * 4), 3)
@@ -82,7 +82,7 @@ def test_what_is_too_long_is_not_taken_apart() -> None:
 
 
 @pytest.mark.parametrize(("inside", "is_too_long"), [(1, False), (2, False), (3, True)])
-def test_one_inside_gets_what_its_parent_leaves(inside: int, is_too_long: bool) -> None:
+def test_a_nested_transaction_gets_the_remaining_operation_budget(inside: int, is_too_long: bool) -> None:
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
     child = pb.RequestOp(request_txn=pb.TxnRequest(failure=[put] * inside))
     transaction = parse_transaction(pb.TxnRequest(success=[child]), 3)

@@ -63,7 +63,7 @@ def facts(transaction: Transaction) -> Any:
 
 @pytest.mark.slow
 @given(TRANSACTIONS, st.sampled_from([2, 3, 128, UNLIMITED]))
-def test_it_is_what_protobuf_says(request_: Any, most: int) -> None:
+def test_the_result_matches_protobuf(request_: Any, most: int) -> None:
     usual = fast_path.parse_txn(request_.SerializeToString(), most)
     if usual is not None:
         assert facts(usual) == facts(parse_transaction(request_, most))
@@ -71,7 +71,7 @@ def test_it_is_what_protobuf_says(request_: Any, most: int) -> None:
 
 @pytest.mark.slow
 @given(TRANSACTIONS, st.data())
-def test_whatever_the_bytes_are(request_: Any, data: st.DataObject) -> None:
+def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(request_: Any, data: st.DataObject) -> None:
     """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
     encoded = bytearray(request_.SerializeToString())
     if not encoded:
@@ -103,7 +103,7 @@ def put(key: bytes, value: bytes = b"v" * 256) -> Any:
         pb.TxnRequest(success=[put(b"%03d" % number, b"v" * (number // 50)) for number in range(128)]),
     ],
 )
-def test_what_is_usual(request_: Any) -> None:
+def test_common_transactions_take_the_fast_path(request_: Any) -> None:
     usual = fast_path.parse_txn(request_.SerializeToString(), 128)
     assert usual is not None
     assert facts(usual) == facts(parse_transaction(request_, 128))
@@ -120,13 +120,13 @@ def outcome(transaction: Transaction) -> RpcError | None:
 @pytest.mark.slow
 @given(TRANSACTIONS)
 @example(pb.TxnRequest(success=[put(b"a"), put(b"a")], failure=[put(b"")]))
-def test_both_are_refused_alike(request_: Any) -> None:
+def test_both_paths_reject_the_same_requests(request_: Any) -> None:
     usual = fast_path.parse_txn(request_.SerializeToString(), 128)
     if usual is not None:
         assert outcome(usual) == outcome(parse_transaction(request_, 128))
 
 
-def test_both_do_the_same(bench: Bench, other_bench: Bench) -> None:
+def test_both_paths_have_the_same_effects(bench: Bench, other_bench: Bench) -> None:
     """Answers, store, and what watchers hear."""
     keys = [b"%d" % number for number in range(5)]
     for step in range(40):
@@ -150,7 +150,7 @@ def test_both_do_the_same(bench: Bench, other_bench: Bench) -> None:
     assert list(bench.store.backend.scan(b"", b"\xff")) == list(other_bench.store.backend.scan(b"", b"\xff"))
 
 
-def test_a_field_of_a_wrong_type_is_left_to_who_refuses_it() -> None:
+def test_a_field_with_the_wrong_wire_type_is_declined() -> None:
     put, get = "1207 1205 0a0161 1200", "1a05 0a03 0a0161"
     assert fast_path.parse_txn(bytes.fromhex(put + get)) is not None
     assert fast_path.parse_txn(bytes.fromhex(put + "1a07 0a05 0a0161 1000")) is None

@@ -93,7 +93,7 @@ def test_writes_share_a_revision_and_reads_see_earlier_writes(filled: Bench) -> 
     assert filled.store.revision == 5
 
 
-def test_without_a_write_the_revision_stays(filled: Bench) -> None:
+def test_a_transaction_without_writes_keeps_the_revision(filled: Bench) -> None:
     assert run(filled, get(b"a"), delete(b"x")).header.revision == 4
 
 
@@ -115,7 +115,7 @@ def test_nested_compares_see_the_state_before_the_transaction(filled: Bench) -> 
         (nested(success=[put(b"z", lease=5)]), errors.LEASE_NOT_FOUND),
     ],
 )
-def test_one_operation_that_cannot_be_done_undoes_all(filled: Bench, operation: Any, error: errors.RpcError) -> None:
+def test_a_failed_operation_aborts_the_whole_transaction(filled: Bench, operation: Any, error: errors.RpcError) -> None:
     assert run(filled, put(b"c"), operation) == error
     assert filled.store.get(b"c") is None
     assert filled.store.revision == 4
@@ -125,7 +125,9 @@ def test_one_operation_that_cannot_be_done_undoes_all(filled: Bench, operation: 
     ("cluster_version", "told"),
     [(None, errors.LEASE_NOT_FOUND), ("3.5.0", errors.LEASE_NOT_FOUND), ("3.6.0", errors.FUTURE_REVISION)],
 )
-def test_which_of_two_faults_is_told(filled: Bench, cluster_version: str | None, told: errors.RpcError) -> None:
+def test_error_precedence_depends_on_the_etcd_version(
+    filled: Bench, cluster_version: str | None, told: errors.RpcError
+) -> None:
     """Up to etcd 3.5 that of a put, wherever it stands; then the first one."""
     filled.applier.membership.cluster_version = cluster_version
     operations = [get(b"z", revision=99), nested(success=[put(b"z", lease=5)])]
@@ -133,13 +135,13 @@ def test_which_of_two_faults_is_told(filled: Bench, cluster_version: str | None,
     assert run(filled, *reversed(operations)) == errors.LEASE_NOT_FOUND
 
 
-def test_a_kept_value_that_the_transaction_deleted_is_empty(filled: Bench) -> None:
+def test_ignore_value_after_a_delete_in_the_same_transaction_is_empty(filled: Bench) -> None:
     answer = run(filled, delete(b"a", range_end=b"\0"), put(b"b", ignore_value=True))
     assert answer.responses[0].response_delete_range.deleted == 2
     assert run(filled, get(b"b")).responses[0].response_range.kvs[0].value == b""
 
 
-def test_a_read_only_transaction_answers_without_the_log(filled: Bench) -> None:
+def test_a_read_only_transaction_bypasses_the_log(filled: Bench) -> None:
     answer = pb.TxnResponse.FromString(
         filled.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=[get(b"a"), get(b"x")])))
     )
@@ -147,7 +149,7 @@ def test_a_read_only_transaction_answers_without_the_log(filled: Bench) -> None:
     assert answer.header.revision == 4
 
 
-def test_watchers_hear_of_the_record_before_the_transaction(filled: Bench) -> None:
+def test_events_carry_the_record_from_before_the_transaction(filled: Bench) -> None:
     """etcd looks it up at the revision before; what a transaction overwrites of its own nobody ever saw."""
     filled.store.begin_pass()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
@@ -157,7 +159,7 @@ def test_watchers_hear_of_the_record_before_the_transaction(filled: Bench) -> No
     assert told == [(b"a", False, b"1"), (b"a", True, b"1"), (b"b", True, b"2"), (b"b", False, None)]
 
 
-def test_what_is_read_back_from_history_tells_the_same(filled: Bench) -> None:
+def test_changes_read_from_history_equal_the_published_changes(filled: Bench) -> None:
     filled.store.begin_pass()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     filled.applier.apply(requests.TXN, parse_transaction(request))

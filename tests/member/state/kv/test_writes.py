@@ -17,7 +17,7 @@ def delete(bench: Bench, key: bytes, range_end: bytes = b"", **fields: Any) -> A
     return bench.apply(requests.DELETE_RANGE, request, pb.DeleteRangeResponse)
 
 
-def test_a_put_advances_the_revision_and_tells_the_record_before(bench: Bench) -> None:
+def test_a_put_advances_the_revision_and_returns_the_previous_record(bench: Bench) -> None:
     first = put(bench, b"a", b"1")
     assert (first.header.revision, first.header.cluster_id, first.header.member_id) == (2, 1, 2)
     assert not first.HasField("prev_kv")
@@ -26,7 +26,7 @@ def test_a_put_advances_the_revision_and_tells_the_record_before(bench: Bench) -
     assert (second.prev_kv.value, second.prev_kv.version, second.prev_kv.mod_revision) == (b"1", 1, 2)
 
 
-def test_what_is_ignored_is_kept(bench: Bench) -> None:
+def test_ignore_value_and_ignore_lease_keep_the_existing_fields(bench: Bench) -> None:
     bench.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60), pb.LeaseGrantResponse)
     put(bench, b"a", b"1", lease=7)
     put(bench, b"a", ignore_value=True)
@@ -38,14 +38,14 @@ def test_what_is_ignored_is_kept(bench: Bench) -> None:
     assert (after.value, after.lease) == (b"4", 7)
 
 
-def test_a_put_that_cannot_be_done_changes_nothing(bench: Bench) -> None:
+def test_a_failed_put_changes_nothing(bench: Bench) -> None:
     assert put(bench, b"a", b"1", lease=9) == errors.LEASE_NOT_FOUND
     assert put(bench, b"a", ignore_value=True) == errors.KEY_NOT_FOUND
     assert put(bench, b"a", ignore_value=True, lease=9) == errors.LEASE_NOT_FOUND
     assert bench.store.revision == 1
 
 
-def test_deleting_advances_the_revision_only_if_something_went(bench: Bench) -> None:
+def test_a_delete_advances_the_revision_only_if_it_removes_a_key(bench: Bench) -> None:
     put(bench, b"a", b"1")
     put(bench, b"b", b"2")
     nothing = delete(bench, b"x", prev_kv=True)
@@ -55,7 +55,7 @@ def test_deleting_advances_the_revision_only_if_something_went(bench: Bench) -> 
     assert [kv.key for kv in both.prev_kvs] == [b"a", b"b"]
 
 
-def test_compacting_what_is_gone_or_not_there_yet(bench: Bench) -> None:
+def test_compacting_a_compacted_or_future_revision_fails(bench: Bench) -> None:
     put(bench, b"a", b"1")
     compact = lambda revision: bench.apply(  # noqa: E731
         requests.COMPACTION, pb.CompactionRequest(revision=revision), pb.CompactionResponse
@@ -66,7 +66,7 @@ def test_compacting_what_is_gone_or_not_there_yet(bench: Bench) -> None:
     assert compact(1) == errors.COMPACTED
 
 
-def test_a_revoked_lease_takes_its_keys_at_one_revision(bench: Bench) -> None:
+def test_revoking_a_lease_deletes_its_keys_at_one_revision(bench: Bench) -> None:
     bench.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60), pb.LeaseGrantResponse)
     put(bench, b"b", lease=7)
     put(bench, b"a", lease=7)
@@ -78,7 +78,7 @@ def test_a_revoked_lease_takes_its_keys_at_one_revision(bench: Bench) -> None:
     )
 
 
-def test_alarms_are_a_set_that_survives(bench: Bench) -> None:
+def test_alarms_are_deduplicated_and_persisted(bench: Bench) -> None:
     raise_it = pb.AlarmRequest(action=1, memberID=5, alarm=1)
     for _ in range(2):
         assert len(bench.apply(requests.ALARM, raise_it, pb.AlarmResponse).alarms) == 1
@@ -90,5 +90,5 @@ def test_alarms_are_a_set_that_survives(bench: Bench) -> None:
     assert not bench.applier.alarms.is_raised(1)
 
 
-def test_an_entry_of_a_kind_that_is_not_known_changes_nothing(bench: Bench) -> None:
+def test_an_entry_of_an_unknown_kind_changes_nothing(bench: Bench) -> None:
     assert bench.apply(9999, None, pb.PutResponse).header.revision == 1
