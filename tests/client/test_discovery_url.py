@@ -39,7 +39,7 @@ async def asked(size: bytes, members: bytes, status: int = 200) -> list[str] | P
     ("size", "members", "found"),
     [
         (b"3", BOTH, ["https://b:2", "https://b:3", "http://a:1"]),
-        (b"1", BOTH, ["https://b:2", "https://b:3"]),  # the other one came too late
+        (b"1", BOTH, ["https://b:2", "https://b:3"]),  # the other member registered too late
         (b"3", NOBODY, []),
     ],
 )

@@ -8,7 +8,7 @@ from dualmode.edge.connection_pool import ReloadingPool
 
 
 class Library:
-    """Stands for a client of httpx."""
+    """A stand-in for an httpx client."""
 
     def __init__(self, context):
         self.context = context

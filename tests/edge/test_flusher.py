@@ -7,7 +7,7 @@ from dualmode.edge.flusher import Flusher
 
 
 class Recorder:
-    """A connection that notes its flushes."""
+    """A connection that records its flushes."""
 
     def __init__(self, name: str, notes: list[str]) -> None:
         self.name, self.notes, self.is_dirty = name, notes, False

@@ -55,7 +55,7 @@ def test_a_port_can_be_rebound_while_connections_are_in_time_wait() -> None:
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "[::]"])
 def test_connections_have_the_options_of_their_listener(host: str) -> None:
-    """The server sets none of them again."""
+    """The server relies on inheritance and does not set the options again."""
     listener = bind(one(f"http://{host}:0"))
     listener.sock.setblocking(True)
     with socket.create_connection(("127.0.0.1", listener.listen_socket.target.port), timeout=2):

@@ -85,7 +85,7 @@ STEPS = st.sampled_from(
 @example(["v3", "kv", "put", "http:", "", "a", "..", ".."])
 @given(st.lists(st.lists(STEPS, max_size=3).map("".join), max_size=8))
 def test_guards_see_the_path_that_is_served(steps: list[str]) -> None:
-    """They look at `resolved` paths: no way to write one may lead to a route that they take for another."""
+    """Guards check `resolved` paths, so no spelling of a path may reach a different route."""
     written = ("/" + "/".join(steps)).encode()
     served = builder().build().resolve(head(written), PEER)
     for path, name in ((b"/v3/kv/put", "put"), (b"/version", "version")):

@@ -22,7 +22,7 @@ REQUEST = b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n"
 
 
 class LongAnswers:
-    """A route of them."""
+    """A route that returns large responses."""
 
     def __init__(self, size_bytes: int = LARGE_RESPONSE_BYTES) -> None:
         self.size_bytes = size_bytes
@@ -39,7 +39,7 @@ class LongAnswers:
 
 
 async def received(client: trio.SocketStream, at_least_bytes: int) -> int:
-    """Reads until so much has come, or the end; gives how much that was."""
+    """Read until the given number of bytes or EOF, and return how many were read."""
     size_bytes = 0
     while size_bytes < at_least_bytes and (data := await client.receive_some(1 << 20)):
         size_bytes += len(data)
@@ -63,7 +63,7 @@ async def test_responses_pause_while_the_client_does_not_read(size_bytes: int) -
     async with serving(MuxBuilder().path(b"/", Whole(answers.answer)).build()) as (server, address):
         client = await dial(address)
         await client.send_all(REQUEST * count)
-        await client.send_eof()  # which does not come before the answers either
+        await client.send_eof()  # the EOF must not overtake the responses
         [connection] = server.connections
         await until(lambda: connection._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES)
         for _ in range(50):

@@ -19,7 +19,7 @@ def pair() -> tuple[socket.socket, socket.socket]:
 
 
 def reading(sock: socket.socket, heard: list[bytes]) -> Callable[[], None]:
-    """Notes what it reads, three bytes at a time."""
+    """Return a callback that reads three bytes at a time and records them."""
     return lambda: heard.append(sock.recv(3))
 
 
@@ -34,7 +34,7 @@ async def test_a_watcher_is_called_until_it_has_read_everything(polling: Polling
     ours, theirs = pair()
     heard: list[bytes] = []
     polling.watch(ours, reading(ours, heard))
-    theirs.send(b"abcde")  # more than one read: it is called again for the rest
+    theirs.send(b"abcde")  # needs two reads, so the callback runs again
     await trio.testing.wait_all_tasks_blocked(0.01)
     assert heard == [b"abc", b"de"]
     theirs.send(b"f")
@@ -61,7 +61,7 @@ async def test_a_forgotten_socket_can_be_watched_again(polling: Polling) -> None
     heard: list[bytes] = []
     polling.watch(ours, reading(ours, heard))
     polling.forget(ours)
-    polling.forget(ours)  # nothing happens
+    polling.forget(ours)  # a no-op
     theirs.send(b"x")
     await trio.testing.wait_all_tasks_blocked(0.01)
     assert heard == []
@@ -71,7 +71,7 @@ async def test_a_forgotten_socket_can_be_watched_again(polling: Polling) -> None
 
 
 async def test_a_watcher_closed_by_another_in_the_same_iteration_is_not_called(polling: Polling) -> None:
-    """Both sockets have bytes; whoever is called first closes the other, which must not be called any more."""
+    """Both sockets are readable, and the first callback closes the other socket."""
     pairs = [pair(), pair()]
     called: list[int] = []
 
@@ -99,7 +99,7 @@ async def test_a_closed_socket_is_not_watched(polling: Polling) -> None:
     ours.close()
     with pytest.raises(trio.ClosedResourceError):
         polling.watch(ours, lambda: None)
-    polling.forget(ours)  # nothing happens
+    polling.forget(ours)  # a no-op
 
 
 async def test_nothing_is_watched_when_polling_has_ended() -> None:
@@ -111,7 +111,7 @@ async def test_nothing_is_watched_when_polling_has_ended() -> None:
         nursery.cancel_scope.cancel()
     with pytest.raises(trio.ClosedResourceError):
         polling.watch(theirs, lambda: None)
-    polling.forget(ours)  # nothing happens
+    polling.forget(ours)  # a no-op
 
 
 async def test_a_second_user_takes_over_when_the_first_one_ends(nursery: trio.Nursery) -> None:

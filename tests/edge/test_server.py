@@ -37,7 +37,7 @@ from tests.edge.toy import OK, Notes, Streamed, Whole, echo
 
 
 def reply(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
-    """Answers with what came and who sent it."""
+    """Respond with the request's path and body and the client's common name."""
     link.respond(stream_id, OK, head.path + b"|" + body + b"|" + (link.peer.common_name or "").encode())
 
 
@@ -50,13 +50,13 @@ def mux(**more: Any) -> Mux:
 
 @pytest.fixture(params=ENGINES, autouse=True)
 def engine(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
-    """Everything holds for every HTTP/2 engine."""
+    """Run every test on each HTTP/2 engine."""
     monkeypatch.setattr(peers, "engine", request.param)
     return str(request.param)
 
 
 class Engine:
-    """What stands in front of an engine of ours, to do something else in its place."""
+    """A wrapper around the native engine, whose subclasses override single methods."""
 
     def __init__(self, classify: Classifier) -> None:
         self._itself = ServerConnection(classify)
@@ -116,7 +116,7 @@ async def test_four_kinds_of_client_share_a_mixed_port(certs: Certificates, tls_
             assert await H2Peer(stream).request(b"/reply", b"3") == (200, b"/reply|3|")
         for alpn in (["http/1.1"], []):
             assert b"/reply|4|" in await get(await dial_tls(address, trusting(certs), alpn), "/reply", b"4")
-        # Old gRPC clients say nothing by ALPN and speak HTTP/2 all the same.
+        # Old gRPC clients speak HTTP/2 without offering ALPN.
         assert await H2Peer(await dial_tls(address, trusting(certs))).request(b"/reply") == (200, b"/reply||")
 
 
@@ -178,7 +178,7 @@ async def test_rejected_clients_are_logged_with_the_reason(certs: Certificates) 
     options = ServerOptions(tls=ServerTls(settings, print))
     with capture_logs() as lines:
         async with serving(mux(), "https://127.0.0.1:0", options=options) as (_, address):
-            stream = await dial_tls(address, trusting(certs), ["http/1.1"])  # TLS 1.3 lets it believe for a moment
+            stream = await dial_tls(address, trusting(certs), ["http/1.1"])  # in TLS 1.3 the client finishes first
             with contextlib.suppress(trio.BrokenResourceError):
                 await read_all(stream)
             assert b"HTTP request to an HTTPS server" in await get(await dial(address), "/reply")
@@ -191,7 +191,7 @@ async def test_rejected_clients_are_logged_with_the_reason(certs: Certificates) 
 
 
 async def test_a_disconnect_during_the_handshake_is_not_logged_as_a_rejection(certs: Certificates) -> None:
-    """Members that wait for another one to begin do so."""
+    """Members disconnect like this while they wait for a peer to start."""
     options = ServerOptions(tls=ServerTls(TlsOptions(certs.cert, certs.key), print))
     sent = ssl.MemoryBIO()
     client = trusting(certs).wrap_bio(ssl.MemoryBIO(), sent, server_hostname="localhost")
@@ -278,7 +278,7 @@ async def test_a_parked_call_is_answered_from_anywhere() -> None:
             peer.open(b"/park")
             await peer.flush()
         await until(lambda: len(parked) == 3)
-        with server.flusher:  # an apply pass
+        with server.flusher:  # as in an apply batch
             for link, stream_id in parked:
                 link.respond(stream_id, OK, b"applied")
         for peer in peers:
@@ -287,7 +287,7 @@ async def test_a_parked_call_is_answered_from_anywhere() -> None:
             peer.open(b"/park")
             await peer.flush()
         await until(lambda: len(parked) == 6)
-        for link, stream_id in parked[3:]:  # a task that knows of no flusher
+        for link, stream_id in parked[3:]:  # as a task that does not use the flusher
             link.respond(stream_id, OK, b"later")
         for peer in peers:
             assert await peer.answer(3) == (200, b"later")
@@ -345,7 +345,7 @@ async def test_exceptions_outside_a_read_do_not_stop_the_server() -> None:
 
     def crash_in_tick(now: float) -> None:
         crashes.append(now)
-        if len(crashes) < 3:  # each is told with its traceback, which takes longer than a tick
+        if len(crashes) < 3:  # logging each traceback takes longer than a tick
             raise ZeroDivisionError
 
     options = ServerOptions(on_tick=(crash_in_tick,), tick_seconds=0.01)
@@ -416,7 +416,7 @@ async def test_a_sink_is_notified_of_a_reset_and_of_a_lost_connection() -> None:
         assert sinks[0].heard == [b"abc", ("reset", ErrorCode.CANCEL)]
         assert sinks[1].heard == []
         assert sinks[2].heard == []
-        # The client's host is gone: a reset, nothing orderly.
+        # Close with a TCP reset instead of a graceful shutdown.
         raw = peer.stream.socket  # type: ignore[attr-defined]
         raw.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         raw.close()
@@ -497,12 +497,12 @@ async def test_a_slow_reader_is_not_read_from_and_loses_nothing() -> None:
 
 
 async def test_a_slow_half_closed_reader_receives_everything() -> None:
-    answer = b"x" * 8_000_000  # more than the kernel takes
+    answer = b"x" * 8_000_000  # more than the kernel buffers
 
     def big(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
         link.respond(stream_id, OK.plus((b"content-length", b"%d" % len(answer))), answer)
 
-    options = ServerOptions(unsent_bytes=2**30)  # its end is read at once
+    options = ServerOptions(unsent_bytes=2**30)  # so that the EOF is read immediately
     async with serving(mux(big=Whole(big)), options=options) as (server, address):
         stream = await dial(address)
         stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
@@ -599,7 +599,7 @@ async def test_flow_control_is_end_to_end() -> None:
 
 
 async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
-    """grpc-go pings with every credit while it measures a long answer; what leaves by that credit forgives the ping."""
+    """grpc-go pings with each window update to estimate bandwidth. Sending data resets the ping strikes."""
     body = b"z" * 1_000_000
 
     def big(link: Link, stream_id: int, head: RequestHead, body_: bytes) -> None:
@@ -626,7 +626,7 @@ async def test_bandwidth_pings_are_allowed_while_data_flows() -> None:
 
 
 async def test_too_much_unread_data_across_streams_closes_the_connection() -> None:
-    """Each is within its own bound; all together they are too much, and everyone on the connection hears of it."""
+    """Each stream is within its own limit, but the total is not, so all streams are reset."""
     sinks: list[Notes] = []
 
     def serve(link: Link, stream_id: int, head: RequestHead, body: bytes) -> Sink:
@@ -661,7 +661,7 @@ async def test_a_silent_client_is_disconnected(tls_options: ServerOptions) -> No
     async with serving(mux(), "https://127.0.0.1:0", options=options) as (server, address):
         for opening in (b"", b"P", b"\x16\x03\x01\x02\x00\x01"):
             stream = await dial(address)
-            with contextlib.suppress(trio.BrokenResourceError):  # a reset, when the opening crosses the end
+            with contextlib.suppress(trio.BrokenResourceError):  # a reset, if the send races with the close
                 await stream.send_all(opening)
                 assert await read_all(stream) == b""
             await stream.aclose()
@@ -703,7 +703,7 @@ async def test_a_peer_that_does_not_read_its_last_response_is_disconnected() -> 
         assert received < 20_000_000
 
 
-# --- The end -------------------------------------------------------------------------------------------------
+# --- Shutdown ------------------------------------------------------------------------------------------------
 
 
 async def test_calls_in_flight_finish_before_shutdown() -> None:
@@ -755,7 +755,7 @@ async def test_an_unresponsive_idle_client_does_not_delay_shutdown() -> None:
         while not deaf.is_ended:
             await deaf.pump()
         said = [event for event in deaf.events if isinstance(event, h2.events.ConnectionTerminated)]
-        assert said[-1].last_stream_id == 1  # so what it sends now is safe to repeat
+        assert said[-1].last_stream_id == 1  # so later requests are safe to retry
         await read_all(old)
 
 
@@ -783,7 +783,7 @@ async def test_serve_returns_the_server_and_stops_with_its_nursery() -> None:
 
 
 async def test_connections_close_when_their_server_stops() -> None:
-    """However it ends, those who serve a stream hear of it, as do their tasks."""
+    """Sinks and their tasks are notified however the server stops."""
     sinks: list[Notes] = []
 
     async def task() -> None:
@@ -829,12 +829,12 @@ async def test_connections_above_the_limit_wait_to_be_accepted() -> None:
 
 
 async def refused(address: str) -> bool:
-    """Whether a connection is closed without a word."""
+    """Return whether the server closes a new connection without sending anything."""
     return await read_all(await dial(address)) == b""
 
 
 async def test_all_listeners_accept_again_after_reaching_the_connection_limit() -> None:
-    """Both wait for room at once; one connection that ends wakes both."""
+    """Both listeners wait for a free slot, and one closed connection must wake both."""
     urls = ("http://127.0.0.1:0", "http://127.0.0.1:0")
     async with serving(mux(), *urls, options=ServerOptions(connections=2)) as (server, _):
         addresses = [listener.address for listener in server._listeners]
@@ -897,7 +897,7 @@ async def test_one_address_cannot_take_all_slots(tmp_path: Path) -> None:
             locals_ = [H2Peer(await dial(str(tmp_path / "s"))) for _ in range(2)]
             for peer in locals_:
                 assert await peer.request(b"/reply") == (200, b"/reply||")
-            assert await refused(str(tmp_path / "s"))  # they count for the total
+            assert await refused(str(tmp_path / "s"))  # Unix sockets count toward the total
 
 
 async def test_running_out_of_descriptors_only_pauses_accepting() -> None:

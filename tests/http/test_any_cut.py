@@ -53,7 +53,7 @@ CONVERSATION = b"".join(
 
 
 def plain(event: Any) -> Any:
-    """Events as values that can be compared across connections."""
+    """Convert events to values that can be compared across connections."""
     head = getattr(event, "head", None)
     names = ("stream_id", "body", "data", "trailers", "status", "fields", "error_code", "error")
     values = tuple(getattr(event, name, None) for name in names)
@@ -61,7 +61,7 @@ def plain(event: Any) -> Any:
 
 
 def talk(pieces: list[bytes], body_limit: int) -> tuple[list[Any], bytes]:
-    """Answers follow the last piece, so that the cut cannot change what crosses what."""
+    """Feed the chunks and respond only after the last, so that the split cannot change the order of events."""
     server = ServerConnection(lambda head: body_limit)
     server.start(0.0)
     events = [event for piece in pieces for event in server.receive(piece, 0.0)]
@@ -97,7 +97,7 @@ MANGLED = st.one_of(
 @settings(max_examples=400)
 @given(st.lists(MANGLED, max_size=12), st.booleans(), st.sampled_from([2, STREAMED]), st.booleans())
 def test_garbage_at_a_server(pieces: list[bytes], joined: bool, body_limit: int, answers: bool) -> None:
-    """Nothing a client can send raises: it only makes events."""
+    """Invalid client input produces events, never exceptions."""
     server = ServerConnection(lambda head: body_limit)
     server.start(0.0)
     server.receive(PREFACE + settings_frame(), 0.0)

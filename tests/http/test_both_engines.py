@@ -120,7 +120,7 @@ SIZED = headers(1, pseudo=(*PSEUDO, (b"content-length", b"6")), end=False)
 def test_a_response_before_the_end_of_the_body_is_not_followed_by_a_reset(
     engine: str, opening: bytes, body_limit: int
 ) -> None:
-    """Some clients drop the answer with it."""
+    """Some clients discard the response if a reset follows it."""
     wire = Wire(engine, body_limit=body_limit, answers=False)
     wire.feed(opening, data(1, b"12"))
     wire.server.respond(1, HEAD, b"enough")
@@ -153,7 +153,7 @@ def test_an_answered_streaming_request_is_reset_immediately(engine: str) -> None
 
 
 def test_the_rest_of_an_answered_body_takes_no_window_from_others(engine: str) -> None:
-    """It is longer than the windows of its stream and its connection."""
+    """The body is larger than the windows of its stream and its connection."""
     options = Http2Options(stream_window_bytes=70_000, connection_window_bytes=70_000)
     wire = Wire(engine, body_limit=1, options=options)
     wire.feed(OPEN, data(1, b"12"))
@@ -218,7 +218,7 @@ def test_waiting_for_windows_and_draining(engine: str) -> None:
 
 
 def test_credit_and_reset_in_one_read(engine: str) -> None:
-    """The second of two streams that wait is gone before the credit for both is acted on."""
+    """The second of two blocked streams is reset before the window update for both is processed."""
     wire = Wire(engine, answers=False)
     wire.feed(settings((4, 0)), headers(1), headers(3))
     for stream_id in (1, 3):
@@ -368,7 +368,7 @@ PIECE_BYTES = HTTP2_QUEUED_CHUNK_BYTES
 
 
 def stalled(engine: str, *stream_ids: int, streamed_bytes: int) -> Wire:
-    """Streams whose answers have begun, and windows for no byte of them."""
+    """Set up streams whose responses have started but whose windows are empty."""
     wire = Wire(engine, answers=False, options=Http2Options(streamed_bytes=streamed_bytes))
     wire.feed(settings((4, 0)), *map(headers, stream_ids))
     for stream_id in stream_ids:
@@ -403,7 +403,7 @@ def test_streams_that_are_read_may_continue_indefinitely(engine: str) -> None:
         wire.server.send_data(other, bytes(50))
         wire.server.send_data(1, bytes(70))
         wire.feed(window_update(1, 30), window_update(1, 40))
-        wire.server.respond(third, HEAD, bytes(1000), TRAILERS)  # whole answers have a bound of their own
+        wire.server.respond(third, HEAD, bytes(1000), TRAILERS)  # complete responses have a separate limit
         if round_number % 2:
             wire.feed(reset(other), reset(third))
         else:
@@ -425,7 +425,7 @@ def test_small_chunks_count_with_their_overhead(engine: str) -> None:
 
 
 class Client:
-    """A server made of bytes, facing one client connection."""
+    """A scripted server for one client connection."""
 
     def __init__(self, engine: str, options: Http2Options | None = None) -> None:
         self.client = ENGINES[engine].client(options or Http2Options())

@@ -26,12 +26,12 @@ from tests.http.wire import (
 )
 
 HEAD_BLOCK = block(*PSEUDO)
-# h2 names them PROTOCOL_ERROR.
+# h2 reports these errors as PROTOCOL_ERROR.
 BROKEN = connection_error(E.COMPRESSION_ERROR, E.PROTOCOL_ERROR)
 
 
 def blocks(*encoded: bytes) -> tuple[bytes, ...]:
-    """Requests on streams 1, 3, 5 ... with these header blocks."""
+    """Return requests with these header blocks on streams 1, 3, 5 and so on."""
     return tuple(frame(HEADERS, END_HEADERS | END_STREAM, 1 + 2 * at, each) for at, each in enumerate(encoded))
 
 
@@ -98,7 +98,7 @@ def test_case(engine: str, case: Case) -> None:
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
 def test_an_oversized_header_list_resets_only_its_stream(engine: str) -> None:
-    """Other streams go on, and the table is as the client believes."""
+    """Other streams continue, and the dynamic table stays in sync with the client's."""
     wire = Wire(engine, options=Http2Options(header_list_bytes=1000))
     large = HEAD_BLOCK + literal(b"a", b"v" * 100) * 10 + literal(b"x", b"y", 0x40)
     wire.feed(frame(HEADERS, END_HEADERS, 1, HEAD_BLOCK), *blocks(HEAD_BLOCK, large, HEAD_BLOCK + b"\xbe")[1:])
@@ -123,7 +123,7 @@ def test_an_oversized_header_block_in_many_frames_resets_only_its_stream(engine:
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
 def test_a_value_may_have_outer_spaces_and_no_line_break(engine: str) -> None:
-    """Go's servers take the first, and leave the spaces there."""
+    """Go's servers also accept outer spaces and do not strip them."""
     wire = Wire(engine)
     wire.feed(*blocks(HEAD_BLOCK + literal(b"token", b" x "), HEAD_BLOCK + literal(b"token", b"x\n"), HEAD_BLOCK))
     assert [(each.stream_id, each.code) for each in wire.of_kind(RST_STREAM)] == [(3, E.PROTOCOL_ERROR)]
@@ -147,7 +147,7 @@ def test_responses_other_than_grpc_have_a_date(engine: str) -> None:
 
 @pytest.mark.parametrize("engine", ["native", "h2"])
 def test_the_smallest_of_several_table_sizes_counts(engine: str) -> None:
-    """The client's decoder has thrown its entries away, and waits to hear that we know."""
+    """The client's decoder has evicted its entries and expects a size update that confirms it."""
     wire = Wire(engine)
     wire.feed(settings((1, 0), (1, 4096)), *blocks(HEAD_BLOCK))
     (answer, *_) = wire.of_kind(HEADERS)

@@ -11,7 +11,7 @@ BAD = stream_error(1, E.PROTOCOL_ERROR)
 
 
 def raw(*pairs: tuple[bytes, bytes], end: bool = True) -> tuple[bytes]:
-    """HEADERS with nothing but these."""
+    """Return a HEADERS frame with only these fields."""
     return (frame(HEADERS, END_HEADERS | (END_STREAM if end else 0), 1, block(*pairs)),)
 
 
@@ -56,7 +56,7 @@ GOOD = [
     Case("8.1.1", "content-length of 0", field(b"content-length", b"0"), answered()),
     Case("8.2.1", "value with a tab and bytes above ASCII", field(b"x", b"a\tb\xc3\xa9"), answered()),
     Case("8.2.1", "empty value", field(b"x", b""), answered()),
-    # Unlawful, and taken, as Go's servers do.
+    # Invalid, but accepted as by Go's servers.
     Case("8.2.1", "space before a value", field(b"x", b" a"), answered()),
     Case("8.2.1", "tab after a value", field(b"x", b"a\t"), answered()),
 ]

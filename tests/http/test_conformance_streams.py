@@ -119,7 +119,7 @@ def test_case(engine: str, case: Case) -> None:
     run(engine, case)
 
 
-# Ended by both sides: the frames below come after the answer.
+# Closed by both ends: the frames below arrive after the response.
 CLOSED = [
     Case("5.1 closed", "DATA", (data(1, b"x"),), connection_error(E.STREAM_CLOSED), h2_differs="h2 resets the stream"),
     Case("5.1 closed", "HEADERS", (headers(1),), connection_error(E.STREAM_CLOSED)),
@@ -138,14 +138,14 @@ def test_frames_on_a_stream_closed_by_both_ends(engine: str, case: Case) -> None
 
 
 def run_in_two_reads(engine: str, case: Case) -> None:
-    """The first frame is answered before the others come."""
+    """Run a case so that the first frame is answered before the others arrive."""
     wire = Wire(engine)
     wire.feed(case.frames[0])
     wire.feed(*case.frames[1:])
     judge(wire, case.outcome, exact=engine == "native")
 
 
-# Reset by us: what was on its way is dropped.
+# Reset locally: frames in flight are dropped.
 @pytest.mark.parametrize("late", [data(1, b"x"), headers(1), trailers(1, (b"a", b"b")), window_update(1, 9), reset(1)])
 def test_frames_for_a_stream_we_reset_are_dropped(late: bytes) -> None:
     wire = Wire(answers=False)

@@ -31,7 +31,7 @@ SMALL = Http2Options(stream_window_bytes=70_000, connection_window_bytes=100_000
 
 @dataclass
 class Story:
-    """What one side saw of one stream, whatever the engine cut it into."""
+    """What one side observed on one stream, independent of how the engine split it into events."""
 
     head: Any = None
     body: bytes = b""
@@ -63,7 +63,7 @@ class Side:
 
 
 class Pair:
-    """A client and a server joined by a perfect wire. Bodies of paths `/s...` are streamed, others gathered."""
+    """A client and a server on a lossless link. Bodies of paths `/s...` are streamed, and others are buffered."""
 
     def __init__(self, client: str, server: str) -> None:
         self.client = ENGINES[client].client(SMALL)
@@ -78,7 +78,7 @@ class Pair:
         return STREAMED if head.path.startswith(b"/s") else 50_000
 
     def settle(self) -> None:
-        """Until nobody has anything to say. Whoever receives a body acknowledges it."""
+        """Exchange data until both sides are idle, acknowledging every received body."""
         while True:
             to_server, to_client = self.client.take_output(), self.server.take_output()
             if not to_server and not to_client:
@@ -116,7 +116,7 @@ ACTIONS = st.one_of(
     st.tuples(st.just("refuse"), STREAMS),
     st.tuples(st.just("settle")),
 )
-# Left alone, most plays would be short and few calls would be answered.
+# Without extra responses, most generated runs would be short and few calls would be answered.
 ANSWERS = st.tuples(st.just("respond"), STREAMS, SIZES, st.booleans())
 PLAYS = st.builds(
     lambda opens, rest, answers: opens + rest + answers,
@@ -127,7 +127,7 @@ PLAYS = st.builds(
 
 
 def play(actions: list[Any], client: str, server: str) -> tuple[dict[int, Story], dict[int, Story], int, int]:
-    """Runs the actions, ends what is left open, and gives both sides' stories."""
+    """Run the actions, end the open streams, and return what each side observed."""
     pair = Pair(client, server)
     opened: list[int] = []
     started: set[int] = set()
@@ -168,7 +168,7 @@ def play(actions: list[Any], client: str, server: str) -> tuple[dict[int, Story]
             pair.server.send_data(stream_id, b"a" * rest[1], rest[2])
         elif kind == "finish" and stream_id in started:
             pair.server.end_stream(stream_id, TRAILERS if rest[1] else None)
-        # What crosses on the wire may be seen in either order; that is no difference between engines.
+        # Frames that cross in flight may be seen in either order, which is not a difference between engines.
         pair.settle()
 
     for action in actions:
@@ -218,7 +218,7 @@ def test_large_bodies_both_ways_through_small_windows(client: str, server: str) 
 
 @pytest.mark.parametrize(("client", "server"), [*PAIRS, ("h2", "h2")])
 def test_thousands_of_calls_on_one_connection(client: str, server: str) -> None:
-    """No budget and no memory may wear out on good behaviour."""
+    """Well-behaved traffic must not exhaust any budget or cache."""
     pair = Pair(client, server)
     for number in range(2000 if "h2" not in (client, server) else 200):
         stream_id = pair.client.open_stream(REQUEST.plus((b"n", b"%d" % (number % 7))), b"question", end=True)

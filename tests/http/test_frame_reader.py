@@ -37,7 +37,7 @@ def test_input_split_at_arbitrary_points(sizes: list[int]) -> None:
 
 
 def test_a_frame_in_many_chunks_is_joined_once() -> None:
-    """A megabyte frame in pieces of a hundred bytes: linear work, not ten thousand joins of a growing buffer."""
+    """A 1 MiB frame in 100-byte chunks takes linear work, not 10,000 joins of a growing buffer."""
     reader = FrameReader(1 << 20, b"")
     whole = frame(0, 0, 1, bytes(1 << 20))
     found = []

@@ -27,8 +27,8 @@ from tests.http.wire import ACK, HEAD, PREFACE, SETTINGS, data, frame, headers, 
 from tests.http.wire import settings as settings_frame
 
 OPENING = PREFACE + settings_frame() + frame(SETTINGS, ACK, 0)
-#: Heads first and bodies behind, as clients write that have much to say at once; one in two frames, one without a body,
-#: one with trailers, one that is given up, one that never ends.
+#: Heads first and bodies after them, as busy clients send them. One body spans two frames. One request has no body, one
+#: has trailers, one is reset and one never ends.
 REQUESTS = b"".join(
     [
         *(headers(number, end=False) for number in (1, 3, 5)),
@@ -52,7 +52,7 @@ REQUESTS = b"".join(
 
 
 def told(events: list[Any], said: dict[int, list[Any]]) -> None:
-    """What a driver makes of events, by stream: head, bytes, end."""
+    """Reduce events to the head, body and end of each stream, as a driver would."""
     for event in events:
         stream = said.setdefault(event.stream_id, ["", b"", None]) if hasattr(event, "stream_id") else []
         match event:
@@ -124,7 +124,7 @@ def test_a_whole_body_needs_no_credit_from_the_driver() -> None:
         server.respond(number, HEAD, b"x", HEAD)
 
 
-# --- Answers -------------------------------------------------------------------------------------------------------
+# --- Responses -----------------------------------------------------------------------------------------------------
 
 ANSWER_HEAD = ((b":status", b"200"), (b"a", b"b"))
 ANSWERS = b"".join(
@@ -190,13 +190,13 @@ def test_responses_split_at_arbitrary_points_match_streaming(cuts: list[int]) ->
 
 @pytest.mark.parametrize("body_bytes", [0, 8, 16_384, 16_385, 70_000])
 def test_a_request_is_the_same_bytes_on_the_fast_and_the_general_path(body_bytes: int) -> None:
-    """At once when nothing is in the way; else head and body go by the windows."""
+    """A request is written directly when nothing blocks it, and otherwise goes through flow control."""
     head = Fields((b":method", b"POST"), (b":path", b"/"))
     client = ClientConnection(Http2Options())
     client.start(0.0)
     client.receive(settings_frame() + frame(SETTINGS, ACK, 0), 0.0)
     client.take_output()
-    client.open_stream(head, bytes(body_bytes), end=True)  # makes the block of the head
+    client.open_stream(head, bytes(body_bytes), end=True)  # encodes and caches the header block
     first = client.take_output()
     client.receive(headers(1, pseudo=ANSWER_HEAD) + frame(8, 0, 0, (200_000).to_bytes(4, "big")), 0.0)
     client.take_output()

@@ -39,7 +39,7 @@ CHUNKED = b"POST /x HTTP/1.1\r\nHost: here\r\nTransfer-Encoding: chunked\r\n\r\n
 
 
 class Wire:
-    """A client made of bytes; answers whole requests unless told otherwise."""
+    """A scripted client for one server connection. By default, complete requests are answered."""
 
     def __init__(self, body_limit: int = 1000, answers: bool = True, trailers: Fields | None = None) -> None:
         self.server = Http1ServerConnection(lambda head: body_limit)
@@ -63,7 +63,7 @@ class Wire:
         return seen
 
     def responses(self, *methods: bytes, closed: bool = False) -> list[tuple[int, bytes]]:
-        """The output as a client (h11) reads it: status and body of each response."""
+        """Parse the output with h11, and return the status and body of each response."""
         found = []
         rest = self.output
         for method in methods:
@@ -183,7 +183,7 @@ def test_expect_100_continue() -> None:
     assert wire.events[0].body == b"hello"
     refused = Wire(body_limit=2)
     refused.feed(head)
-    assert refused.output.startswith(b"HTTP/1.1 200 OK\r\n")  # what the driver answers to BodyTooLarge
+    assert refused.output.startswith(b"HTTP/1.1 200 OK\r\n")  # the driver's response to BodyTooLarge
     assert refused.server.is_finished
 
 
@@ -430,7 +430,7 @@ def test_too_much_pipelined_input_closes_the_connection() -> None:
     wire.feed(GET)
     while wire.server.wants_input:
         wire.feed(GET * 100)
-    assert not wire.server.is_finished  # an owner that heeds `wants_input` is never cut off
+    assert not wire.server.is_finished  # a driver that respects `wants_input` never hits the limit
     wire.feed(GET * 20_000)
     assert wire.events[-1].error_code == ErrorCode.ENHANCE_YOUR_CALM
 
@@ -457,7 +457,7 @@ def test_an_idle_connection_wants_input() -> None:
 
 
 def test_a_half_closed_client_gets_its_responses() -> None:
-    """As probes made of a shell do: `printf 'GET /health ...' | nc`."""
+    """Shell probes half-close like this: `printf 'GET /health ...' | nc`."""
     wire = Wire(answers=False)
     wire.feed(GET + GET)
     assert wire.feed(b"") == []
@@ -479,7 +479,7 @@ def test_a_client_that_stays_half_closed_is_presumed_gone() -> None:
     wire.feed(b"")
     assert wire.server.is_awaited(1, TYPICAL_RESPONSE_SECONDS / 2)
     assert not wire.server.is_awaited(1, TYPICAL_RESPONSE_SECONDS)
-    wire.server.respond(1, HEAD, b"answer")  # it is answered all the same
+    wire.server.respond(1, HEAD, b"answer")  # the response is still sent
     wire.output += wire.server.take_output()
     assert wire.responses(b"GET") == [(200, b"answer")]
     assert not wire.server.is_awaited(1, 0.0)
@@ -505,7 +505,7 @@ def test_eof_within_a_pipelined_request_closes_the_connection() -> None:
 
 def test_responses_have_a_date() -> None:
     server = Http1ServerConnection(lambda head: 0, date=lambda: b"today")
-    for _ in range(2):  # the second head is known, and takes the short way
+    for _ in range(2):  # the second head is cached and takes the fast path
         (event,) = server.receive(GET, 0.0)
         server.respond(event.stream_id, HEAD, b"answer")
         assert server.take_output().count(b"\r\nDate: today\r\n") == 1

@@ -36,7 +36,7 @@ REQUESTS = {
     "old": b"GET /old HTTP/1.0\r\nHost: here\r\n\r\n",
     "last": b"GET /last HTTP/1.1\r\nHost: here\r\nConnection: close\r\n\r\n",
 }
-#: Those after which the connection goes on.
+#: The requests after which the connection stays open.
 GOING_ON = [name for name in REQUESTS if name not in ("too long", "old", "last")]
 
 
@@ -57,7 +57,7 @@ def answer(server: Http1ServerConnection, stream_id: int, head: RequestHead, bod
 
 
 def talk(pieces: list[bytes]) -> tuple[list[Any], bytes]:
-    """Every request is answered as soon as it is whole: (requests in order, all that is said)."""
+    """Answer each request as soon as it is complete, and return the requests in order and all output."""
     server = Http1ServerConnection(lambda head: -1 if head.path == b"/up" else 1000)
     server.start(0.0)
     heard: list[Any] = []

@@ -70,7 +70,7 @@ PIECES = st.one_of(
 
 
 def size_updates_at_the_start(block: bytes) -> int:
-    """How many changes of the table's size a block begins with; each is one byte, or 0x3f and more that go on."""
+    """Count the table size updates that start a block. Each is one byte, or 0x3f with continuation bytes."""
     updates = at = 0
     while at < len(block) and block[at] & 0xE0 == 0x20:
         updates += 1
@@ -87,8 +87,10 @@ def size_updates_at_the_start(block: bytes) -> int:
 @settings(max_examples=300)
 @given(st.lists(st.lists(PIECES, max_size=6).map(b"".join), max_size=5))
 def test_arbitrary_bytes_decode_as_with_hpack(blocks: list[bytes]) -> None:
-    """Whatever is accepted is what hpack says, with the same table after it; whatever is refused is refused by both
-    (but for three size updates in a row, which only we mind)."""
+    """Both decoders produce the same fields and table, or both reject the block.
+
+    The exception is three consecutive size updates, which only the native decoder rejects.
+    """
     theirs, ours = hpack.Decoder(200), HeaderDecoder(200)
     for each in blocks:
         try:
@@ -119,7 +121,7 @@ def test_the_decoder_reports_whether_a_block_changes_the_table() -> None:
 
 
 def test_a_first_block_means_the_same_to_every_connection() -> None:
-    """All but one decoder have it from the first, table and all."""
+    """Later decoders reuse the first decoder's result, including its dynamic table."""
     encoded = hpack.Encoder().encode([(b":method", b"POST"), (b"first", b"block"), (b"of", b"all")])
     decoders = [HeaderDecoder(1000) for _ in range(3)]
     pairs, known, known_again = (decoder.decode(encoded)[0] for decoder in decoders)
@@ -151,7 +153,10 @@ def test_the_cache_of_first_blocks_is_bounded() -> None:
     ],
 )
 def test_invalid_blocks_raise_the_right_error(encoded: bytes, code: ErrorCode) -> None:
-    """`:method GET` counts 42 bytes; the limit is 150 for the whole list, whoever decodes which part of it."""
+    """`:method GET` counts as 42 bytes.
+
+    The limit of 150 applies to the whole list, whichever code decodes each part.
+    """
     with pytest.raises((Http2ConnectionError, Http2StreamError)) as caught:
         HeaderDecoder(150).decode(encoded)
     assert caught.value.code == code
@@ -159,7 +164,7 @@ def test_invalid_blocks_raise_the_right_error(encoded: bytes, code: ErrorCode) -
 
 
 def test_an_oversized_list_is_decoded_to_its_end() -> None:
-    """What it puts into the table is there for the blocks behind it, whoever reads which part."""
+    """Later blocks can use the list's table entries, whichever code decodes each part."""
     long = b"\x40\x01a\x7f\x10" + bytes(143)
     for encoded in (b"\x82" * 4 + b"\x40\x01x\x01y", long + b"\x40\x01x\x01y", b"\x82" * 4 + long + b"\x40\x01x\x01y"):
         decoder: HeaderDecoder[int] = HeaderDecoder(150)

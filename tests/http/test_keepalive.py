@@ -18,8 +18,8 @@ def strikes(times: list[float], has_streams: bool = True, **options: object) -> 
     [
         ([0, 5, 10, 15, 20], True, {}, None),
         ([0, 1, 2, 3], True, {}, 3),
-        ([0, 1, 2, 100, 101], True, {}, 4),  # strikes stay until we send something
-        ([0, 10, 20, 30], False, {}, 3),  # without streams, once in two hours
+        ([0, 1, 2, 100, 101], True, {}, 4),  # strikes persist until the server sends something
+        ([0, 10, 20, 30], False, {}, 3),  # without streams, one ping in two hours is allowed
         ([0, 7200, 14400, 21600], False, {}, None),
         ([0, 10, 20, 30], False, {"keepalive_without_streams": True}, None),
         ([0, 1, 2, 3], False, {"keepalive_without_streams": True}, 3),

@@ -59,7 +59,7 @@ def trailing(stream_id: int, *pairs: tuple[bytes, bytes], end: bool = True) -> b
 
 
 class Server:
-    """A server made of bytes, facing one client connection."""
+    """A scripted server for one client connection."""
 
     def __init__(self, *values: tuple[int, int], options: Http2Options | None = None) -> None:
         self.client = ClientConnection(options)
@@ -116,7 +116,7 @@ def test_equal_blocks_are_decoded_once() -> None:
 
 
 def test_a_cached_block_is_invalidated_when_the_table_changes() -> None:
-    """The second block is one index of the dynamic table: what stands there changes with every entry."""
+    """The second block is a single dynamic table index, whose meaning changes with every new entry."""
     server = Server()
     encoder = hpack.Encoder()
     for number in range(6):
@@ -289,7 +289,7 @@ def test_the_servers_limit_on_streams() -> None:
         client.open_stream(GET)
     client.receive(reset(1), 0.0)
     assert client.can_open_stream()
-    client.receive(settings(), 0.0)  # says nothing about streams: the limit stays
+    client.receive(settings(), 0.0)  # omits the stream limit, which therefore stays
     client.open_stream(GET, end=True)
     assert not client.can_open_stream()
 

@@ -173,7 +173,7 @@ def test_a_streamed_request_without_a_body() -> None:
 
 
 def test_identical_data_frames_are_shared_between_connections() -> None:
-    """The very same bytes, as long as everything about the frame is the same."""
+    """The same bytes object is reused as long as the whole frame is identical."""
     wires = [Wire(body_limit=STREAMED, answers=False) for _ in range(3)]
     event = b"something has changed"
 
@@ -195,7 +195,7 @@ def test_identical_data_frames_are_shared_between_connections() -> None:
     assert sent(wires[0], 3) == frame(DATA, 0, 3, event)
 
 
-# --- The memory of header blocks -----------------------------------------------------------------------------------
+# --- The cache of header blocks ------------------------------------------------------------------------------------
 
 
 def test_equal_blocks_share_one_head_and_one_classification() -> None:
@@ -220,7 +220,7 @@ def test_equal_blocks_share_one_head_and_one_classification() -> None:
 
 
 def test_the_header_cache_is_invalidated_when_the_table_changes() -> None:
-    """The same bytes mean something else after another entry was added: the attack that a wrong memory invites."""
+    """The same bytes mean something else after an entry is added, so a stale cache would be exploitable."""
     wire = Wire()
     base = block(*PSEUDO)
     indexed = base + b"\xbe"  # the newest entry of the dynamic table
@@ -248,7 +248,7 @@ def test_the_header_cache_is_bounded() -> None:
     assert not wire.server._decoder.memory  # type: ignore[attr-defined]
 
 
-# --- Answers and windows -------------------------------------------------------------------------------------------
+# --- Responses and windows -----------------------------------------------------------------------------------------
 
 
 def test_a_response_without_trailers_and_without_a_body() -> None:
@@ -630,7 +630,7 @@ def test_a_trickled_frame_times_out(begun: bytes) -> None:
     wire.now = 100.0
     wire.feed(begun)
     wire.now = 120.0
-    wire.feed(b"\0")  # one byte more does not wind the clock up
+    wire.feed(b"\0")  # one more byte does not restart the timer
     assert wire.tick(100.0 + HTTP2_FRAME_TIMEOUT_SECONDS - 0.1) == []
     assert wire.tick(100.0 + HTTP2_FRAME_TIMEOUT_SECONDS) != []
 
@@ -642,7 +642,7 @@ def test_a_missing_preface_times_out() -> None:
 
 
 def test_a_busy_connection_does_not_hit_the_frame_timeout() -> None:
-    """Every read ends within a frame, but each time within another one."""
+    """Every read ends in the middle of a frame, but a different frame each time."""
     wire = Wire()
     stream = b"".join(headers(1 + 2 * number) for number in range(100))
     step = len(headers(1)) + 1
@@ -709,7 +709,7 @@ def test_rapid_reset() -> None:
 
 
 def test_resets_provoked_by_the_client_are_limited() -> None:
-    """CVE-2025-8671: each call is begun, then broken so that we reset it."""
+    """CVE-2025-8671: the client starts each call and then breaks it, so that the server resets it."""
     wire = Wire(answers=False)
     for number in range(limits.HTTP2_RESET_BUDGET + 1):
         wire.feed(headers(1 + 2 * number), window_update(1 + 2 * number, 0))
@@ -762,9 +762,9 @@ def test_useful_frames_and_time_refill_the_budget_of_idle_ones() -> None:
     wire.server.start_response(1, HEAD)
     for _ in range(3):
         wire.feed(half)
-        wire.server.send_data(1, b"x")  # what we send
+        wire.server.send_data(1, b"x")  # a useful frame from the server
         wire.feed(half)
-        wire.feed(data(3, b"x"))  # what the peer sends
+        wire.feed(data(3, b"x"))  # a useful frame from the peer
     for second in (100.0, 200.0):
         wire.tick(second)
         wire.feed(half * 2)
@@ -795,7 +795,7 @@ def test_an_oversized_header_block_is_refused_before_decoding() -> None:
 
 
 def test_a_short_block_that_expands_beyond_the_limit_is_refused() -> None:
-    """An entry of 4,000 bytes in the table, referred to three hundred times in as many bytes."""
+    """A 4,000-byte table entry is referenced 300 times, at one byte per reference."""
     big = b"\x40\x01x\x7f\xa1\x1e" + b"y" * 4000
     bomb = block(*PSEUDO) + big + b"\xbe" * 300
     wire = Wire()

@@ -28,7 +28,7 @@ def test_the_hot_path_comparison_agrees_with_the_table(state: int) -> None:
 
 
 def table(state: int) -> StreamTable:
-    """Stream 5 in a state; 3 was left out, 7 is the highest."""
+    """Return a table with stream 5 in the given state. Stream 3 was skipped, and 7 is the highest."""
     made = StreamTable()
     for stream_id in (1, 5, 7):
         made.use_number(stream_id)

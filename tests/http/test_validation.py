@@ -15,7 +15,7 @@ METHOD, SCHEME, AUTHORITY, PATH = PSEUDO
 
 @pytest.mark.parametrize("length", [1, 100, 128, 129, 5000])
 def test_validation_does_not_depend_on_the_cache(length: int) -> None:
-    """Short fields are judged once and remembered, long ones each time."""
+    """Short fields are validated once and cached, and long ones are validated each time."""
     good, bad = b"/" + b"a" * length, b"/" + b"a" * length + b"\x7f"
     for _ in range(2):
         assert request_head((METHOD, SCHEME, AUTHORITY, (b":path", good)))[0].path == good
@@ -42,7 +42,7 @@ def test_malformed_fields_are_rejected(pairs: Pairs) -> None:
 
 
 def test_unusual_but_valid_authorities_are_accepted() -> None:
-    """etcd's own client has sent these (3.5.0), and upper case is the same host."""
+    """etcd's own client (3.5.0) has sent these, and host names are case-insensitive."""
     for authority in (b"#initially=[localhost:2379]", b"", b"etcd-endpoints://0xc000/x"):
         assert request_head((METHOD, SCHEME, (b":authority", authority), PATH))[0].authority == authority
     assert request_head((METHOD, SCHEME, AUTHORITY, PATH, (b"host", b"HERE")))[0].authority == b"here"

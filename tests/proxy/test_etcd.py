@@ -23,7 +23,7 @@ pytestmark = pytest.mark.interop
 
 
 def ctl(server: Server, *arguments: str, stdin: str = "", check: bool = True) -> str:
-    """etcdctl's output."""
+    """Run etcdctl and return its output."""
     command = [str(ETCDCTL), f"--endpoints={server.url}", *_tls_flags(server.tls), *arguments]
     done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=30, check=False)
     if check and done.returncode:
@@ -47,7 +47,7 @@ def proxy(etcd: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Se
 def tls_proxy(
     tls_etcd: Server, certificates: Certificates, tmp_path_factory: pytest.TempPathFactory
 ) -> Iterator[Server]:
-    """TLS on both sides."""
+    """A proxy with TLS on both sides."""
     directory = tmp_path_factory.mktemp("tls-proxy")
     port = free_port()
     url = f"https://127.0.0.1:{port}"
@@ -96,7 +96,7 @@ def test_watch_and_leases(any_proxy: Server) -> None:
         assert watch.stdout is not None
         try:
             deadline = time.monotonic() + 30
-            while not select.select([watch.stdout], [], [], 0.1)[0]:  # a put may come before the watch does
+            while not select.select([watch.stdout], [], [], 0.1)[0]:  # a put may precede the watch
                 assert time.monotonic() < deadline
                 ctl(any_proxy, "put", "w1", "v")
             assert [watch.stdout.readline() for _ in range(3)] == ["PUT\n", "w1\n", "v\n"]
@@ -137,7 +137,7 @@ def test_member_certificates_must_match_the_configured_name(
 
 
 def call(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
-    """Status, headers and JSON of a plain request."""
+    """Send an HTTP request and return the status, headers and JSON body."""
     request = urllib.request.Request(url, json.dumps(body).encode() if body is not None else None)
     try:
         with urllib.request.urlopen(request, timeout=10) as response:
@@ -148,7 +148,7 @@ def call(url: str, body: dict[str, Any] | None = None) -> tuple[int, Any, Any]:
 
 @pytest.mark.slow
 def test_json_over_tls_does_not_break_grpc(tls_etcd: Server, tls_proxy: Server) -> None:
-    """Both share certificates, but what they offer by ALPN differs."""
+    """Both use the same certificates but offer different ALPN protocols."""
     assert tls_proxy.tls is not None
     context = tls_proxy.tls.client_context()
     with urllib.request.urlopen(f"{tls_proxy.url}/version", timeout=10, context=context) as response:

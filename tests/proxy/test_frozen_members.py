@@ -24,12 +24,12 @@ from dualmode.urls import parse_address
 from tests.edge.peers import dial, get, serving
 from tests.proxy.mock_members import transports, upstreams_to
 
-#: HTTP/2: no settings of its own, and those of the client are fine.
+#: An empty HTTP/2 SETTINGS frame and an acknowledgement of the client's.
 GREETING = b"\0\0\0\4\0\0\0\0\0" + b"\0\0\0\4\1\0\0\0\0"
 
 
 class FrozenMember:
-    """It has greeted one connection. From then on its kernel takes connections and bytes, and nobody answers."""
+    """A member that greets one connection and then freezes. Its kernel still accepts connections and data."""
 
     def __init__(self) -> None:
         self.connections: list[trio.SocketStream] = []
@@ -43,7 +43,7 @@ class FrozenMember:
 
 @asynccontextmanager
 async def proxied() -> AsyncIterator[tuple[Channel, str]]:
-    """A proxy before it: a channel to it, and its address."""
+    """Yield a channel to a proxy in front of the frozen member, and the proxy's address."""
     async with AsyncExitStack() as stack:
         nursery = await stack.enter_async_context(trio.open_nursery())
         (listener,) = await nursery.start(partial(trio.serve_tcp, FrozenMember().serve, 0, host="127.0.0.1"))
@@ -60,7 +60,7 @@ async def proxied() -> AsyncIterator[tuple[Channel, str]]:
 
 
 async def test_every_call_fails_eventually(autojump_clock: MockClock) -> None:
-    autojump_clock.autojump_threshold = 0.02  # no earlier: something may be under way within the kernel
+    autojump_clock.autojump_threshold = 0.02  # allows for data in flight in the kernel
     codes: dict[str, Code] = {}
     answers: dict[str, bytes] = {}
 
@@ -80,7 +80,7 @@ async def test_every_call_fails_eventually(autojump_clock: MockClock) -> None:
     assert set(codes.values()) == {Code.UNAVAILABLE}
     assert len(codes) == 3
     assert answers == {
-        "/v3/kv/range": b"HTTP/1.1 503 Service Unavailable",  # it may go elsewhere, and there was nobody
+        "/v3/kv/range": b"HTTP/1.1 503 Service Unavailable",  # retryable, but no endpoint was left
         "/v3/kv/put": b"HTTP/1.1 502 Bad Gateway",
         "/health": b"HTTP/1.1 502 Bad Gateway",
     }

@@ -30,7 +30,7 @@ def test_health_of_a_proxy_without_endpoints(tmp_path: Path) -> None:
 
 @pytest.mark.interop
 def test_the_status_page_lists_the_endpoints(tmp_path: Path, etcd: Server) -> None:
-    """The page is the proxy's own; programs that ask for `/` hear what the member says."""
+    """The proxy serves the page to browsers. Other clients that request `/` get the member's response."""
     with start_proxy(tmp_path, f"{etcd.url},http://127.0.0.1:1") as proxy:
         page = httpx.get(proxy.url, headers={"accept": "text/html"})
         assert 'data-mode="proxy"' in page.text

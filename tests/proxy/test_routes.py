@@ -49,7 +49,7 @@ def muxes_of(*flags: str) -> tuple[Mux, Mux]:
 
 
 def route(mux: Mux, path: str, *, is_grpc: bool = False) -> Any:
-    """The route itself, without what adds CORS headers."""
+    """Return the route without its CORS wrapper."""
     fields = ((b"content-type", b"application/grpc"),) if is_grpc else ()
     found: Any = mux.resolve(RequestHead(b"POST", b"http", b"h", path.encode(), fields), PEER)
     return getattr(found, "_route", found)
@@ -69,7 +69,7 @@ def route(mux: Mux, path: str, *, is_grpc: bool = False) -> Any:
 )
 @pytest.mark.parametrize("more", [(), ("--namespace=a/",), ("--advertise-client-url=127.0.0.1:23790",)])
 def test_json_is_not_forwarded_when_the_gateway_is_disabled(path: str, more: tuple[str, ...]) -> None:
-    """The members' own gateway would answer."""
+    """Otherwise the members' own gateway would respond."""
     clients, _ = muxes_of("--enable-grpc-gateway=false", *more)
     assert route(clients, path) is NOT_FOUND
     assert route(clients, "/v3/cluster/member/list") is NOT_FOUND
@@ -99,7 +99,7 @@ def test_paths_under_a_prefix_are_found_in_any_spelling() -> None:
 
 
 def test_a_metrics_listener_serves_only_monitoring_endpoints() -> None:
-    """It knows no certificates, no read-only and no hosts: whoever reaches it may ask."""
+    """This listener applies no certificate, read-only or host checks, so any client can use it."""
     _, monitoring = muxes_of("--proxy=readonly")
     for path in ("/metrics", "/health", "/livez", "/readyz/ping", "/proxy/metrics", "/proxy/health"):
         assert route(monitoring, path) is not NOT_FOUND

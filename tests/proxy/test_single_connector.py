@@ -28,7 +28,7 @@ OPENING = {
 
 
 def opened_in(file: Path) -> Iterator[str]:
-    """Names of functions that connect, called or imported."""
+    """Yield the names of the connecting functions that a file calls or imports."""
     for node in ast.walk(ast.parse(file.read_text())):
         if isinstance(node, ast.Call):
             called = node.func
@@ -38,7 +38,7 @@ def opened_in(file: Path) -> Iterator[str]:
 
 
 def _is_local(file: Path, name: str) -> bool:
-    """A function of the module itself, or what it was given."""
+    """Return whether `name` is a function or a parameter defined in the module itself."""
     found = ast.walk(ast.parse(file.read_text()))
     return any(
         (isinstance(node, ast.AsyncFunctionDef | ast.FunctionDef) and node.name == name)

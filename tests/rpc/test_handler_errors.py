@@ -24,7 +24,7 @@ from tests.rpc.fake_link import FakeLink
 
 
 class Held:
-    """Something that a frame holds."""
+    """An object that a stack frame keeps alive."""
 
 
 held: list[weakref.ref[Held]] = []

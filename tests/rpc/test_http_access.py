@@ -91,7 +91,7 @@ def test_cors(origins: list[str], origin: bytes | None, allowed: bytes | None) -
     ],
 )
 def test_cross_origin_writes_are_refused_unless_allowed(fields: Pairs, path: bytes, is_refused: bool) -> None:
-    """Unless `--cors` says that all may; to name one site lets no other one in."""
+    """`--cors` may allow all origins, but allowing one origin does not allow any other."""
     request = RequestHead(b"POST", b"http", b"127.0.0.1:2379", path, fields)
     for origins, refused in (((), is_refused), (("http://named",), is_refused), (("*",), False)):
         refusal = AccessRules([], origins).refusal(request, PLAIN)
@@ -106,7 +106,7 @@ def test_an_allowed_origin_may_write() -> None:
 
 
 class Everything:
-    """A route that uses all of its link."""
+    """A route that calls every method of its link."""
 
     body_limit = 7
 

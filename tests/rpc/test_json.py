@@ -44,7 +44,7 @@ _TYPE_NAMES = {12: "bytes", 9: "string", 8: "bool", 3: "int64", 4: "uint64", 13:
 
 
 def contents(descriptor: Any, depth: int = 3) -> st.SearchStrategy[dict[str, Any]]:
-    """Arguments for a message class: any fields, any values, one of each oneof."""
+    """Generate arguments for a message class: arbitrary fields and values, and one field of each oneof."""
     fields = {}
     for field in descriptor.fields:
         if field.type == field.TYPE_MESSAGE:
@@ -205,7 +205,7 @@ def txns_within(levels: int) -> bytes:
 
 
 def test_transaction_nesting_is_limited() -> None:
-    """Where the method could not read them any more: 50 levels are 101 messages."""
+    """The limit is the deepest nesting that protobuf can parse: 50 levels are 101 nested messages."""
     deepest = decode(pb.TxnRequest, txns_within(50))
     assert pb.TxnRequest.FromString(deepest.SerializeToString()) == deepest
     for levels in (51, 300):

@@ -15,7 +15,7 @@ PIECES = [b"a" * 1000] * 5
 
 
 class Body:
-    """Counts what has been said."""
+    """A response body that counts the chunks sent."""
 
     def __init__(self) -> None:
         self.sent = 0
@@ -31,7 +31,7 @@ class Body:
 
 
 def held_up() -> tuple[FakeLink, Body, LargeResponse]:
-    """A reply to a client that has not taken what was sent before."""
+    """Return a reply to a client that has not read the earlier data."""
     link = FakeLink()
     link.unsent = 4 * limits.STREAM_UNSENT_BYTES
     return link, Body(), LargeResponse(link, 1)

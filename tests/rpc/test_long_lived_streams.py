@@ -15,7 +15,7 @@ from dualmode.rpc.long_lived_streams import LongLivedStreams
 
 
 class Stream:
-    """As much of a ServerStream as is asked for here."""
+    """The subset of `ServerStream` that these tests need."""
 
     def __init__(self) -> None:
         self.ended_with: list[RpcError | None] = []

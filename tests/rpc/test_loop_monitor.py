@@ -10,7 +10,7 @@ from dualmode.rpc.loop_monitor import LOGGED_EVERY_SECONDS, LONGEST_OF_SECONDS, 
 
 
 class Loop:
-    """Its clock is ours, and so are its turns."""
+    """A fake event loop whose clock and iterations the test controls."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -26,7 +26,7 @@ class Loop:
 
 def test_the_longest_recent_iteration_is_reported() -> None:
     loop = Loop()
-    loop.turn(5.0)  # nobody waits before there are clients
+    loop.turn(5.0)  # iterations before `begin` are ignored
     loop.turns.begin()
     loop.turn(0.02)
     loop.turn(0.01)

@@ -33,7 +33,7 @@ LIMIT = 100_000
 
 
 def put(call: UnaryCall, message: bytes) -> None:
-    """Answers from within, later, with an error, or never, as the key says."""
+    """Respond inline, later, with an error or never, depending on the key."""
     request = pb.PutRequest.FromString(message)
     answer = pb.PutResponse(prev_kv={"key": request.key, "value": request.value}).SerializeToString()
     if request.key == b"later":
@@ -50,7 +50,7 @@ async def reply_later(call: UnaryCall, answer: bytes) -> None:
 
 
 async def watch(stream: ServerStream) -> None:
-    """Answers each request with as many messages as its watch id says; a negative one is an error."""
+    """Respond to each request with as many messages as its watch ID. A negative ID causes an error."""
     while (message := await stream.receive()) is not None:
         watch_id = pb.WatchRequest.FromString(message).cancel_request.watch_id
         if watch_id < 0:
@@ -60,7 +60,7 @@ async def watch(stream: ServerStream) -> None:
 
 
 async def range_stream(stream: ServerStream) -> None:
-    """As many answers as the limit of the request says."""
+    """Send as many responses as the request's limit."""
     message = await stream.receive()
     assert message is not None
     for number in range(pb.RangeRequest.FromString(message).limit):
@@ -99,7 +99,7 @@ engines = pytest.mark.parametrize("engine", list(ENGINES))
 
 
 async def with_client(engine: str, use: Callable[[grpc.Channel], Any]) -> Any:
-    """grpcio blocks, so it gets a thread."""
+    """Run the client in a thread, because grpcio blocks."""
     async with running(engine) as address:
         with grpc.insecure_channel(address, [("grpc.use_local_subchannel_pool", 1)]) as channel:
             return await trio.to_thread.run_sync(use, channel)

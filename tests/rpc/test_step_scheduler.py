@@ -13,7 +13,7 @@ from dualmode.rpc.step_scheduler import StepScheduler
 
 
 class Turns(trio.abc.Instrument):
-    """Counts the turns of the loop."""
+    """A counter of event-loop iterations."""
 
     def __init__(self) -> None:
         self.number = 0

@@ -35,7 +35,7 @@ def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
     call, other = Call(), Call()
     deadlines.park(call, 1.0)
     deadlines.park(other, 3.0)
-    for now in (100.5, 101.0, 101.4):  # it came at up to 100.5
+    for now in (100.5, 101.0, 101.4):  # it may have arrived as late as 100.5
         deadlines.tick(now)
         assert not call.is_over
     deadlines.tick(101.5)
@@ -47,7 +47,7 @@ def test_a_parked_call_expires_after_its_deadline_and_never_before() -> None:
 def test_a_call_gets_its_full_timeout_however_late_the_first_tick() -> None:
     deadlines, call = Deadlines(), Call()
     deadlines.tick(100.0)
-    deadlines.park(call, 0.2)  # at 107.9: the loop was held up
+    deadlines.park(call, 0.2)  # at 107.9, while the loop was blocked
     deadlines.tick(108.0)
     assert not call.is_over
     deadlines.tick(108.1)

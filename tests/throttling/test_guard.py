@@ -18,7 +18,7 @@ RANGE = b"/etcdserverpb.KV/Range"
 
 
 class AnsweringRoute:
-    """Answers with so many bytes."""
+    """A route that responds with a fixed body."""
 
     body_limit = 1000
 
@@ -38,7 +38,7 @@ def json_head(path: bytes, method: bytes = b"POST") -> RequestHead:
 
 
 class Door:
-    """A guard on a clock that stands still. Clients are told by address."""
+    """A guard with a frozen clock, which identifies clients by address."""
 
     def __init__(self, requests_per_second: int = 0, bytes_per_second: int = 0) -> None:
         clients = Clients(("192.0.2.9",))

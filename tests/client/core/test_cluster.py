@@ -197,7 +197,7 @@ class ServerThatRefusesItsOwnTokens(FakeLink):
 
 
 def test_repeated_logins_back_off() -> None:
-    """Each costs the server a password check."""
+    """Each login costs the server a password check."""
     link = ServerThatRefusesItsOwnTokens()
     cluster = Cluster(link, [Endpoint(parse_address("http://127.0.0.1:1"), None)], "root", "secret", 0.5)
     with pytest.raises(CallError, match="invalid auth token"):

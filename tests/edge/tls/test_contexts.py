@@ -32,14 +32,14 @@ def client_settings(certs: Certificates, **more: object) -> ClientTlsOptions:
 def ends(
     certs: Certificates, server: TlsOptions | None = None, client: ClientTlsOptions | None = None
 ) -> tuple[TlsSession, TlsSession]:
-    """A client and a server session, nothing exchanged yet."""
+    """Return a client and a server session before the handshake."""
     server_tls = ServerTls(server or server_settings(certs), print)
     client_tls = ClientTls(client or client_settings(certs))
     return client_tls.session(0.0, "127.0.0.1"), server_tls.session(0.0)
 
 
 def exchange(client: TlsSession, server: TlsSession, piece: int = 1 << 20) -> tuple[bytes, bytes]:
-    """Carries bytes both ways, `piece` at a time, until both are silent; gives what each received."""
+    """Transfer bytes both ways in chunks of `piece` until both ends are idle, and return what each received."""
     got = {id(client): b"", id(server): b""}
     while True:
         carried = False
@@ -86,7 +86,7 @@ def test_h2_is_chosen_and_a_client_without_alpn_gets_none(certs: Certificates) -
 
 def test_close_notify_and_truncation_both_count_as_eof(certs: Certificates) -> None:
     client, server = ends(certs)
-    server.close()  # before the handshake there is nothing to say
+    server.close()  # sends nothing before the handshake
     assert server.take_output() == b""
     client.start()
     exchange(client, server)
@@ -154,7 +154,7 @@ def test_a_verified_client_certificate_gives_its_common_name(certs: Certificates
     exchange(client, server)
     assert server.common_name == "alice"
     assert client.common_name == "server"
-    # Nobody asked for it: then nobody verified it.
+    # A certificate that the server did not request is not verified.
     client, server = ends(certs, client=with_certificate)
     client.start()
     exchange(client, server)
@@ -228,7 +228,7 @@ def test_a_crl_alone_does_not_require_a_client_certificate(certs: Certificates, 
 
 
 def test_trusting_the_intermediate_ca_is_enough(certs: Certificates, tmp_path: Path) -> None:
-    """Without the root above it, for both ends, as in Go."""
+    """Neither end needs the root CA, as in Go."""
     issuing = certs.authority.create_child_ca()
     anchor, cert, key = (str(tmp_path / name) for name in ("issuing.pem", "leaf.pem", "leaf-key.pem"))
     issuing.cert_pem.write_to_path(anchor)
@@ -437,8 +437,8 @@ def test_changed_files_are_used_at_the_next_handshake(tmp_path: Path) -> None:
     first = served_certificate(server_tls, certs, 0.0)
     before = os.stat(certs.cert)
     certificates.write_pair(certs.authority.issue_cert("localhost", common_name="server"), certs.cert, certs.key)
-    os.utime(certs.cert, ns=(before.st_atime_ns, before.st_mtime_ns))  # age says nothing, contents do
-    assert served_certificate(server_tls, certs, 0.5) == first  # looked at less than a second ago
+    os.utime(certs.cert, ns=(before.st_atime_ns, before.st_mtime_ns))  # only the contents change
+    assert served_certificate(server_tls, certs, 0.5) == first  # last checked less than a second ago
     second = served_certificate(server_tls, certs, 1.0)
     assert second != first
     assert [text for text in told if "were loaded" in text] == told

@@ -46,7 +46,7 @@ def test_invalid_certificates_are_skipped() -> None:
 
 
 async def test_expiry_warnings_start_weeks_ahead_and_repeat_daily(tmp_path: Path, autojump_clock: Any) -> None:
-    """A chain ends with its first certificate, a bundle of authorities with its last."""
+    """A chain expires with its earliest certificate, and a CA bundle with its latest."""
     chain, bundle, missing = tmp_path / "server.pem", tmp_path / "ca.pem", str(tmp_path / "missing.pem")
     ends = certificate(NOW + timedelta(days=31)), certificate(NOW + timedelta(days=400))
     chain.write_bytes(b"".join(ends))

@@ -21,7 +21,7 @@ from tests.edge.test_server import mux, trusting
 
 
 def names(*sans: str) -> tuple[tuple[str, str], ...]:
-    """As `getpeercert` has them: `ip 10.0.0.1`, `dns a.example`."""
+    """Convert names such as `ip 10.0.0.1` or `dns a.example` to the format of `getpeercert`."""
     kinds = {"ip": "IP Address", "dns": "DNS", "email": "email"}
     return tuple((kinds[kind], value) for kind, value in (san.split() for san in sans))
 
@@ -68,7 +68,7 @@ def test_reverse_dns_names_are_matched_against_the_certificate(pattern: str, nam
 
 
 def dns(table: dict[str, Sequence[str]]) -> PeerNameVerifier:
-    """A resolver that knows this much, and forgets which way it was asked."""
+    """Return a verifier that uses `table` for both forward and reverse lookups."""
     return PeerNameVerifier(lambda asked: table.get(asked, ()), lambda asked: table.get(asked, ()))
 
 
@@ -87,7 +87,7 @@ def test_the_systems_resolver_knows_this_machine() -> None:
 
 
 def member(certs: Certificates, directory: Path, *hosts: str) -> tuple[str, str]:
-    """A certificate for these, and its key."""
+    """Issue a certificate and a key for the given hosts."""
     files = str(directory / "member.pem"), str(directory / "member-key.pem")
     certificates.write_pair(certs.authority.issue_cert(*hosts, common_name="member"), *files)
     return files
@@ -131,7 +131,7 @@ async def test_a_member_is_served_only_from_an_address_in_its_certificate(
 
 
 async def test_other_peers_are_served_while_a_dns_lookup_hangs(certs: Certificates, tmp_path: Path) -> None:
-    """And who waits for it is served when it speaks, or cut with the time that a handshake may take."""
+    """The waiting peer is served when DNS responds, or disconnected at the handshake timeout."""
     is_asked, speaks = trio.Event(), threading.Event()
     token = trio.lowlevel.current_trio_token()
 

@@ -22,7 +22,7 @@ def test_the_certificate_is_generated_once_and_reused(tmp_path: Path) -> None:
     assert self_signed_pair(directory, ["10.0.0.1"], NOW) == pair
     assert [Path(file).read_bytes() for file in pair] == contents
     assert stat.S_IMODE(Path(pair[1]).stat().st_mode) == 0o600
-    Path(pair[0]).unlink()  # half a pair is no pair
+    Path(pair[0]).unlink()  # an incomplete pair is regenerated
     self_signed_pair(directory, ["127.0.0.1"], NOW)
     assert Path(pair[0]).read_bytes() != contents[0]
 

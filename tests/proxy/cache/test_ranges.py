@@ -31,7 +31,7 @@ def test_a_response_is_cached_per_identity_until_it_is_invalidated() -> None:
     assert cache.get("a", b"r", 1.0) == b"answer"
     cache.end("a", kept.watch_id)
     assert (cache.get("a", b"r", 1.0), dropped) == (None, [kept.watch_id])
-    cache.end("a", kept.watch_id)  # heard of once more
+    cache.end("a", kept.watch_id)  # a duplicate invalidation
     assert (cache.hits, cache.misses, len(cache), cache.size_bytes) == (2, 3, 0, 0)
 
 
@@ -48,7 +48,7 @@ def test_a_newer_response_replaces_the_older_one() -> None:
     put(cache, b"r", b"old")
     newer = put(cache, b"r", b"new")
     assert dropped == [1]
-    cache.end("a", 1)  # the old one's watch speaks late
+    cache.end("a", 1)  # a late event from the old entry's watch
     assert cache.get("a", b"r", 0.0) == b"new"
     assert newer.watch_id == 2
 
@@ -85,7 +85,7 @@ def test_all_entries_of_an_identity_are_dropped_together() -> None:
     )
 )
 def test_the_cache_stays_within_its_size_and_reports_each_drop_once(steps: list[tuple[str, int, str, int]]) -> None:
-    """Whatever is done: what is kept fits, and each answer that ends is told of once."""
+    """The invariants hold for any sequence of operations."""
     ended: list[int] = []
     made: list[int] = []
     cache = RangeCache(40, lambda kept: ended.append(kept.watch_id))

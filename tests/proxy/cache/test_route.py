@@ -28,7 +28,7 @@ ANSWER = frame(pb.RangeResponse(header=pb.ResponseHeader(revision=7), count=1).S
 
 
 class Member:
-    """Answers each call with the pieces it was given, then with `trailers`; None leaves the answer unfinished."""
+    """A member that responds with the given chunks and then `trailers`. None leaves the response unfinished."""
 
     def __init__(self, chunks: list[bytes], trailers: Fields | None = FINE) -> None:
         self.chunks, self.trailers = chunks, trailers
@@ -46,7 +46,7 @@ class Member:
 
 
 async def asked_twice(member: Member) -> FakeLink:
-    """The link of a client that has asked the same thing on streams 1 and 3."""
+    """Send the same request on streams 1 and 3, and return the client's link."""
     upstreams: Any = FakeUpstreams()
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     link = FakeLink()
@@ -63,7 +63,7 @@ async def asked_twice(member: Member) -> FakeLink:
 async def test_a_cached_response_expires_within_seconds_for_every_caller(
     autojump_clock: MockClock, fields: tuple[tuple[bytes, bytes], ...]
 ) -> None:
-    """Permissions change without an event, and so does it that users are switched on."""
+    """No watch event reports a change of permissions or that authentication was enabled."""
     member, upstreams = Member([ANSWER]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     async with trio.open_nursery() as nursery:
@@ -77,7 +77,7 @@ async def test_a_cached_response_expires_within_seconds_for_every_caller(
 
 
 async def test_a_response_is_dropped_when_its_invalidation_watch_fails() -> None:
-    """The member refuses the watch, or is gone."""
+    """The member refuses the watch or is lost."""
     member, upstreams = Member([ANSWER]), cast(Any, FakeUpstreams())
     watches = SharedWatchService(upstreams, TokenUsers(upstreams))
     refusal = pb.WatchResponse(watch_id=-1, created=True, canceled=True, cancel_reason="no")

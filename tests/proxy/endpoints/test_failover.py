@@ -23,7 +23,7 @@ REFUSED = "refused"
 
 
 class Connection:
-    """To an endpoint; the test ends it."""
+    """A fake connection to an endpoint, which the test closes."""
 
     reason = "lost"
 
@@ -52,7 +52,7 @@ class Connection:
 
 
 class World:
-    """Endpoints by what is wrong with them; `REFUSED` ones cannot be connected."""
+    """Fake endpoints and their problems. Connections to `REFUSED` endpoints fail."""
 
     def __init__(self, **problems: str) -> None:
         self.problems = problems
@@ -71,7 +71,7 @@ class World:
         return self.upstreams.ready
 
     async def look(self, info: EndpointInfo) -> None:
-        """The health watch asks the endpoint in use."""
+        """Run a health check on the active endpoint."""
 
         async def ask(connection: Any) -> EndpointInfo:
             return info
@@ -114,7 +114,7 @@ async def test_a_recently_failed_endpoint_is_tried_last(
     passed_seconds: float, used: Url, autojump_clock: MockClock
 ) -> None:
     async with running(b=REFUSED, c="it has no leader") as world:
-        await world.look(EndpointInfo(1, "it has no leader"))  # it looks for another one, and finds none
+        await world.look(EndpointInfo(1, "it has no leader"))  # the proxy finds no alternative
         assert world.used.target == A
         world.problems = {}
         await trio.sleep(passed_seconds)
@@ -133,14 +133,14 @@ async def test_an_endpoint_without_a_leader_is_drained() -> None:
 async def test_the_only_endpoint_is_kept_through_a_short_pause() -> None:
     async with running(b=REFUSED, c="it has no leader") as world:
         left = world.used
-        world.problems["a"] = REFUSED  # it takes no new connection either
+        world.problems["a"] = REFUSED  # new connections fail too
         for info in (EndpointInfo(problem="no answer", is_silent=True), EndpointInfo(1, "it has no leader")):
             await world.look(info)
             assert world.used is left
 
 
 async def test_the_only_endpoint_is_disconnected_after_a_long_silence(autojump_clock: MockClock) -> None:
-    """What waits there has to end."""
+    """The calls that wait on it must fail eventually."""
     async with running(b=REFUSED, c=REFUSED) as world:
         left = world.used
         world.problems["a"] = REFUSED

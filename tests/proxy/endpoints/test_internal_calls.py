@@ -15,7 +15,7 @@ from dualmode.proxy.endpoints.internal_calls import EndpointCalls, ready_connect
 
 
 class FakeConnection:
-    """Full until `make_room`."""
+    """A connection that has no free stream until `make_room` is called."""
 
     def __init__(self) -> None:
         self.can_open_stream = False
@@ -31,7 +31,7 @@ class FakeConnection:
 
 
 class FakeUpstreams:
-    """No endpoint until `find`."""
+    """Upstreams that have no endpoint until `find` is called."""
 
     problem = "nobody is there"
 
@@ -43,13 +43,13 @@ class FakeUpstreams:
         self._waiting.append(call)
 
     def with_capacity(self, full: Any) -> None:
-        """No other connection."""
+        """Return None; there is no other connection."""
 
     def when_capacity(self, full: Any, call: Callable[[], None]) -> None:
         full.when_capacity(call)
 
     def find(self, told: Any, ready: Any) -> None:
-        """`told` was found by the round; `ready` is what there is by the time somebody looks."""
+        """Report `told` as the result of the round. `ready` is the connection that the waiter then finds."""
         self.ready = ready
         waiting, self._waiting = self._waiting, []
         for call in waiting:
@@ -65,7 +65,7 @@ async def test_a_call_waits_for_an_endpoint_and_then_for_a_free_stream() -> None
     async with trio.open_nursery() as nursery:
         nursery.start_soon(wait)
         await trio.testing.wait_all_tasks_blocked()
-        upstreams.find(FakeConnection(), None)  # found, and lost again before anybody looked
+        upstreams.find(FakeConnection(), None)  # connected, then lost before the waiter ran
         await trio.testing.wait_all_tasks_blocked()
         upstreams.find(connection, connection)
         await trio.testing.wait_all_tasks_blocked()

@@ -17,7 +17,7 @@ from tests.proxy.mock_members import forwarding_to, upstreams_to
 
 @asynccontextmanager
 async def spread_over(count: int, policy: str) -> AsyncIterator[tuple[Channel, list[Member], Upstreams]]:
-    """A channel to a proxy in front of members, all of them connected."""
+    """Yield a channel to a proxy that is connected to all its members."""
     members = [Member(b"m%d" % number) for number in range(count)]
     async with AsyncExitStack() as stack:
         for member in members:
@@ -32,7 +32,7 @@ async def spread_over(count: int, policy: str) -> AsyncIterator[tuple[Channel, l
 
 
 async def ask(channel: Channel, path: str) -> bytes:
-    """The name of the member that has answered."""
+    """Make a call and return the name of the member that responded."""
     stream = await channel.stream(path)
     await stream.send(b"")
     await stream.close_send()

@@ -30,7 +30,7 @@ def settings_of(*flags: str) -> ProxySettings:
 
 
 class Peers(PeerClient):
-    """Members that answer, by peer URL."""
+    """The reachable members, by peer URL."""
 
     def __init__(self, answers: dict[str, list[Member]]) -> None:
         super().__init__(None)
@@ -45,7 +45,7 @@ class Peers(PeerClient):
 
 
 class Targets:
-    """Stands for `Upstreams` none of which can be reached."""
+    """A stand-in for `Upstreams` whose endpoints are all unreachable."""
 
     ready = None
     targets: Sequence[Url] = ()
@@ -96,7 +96,7 @@ async def test_endpoints_are_discovered_from_peers_and_saved(tmp_path: Path) -> 
         "Named": [],
     }
     assert (tmp_path / "cluster").stat().st_mode & 0o777 == 0o600
-    # The next start goes by what is remembered, also when nobody answers.
+    # The next start uses the saved members, even if no peer responds.
     later = Peers({})
     assert await find(tmp_path, "--initial-cluster=old=http://old:2380", peers=later) == LISTED
     assert later.asked == ["http://a:2380", "http://b:2380", "http://old:2380"]
@@ -195,8 +195,8 @@ async def test_a_discovery_url_is_queried_at_start_and_when_all_endpoints_fail(
             await trio.sleep(0.1)
         nursery.cancel_scope.cancel()
     assert upstreams.targets == LISTED[1:]
-    assert asked == [URL] * 2  # it is somebody else's server
-    # What is remembered stands in for a registry that is gone, but not for that of another cluster.
+    assert asked == [URL] * 2  # a third-party service must not be queried on every round
+    # The saved members replace an unreachable registry, but not the registry of another cluster.
     flags = f"--discovery={URL}", "--data-dir=x"
     assert await find(tmp_path, *flags, peers=peers) == LISTED[1:]
     with pytest.raises(StartError, match="http://registry/U: nobody is there"):

@@ -22,7 +22,7 @@ TOKENS = {"alice": "a", "own": "o"}
 
 
 class AskedMember:
-    """One with users on. `ask` gives the members as the proxy hears of them."""
+    """A member with authentication enabled. `ask` returns the member list that the proxy receives."""
 
     def __init__(self, *user: str) -> None:
         self.upstreams: Any = FakeUpstreams()

@@ -12,7 +12,7 @@ def test_the_order_rotates_to_start_at_the_active_endpoint() -> None:
     order = EndpointOrder([A, B, C])
     order.put_first(C)
     assert list(order) == [C, A, B]
-    order.put_first(D)  # nobody knows it
+    order.put_first(D)  # an unknown endpoint
     order.move_past(A)  # it is not first
     assert list(order) == [C, A, B]
     order.move_past(C)

@@ -105,7 +105,7 @@ async def test_proxies_and_loops_are_detected() -> None:
     [
         (["http://127.0.0.1:2379"], (), True),
         (["http://localhost:2379"], (), True),
-        (["http://127.0.0.1:2380"], (), False),  # somebody else's place: a proxy's, or another cluster's
+        (["http://127.0.0.1:2380"], (), False),  # another address: a proxy or another cluster
         ([], (), False),
         (["http://127.0.0.1:2379"], ((MARK, b"other"),), False),
     ],

@@ -14,18 +14,18 @@ from dualmode.proxy.endpoints.connecting import Stall, end_stalls
 from dualmode.proxy.endpoints.probing import request_head
 from dualmode.urls import Url
 
-#: Looks at a connection: when, what waits for the member, and when it has last said anything.
+#: A sample of a connection: the time, the unsent bytes, and when the member last sent data.
 Look = tuple[float, int, float]
 
 
 @pytest.mark.parametrize(
     ("looks", "lasts_seconds"),
     [
-        ([(100.0, 0, 10.0)], 0),  # nothing to say for long
-        ([(100.0, 0, 10.0), (101.0, 5, 10.0)], 1),  # it began after the last look
+        ([(100.0, 0, 10.0)], 0),  # idle for a long time
+        ([(100.0, 0, 10.0), (101.0, 5, 10.0)], 1),  # the stall began after the previous sample
         ([(100.0, 5, 10.0), (101.0, 5, 10.0), (104.0, 9, 10.0)], 4),
-        ([(100.0, 5, 10.0), (104.0, 4, 10.0)], 0),  # slowly, but it takes
-        ([(100.0, 5, 10.0), (104.0, 9, 103.0)], 0),  # more has come than it took
+        ([(100.0, 5, 10.0), (104.0, 4, 10.0)], 0),  # the member reads slowly
+        ([(100.0, 5, 10.0), (104.0, 9, 103.0)], 0),  # the backlog grew, but the member is responding
         ([(100.0, 5, 10.0), (104.0, 0, 10.0), (105.0, 5, 10.0)], 1),
     ],
 )

@@ -22,7 +22,7 @@ METADATA = CallMetadata(((b"token", b"t"), (b"grpc-timeout", b"5S"), (b"grpc-enc
 
 
 class Outcome:
-    """Of a task: what it gave, or the error."""
+    """The result or the error of a task."""
 
     value: Any = None
     error: RpcError | None = None
@@ -36,7 +36,7 @@ class Outcome:
 
 @asynccontextmanager
 async def asking(upstreams: FakeUpstreams, path: bytes) -> AsyncIterator[Outcome]:
-    """A unary call under way, over at the end of the block."""
+    """Start a unary call, which is finished when the block exits."""
     outcome = Outcome()
     forward = MessageForward(upstreams)  # type: ignore[arg-type]
     with trio.fail_after(5):
@@ -63,7 +63,7 @@ async def test_metadata_is_forwarded_and_the_response_is_returned() -> None:
 
 @pytest.mark.parametrize("path", [RANGE, PUT])
 async def test_a_members_error_is_passed_on(path: bytes) -> None:
-    """Also one that says the member cannot serve: it has said so."""
+    """Even UNAVAILABLE is not retried if the member itself returned it."""
     upstreams = FakeUpstreams()
     async with asking(upstreams, path) as outcome:
         upstreams.asked[0].fail(14, b"etcdserver: no leader")

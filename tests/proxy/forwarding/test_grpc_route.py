@@ -38,7 +38,7 @@ RANGE, PUT = "/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put"
 
 
 class Member:
-    """A server behind the proxy. What it was asked is in `asked`; `behave` says what it does with a whole call."""
+    """A server behind the proxy. `asked` records its requests, and `behave` handles each complete call."""
 
     def __init__(self, name: bytes) -> None:
         self.name = name
@@ -86,7 +86,7 @@ class Member:
 
 @asynccontextmanager
 async def proxied(count: int = 1, **bounds: float) -> AsyncIterator[tuple[Channel, list[Member], Upstreams, Server]]:
-    """A channel to a proxy in front of members."""
+    """Yield a channel to a proxy in front of members."""
     members = [Member(b"m%d" % number) for number in range(count)]
     async with AsyncExitStack() as stack:
         for member in members:
@@ -126,7 +126,7 @@ async def test_an_error_without_body_stays_one_header_block() -> None:
         with pytest.raises(CallError) as raised:
             await stream.receive()
         assert (raised.value.code, raised.value.message) == (Code.FAILED_PRECONDITION, "no way")
-        assert stream.trailers == ()  # it was all in the head
+        assert stream.trailers == ()  # a trailers-only response
 
 
 async def test_streams_pass_both_ways_with_large_messages() -> None:
@@ -188,7 +188,7 @@ async def test_a_slow_client_applies_backpressure_without_blocking_other_calls()
                 sink.link.send_data(sink.stream_id, frame(b"y" * 100_000))
             await trio.sleep(0.2)
             held = sink.link.unsent_bytes(sink.stream_id)
-            # What has left is in the client's window, the proxy's bound, and the window between.
+            # The data that was sent is in the client's window, the proxy's buffer and the upstream window.
             passed = 200 * 100_005 - held
             assert passed <= (HTTP2_STREAM_WINDOW_BYTES + UNSENT_BYTES + PROXY_STREAM_WINDOW_BYTES + 20_000)
             assert await _who(channel) == b"m0"
@@ -232,7 +232,7 @@ async def test_another_endpoint_takes_over() -> None:
 
 
 async def _who(channel: Channel) -> bytes:
-    """Which member answers."""
+    """Return the name of the member that responds."""
     with await channel.stream(RANGE) as stream:
         await stream.close_send()
         messages = [message async for message in stream]

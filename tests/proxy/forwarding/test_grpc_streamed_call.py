@@ -20,7 +20,7 @@ LATE = (14, TIMEOUT.message)
 
 
 class FakeMember:
-    """Stands for `Upstreams` and for their one connection."""
+    """A stand-in for both `Upstreams` and its single connection."""
 
     scheme = b"http"
     problem = "nobody is there"
@@ -57,7 +57,7 @@ class FakeMember:
     after_read = at_flush
 
     def with_capacity(self, full: FakeMember) -> None:
-        """No other connection."""
+        """Return None; there is no other connection."""
 
     def when_capacity(self, full: FakeMember, call: Callable[[], None]) -> None:
         self._calls.append(call)
@@ -66,7 +66,7 @@ class FakeMember:
         self._calls.append(lambda: call(self.ready))
 
     def turn(self) -> None:
-        """The read is handled, the output leaves, or whatever else was waited for comes."""
+        """Run the pending callbacks, as after a read, a flush or any other awaited event."""
         calls, self._calls = self._calls, []
         for call in calls:
             call()
@@ -93,7 +93,7 @@ class FakeMember:
 
 
 class Case:
-    """A call that has begun."""
+    """A call that has started."""
 
     def __init__(self, head: RequestHead = HEAD, body: bytes = b"") -> None:
         self.member = FakeMember()
@@ -104,7 +104,7 @@ class Case:
         self.client: Any = route.serve(self.link, 1, head, body)
 
     def ask(self) -> None:
-        """Sends the whole request."""
+        """Send the complete request."""
         self.client.on_data(b"question", 8)
         self.client.on_end(())
         self.member.turn()
@@ -139,7 +139,7 @@ def test_a_call_waits_for_a_free_stream_and_for_a_member() -> None:
     case.member.has_capacity = False
     case.ask()
     case.member.ready = None
-    case.member.turn()  # there is room, it seems; but when the call wants to leave nobody is there
+    case.member.turn()  # capacity is reported, but the member is gone before the call is sent
     case.member.ready, case.member.has_capacity = case.member, True
     for _ in range(2):
         case.member.turn()
@@ -197,7 +197,7 @@ def test_data_received_before_the_member_was_lost_is_forwarded() -> None:
 
 
 def patient(body: bytes) -> Case:
-    """A call whose client waits for five seconds; its request came in one read, or comes in pieces."""
+    """Return a call with a five-second timeout, whose request arrives in one read or in chunks."""
     fields = ((b"content-type", b"application/grpc"), (b"grpc-timeout", b"5S"))
     case = Case(RequestHead(b"POST", b"http", b"here", b"/any/Thing", fields), body)
     if not body:

@@ -102,7 +102,7 @@ async def proxied(
 
 
 def parts(answer: bytes) -> tuple[int, dict[str, list[str]], bytes]:
-    """Status, fields and body of an HTTP/1.1 answer (not chunked)."""
+    """Return the status, fields and body of an HTTP/1.1 response that is not chunked."""
     head, _, body = answer.partition(b"\r\n\r\n")
     first, *lines = head.decode().split("\r\n")
     fields: dict[str, list[str]] = {}
@@ -224,7 +224,7 @@ async def test_a_request_is_cancelled_when_its_client_disconnects() -> None:
 
 @pytest.mark.parametrize("path", ["/v3/lock/lock", "/v3beta/election/campaign?x", "/v3/lock%2Flock"])
 async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(path: str) -> None:
-    """A client that has closed its half of the connection looks the same, and is told."""
+    """A half-closed client is indistinguishable from a disconnected one, and receives status 499."""
     async with proxied() as (address, (member,), _):
         links: list[Link] = []
         member.behaviour = lambda *call: links.append(call[0])
@@ -239,7 +239,7 @@ async def test_a_lock_request_is_cancelled_as_soon_as_its_client_disconnects(pat
 
 
 async def test_a_write_is_not_forwarded_after_its_client_disconnects(monkeypatch: pytest.MonkeyPatch) -> None:
-    """There may have been no endpoint for some seconds."""
+    """The request may have waited several seconds for an endpoint."""
     async with proxied() as (address, (member,), _):
         monkeypatch.setattr(Exchange, "is_awaited", lambda exchange: False)
         status, _, body = parts(await get(await dial(address), "/v3/kv/put", b"x"))
@@ -252,7 +252,7 @@ async def test_a_read_is_retried_at_another_member_but_a_write_is_not() -> None:
         stream = await dial(address)
         await stream.send_all(b"GET /die HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n")
         status, _, body = parts(await read_all(stream))
-        assert (status, json.loads(body)["code"]) == (503, 14)  # both died of it
+        assert (status, json.loads(body)["code"]) == (503, 14)  # both members failed on it
         assert all(member.asked for member in members)
         assert sum(len(member.asked) for member in members) == ATTEMPTS
         status, _, body = parts(await get(await dial(address), "/die", b"precious"))
@@ -289,7 +289,7 @@ async def test_a_request_fails_when_its_endpoint_is_lost() -> None:
         await stream.send_all(b"POST /park HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: 0\r\n\r\n")
         await until(lambda: bool(member.sinks))
         assert upstreams.ready is not None
-        upstreams.ready.abort()  # as the health watch does with one that is silent
+        upstreams.ready.abort()  # as the health checker does with a silent endpoint
         status, _, body = parts(await read_all(stream))
         assert status == 502
         assert "the endpoint was lost" in json.loads(body)["message"]
@@ -301,7 +301,7 @@ async def test_a_request_fails_at_its_deadline() -> None:
         answer = await get(await dial(address), "/park", extra="grpc-timeout: 50m\r\n")
         status, _, body = parts(answer)
         assert (status, json.loads(body)["code"]) == (504, 4)
-        await until(lambda: any(isinstance(note, tuple) for note in member.sinks[0].heard))  # the member hears of it
+        await until(lambda: any(isinstance(note, tuple) for note in member.sinks[0].heard))  # the member sees a reset
 
 
 async def test_a_request_fails_if_the_member_does_not_read_its_body() -> None:

@@ -47,7 +47,7 @@ async def test_a_request_without_a_timely_response_fails(
         sink = timeouts(head, PEER, parked).serve(link, 1, head, b"" if body_limit == STREAMED else b"body")
         assert sink is not None
         if body_limit == STREAMED:
-            await trio.sleep(60)  # the client has not said all
+            await trio.sleep(60)  # the request is still incomplete
             assert link.answer().head is None
             sink.on_end(())
         await trio.sleep(4)
@@ -56,9 +56,9 @@ async def test_a_request_without_a_timely_response_fails(
         answer = link.answer()
         assert answer.field(b":status") == (b"200" if head is GRPC else b"504")
         if head is GRPC:
-            assert answer.grpc_status[0] == Code.UNAVAILABLE  # clients would repeat a write that is DEADLINE_EXCEEDED
+            assert answer.grpc_status[0] == Code.UNAVAILABLE  # clients would retry a write after DEADLINE_EXCEEDED
         assert "did not respond within 5 s" in f"{answer.head and answer.head.pairs}{answer.body!r}"
-        assert any(isinstance(note, tuple) for note in parked.sinks[0].heard)  # the member hears of it
+        assert any(isinstance(note, tuple) for note in parked.sinks[0].heard)  # the member sees a reset
         parked.sinks[0].link.respond(1, HEAD, b"late", OK_TRAILERS)
         assert answer.body != b"late"
         assert not timeouts.waiting

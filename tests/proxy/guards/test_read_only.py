@@ -19,7 +19,7 @@ PEER = PeerIdentity("client", is_tls=False)
 
 
 class Forward:
-    """The route behind the guard; keeps what it is given."""
+    """The route behind the guard, which records what it receives."""
 
     body_limit = -1
 
@@ -72,7 +72,7 @@ def test_calls_that_only_read_pass(path: str) -> None:
 
 @pytest.mark.parametrize("service", ["KV", "Lease", "Auth", "Cluster", "Maintenance"])
 def test_every_mutating_call_is_refused(service: str) -> None:
-    """Everything that etcd has, but what is known to be harmless."""
+    """Covers every etcd method except those known to be harmless."""
     changing = {
         "KV": ["Put", "DeleteRange", "Compact"],
         "Lease": ["LeaseGrant", "LeaseRevoke", "LeaseKeepAlive"],
@@ -123,7 +123,7 @@ def test_a_mutating_path_is_refused_in_every_form(method: str, path: str) -> Non
 @pytest.mark.parametrize("method", ["POST", "GET", "HEAD", "OPTIONS"])
 @pytest.mark.parametrize("content_type", ["application/grpc", "Application/gRPC", "APPLICATION/GRPC+proto"])
 def test_a_grpc_call_is_recognised_by_its_content_type(method: str, content_type: str) -> None:
-    """As the mux takes it."""
+    """The content type is case-insensitive, as in the mux."""
     fields = ((b"content-type", content_type.encode()),)
     assert not passes(RequestHead(method.encode(), b"http", b"x", b"/etcdserverpb.KV/Put", fields))
     assert passes(RequestHead(method.encode(), b"http", b"x", b"/etcdserverpb.KV/Range", fields))
@@ -159,7 +159,7 @@ def test_only_read_only_transactions_are_forwarded(txn: Any, expected: bool) -> 
 
 
 class Whole(Forward):
-    """A route that takes requests as a whole, as that of a namespace does."""
+    """A route that buffers complete requests, as a namespace's route does."""
 
     body_limit = 1 << 20
 
@@ -181,7 +181,7 @@ def test_only_read_only_transactions_reach_a_buffering_route(operation: Any, is_
 
 
 READING = b'{"success": [{"request_range": {"key": "YQ=="}}, {"requestTxn": {"failure": [{"requestRange": {}}]}}]}'
-#: A transaction as JSON, and what comes of it: the status, or 0 where it goes on.
+#: JSON transactions and their expected HTTP status, or 0 if they are forwarded.
 JSON_TXNS = {
     b"": 0,
     b"{}": 0,
@@ -201,7 +201,7 @@ JSON_TXNS = {
 @pytest.mark.parametrize("path", ["/v3/kv/txn", "/v3beta/kv/txn?x=1", "/v3/kv%2Ftxn", "//v3/kv/txn"])
 @pytest.mark.parametrize(("body", "status"), JSON_TXNS.items())
 def test_json_transactions_are_forwarded_only_as_inspected(path: str, body: bytes, status: int) -> None:
-    """The member gets what was looked into, and no other text that it might read in another way."""
+    """The member receives the inspected transaction, not the original text, which it might parse differently."""
     forward, link = Forward(), FakeLink()
     head = RequestHead(b"POST", b"http", b"here", path.encode(), ((b"content-length", b"%d" % len(body)),), b"1.1")
     ReadOnlyGuard(forward)(head, PEER, forward).serve(link, 1, head, body)

@@ -27,7 +27,7 @@ def test_an_error_gives_the_line_number_but_not_its_content(text: str, line: int
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_a_byte_order_mark_and_crlf_line_endings_are_accepted(encoding: str, tmp_path: Path) -> None:
-    """With a byte order mark, which would otherwise belong to the first name, and the line ends of Windows."""
+    """The byte order mark would otherwise become part of the first name."""
     file = tmp_path / "users"
     file.write_bytes("j\u00fcrgen:secret\r\nbob:x\r\n".encode(encoding))
     assert read_credentials(file) == {"j\u00fcrgen": "secret", "bob": "x"}

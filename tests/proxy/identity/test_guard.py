@@ -28,7 +28,7 @@ OLD = RpcError(Code.INVALID_ARGUMENT, "etcdserver: revision of auth store is old
 
 
 class FakeLogins:
-    """Knows alice. Logins are answered by `settle`, or at once when a token is there."""
+    """Logins for the user alice. They complete on `settle`, or immediately if a token is cached."""
 
     def __init__(self) -> None:
         self.token = ""
@@ -57,7 +57,7 @@ class FakeLogins:
 
 
 class Behind:
-    """The route behind: notes what it gets; the test answers."""
+    """The route behind the guard. It records requests, and the test responds."""
 
     def __init__(self, body_limit: int = STREAMED) -> None:
         self.body_limit = body_limit

@@ -13,7 +13,7 @@ from dualmode.throttling.clients import Clients
 
 
 class Logins:
-    """Of a file that has alice."""
+    """The logins of a credentials file that contains alice."""
 
     def knows(self, name: str) -> bool:
         return name == "alice"

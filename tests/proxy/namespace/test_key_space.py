@@ -10,13 +10,13 @@ from dualmode.api.key_range import prefix_end
 from dualmode.errors import RpcError
 from dualmode.proxy.namespace.key_space import KeySpace
 
-#: Few bytes, so that keys, ends and prefixes meet.
+#: A small alphabet, so that keys, range ends and prefixes often collide.
 BYTES = st.lists(st.sampled_from(b"\x00\x01an\xfe\xff"), max_size=4).map(bytes)
 PREFIXES = BYTES.filter(bool)
 
 
 def contains(key: bytes, range_end: bytes, candidate: bytes) -> bool:
-    """As etcd reads an interval."""
+    """Return whether an interval contains a key, by etcd's rules."""
     if not range_end:
         return candidate == key
     return candidate >= key and (range_end == b"\0" or candidate < range_end)

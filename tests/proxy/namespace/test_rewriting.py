@@ -31,7 +31,7 @@ METHODS: Final[dict[str, Any]] = {
     for service in POOL.FindFileByName(file).services_by_name.values()
     for method in service.methods
 }
-#: Fields of bytes that are none. One that is new has to be looked at, and put here or into the table.
+#: Bytes fields that are not keys. Each new bytes field must be added here or to the rewriting table.
 NO_KEYS: Final = {
     "etcdserverpb.Compare.value",
     "etcdserverpb.PutRequest.value",
@@ -44,14 +44,14 @@ NO_KEYS: Final = {
 }
 PREFIX: Final = b"<ns>"
 SPACE: Final = KeySpace(PREFIX)
-#: Deep enough for a transaction in a transaction.
+#: Deep enough for a nested transaction.
 DEPTH: Final = 6
 
 Path = tuple[str, ...]
 
 
 def bytes_fields(descriptor: Any, path: Path = ()) -> Iterator[tuple[Path, str]]:
-    """The way to each field of bytes in a message, and the field's full name."""
+    """List the path and the full name of each bytes field in a message."""
     for field in descriptor.fields:
         if field.type == FieldDescriptor.TYPE_BYTES:
             yield (*path, field.name), field.full_name
@@ -64,7 +64,7 @@ def key_paths(descriptor: Any) -> list[Path]:
 
 
 def place(message: Any, path: Path, value: bytes) -> Any:
-    """Sets the field at the end of a path, making what is on the way. Its `key` is set too: an end alone is nothing."""
+    """Set the field at `path`, creating its parents. Also set `key`, without which a range end has no meaning."""
     *way, last = path
     for name in way:
         part = getattr(message, name)
@@ -82,7 +82,7 @@ def place(message: Any, path: Path, value: bytes) -> Any:
 
 
 def at(message: Any, path: Path) -> bytes:
-    """What stands there."""
+    """Return the value at `path`."""
     for name in path:
         message = getattr(message, name)
         if not isinstance(message, bytes) and hasattr(message, "append"):
@@ -195,7 +195,7 @@ def test_intervals_in_transactions(inside: tuple[bytes, bytes], at_member: tuple
     ],
 )
 def test_intervals_of_watches(inside: tuple[bytes, bytes], at_member: tuple[bytes, bytes]) -> None:
-    """An empty key is the first one, as with etcd."""
+    """An empty key means the first key, as in etcd."""
     create = pb.WatchCreateRequest(key=inside[0], range_end=inside[1])
     request = pb.WatchRequest(create_request=create)
     REWRITTEN["etcdserverpb.Watch/Watch"].request(SPACE, request)
@@ -209,7 +209,7 @@ def test_other_watch_requests_are_unchanged() -> None:
 
 
 def test_unset_submessages_stay_unset() -> None:
-    """A message that is not set says something."""
+    """The absence of a submessage is meaningful."""
     for name, request in (
         ("etcdserverpb.Auth/RoleGrantPermission", pb.AuthRoleGrantPermissionRequest(name="r")),
         ("v3electionpb.Election/Proclaim", v3electionpb.ProclaimRequest(value=b"v")),

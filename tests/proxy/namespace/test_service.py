@@ -34,7 +34,7 @@ KV = {"create_revision": 3, "mod_revision": 4, "version": 2, "value": b"v"}
 
 
 class Case:
-    """A namespaced proxy, without watches shared."""
+    """A namespaced proxy without watch sharing."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         self.upstreams = FakeUpstreams()
@@ -48,7 +48,7 @@ class Case:
         self.sinks: list[Any] = []
 
     async def ask(self, head: RequestHead, body: bytes) -> Answer:
-        """Sends a request; what the client has got so far."""
+        """Send a request and return the response received so far."""
         route = self.mux.resolve(head, PEER)
         number = 2 * len(self.sinks) + 1
         sink = route.serve(self.link, number, head, body)
@@ -107,7 +107,7 @@ async def test_a_lock_call_is_cancelled_when_its_client_disconnects() -> None:
 
 
 async def test_a_members_rate_limit_error_keeps_its_retry_hint() -> None:
-    """To a program as well, as without a namespace."""
+    """The retry headers are passed on, as they are without a namespace."""
     async with case() as it:
         over_grpc = await it.grpc("/etcdserverpb.KV/Range", pb.RangeRequest(key=b"a"))
         over_json = await it.json("/v3/kv/range", {"key": "YQ=="})
@@ -135,7 +135,7 @@ async def test_a_unary_call_over_json() -> None:
 
 
 async def test_a_large_response_is_sent_incrementally(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Over gRPC and as JSON; nobody else waits for the whole of it."""
+    """Other tasks keep running while it is sent, over both gRPC and JSON."""
     monkeypatch.setattr(service, "LONG_MESSAGE_BYTES", 10_000)
     keys = [b"%06d" % number for number in range(10 * STEP_FIELDS)]
     async with case() as it:
@@ -176,7 +176,7 @@ async def test_errors_of_members_pass_unchanged() -> None:
 
 
 async def test_unknown_fields_are_dropped() -> None:
-    """Those of a later release may be keys."""
+    """Fields added in a later release may contain keys."""
     unknown = b"\xa2\x06\x07unknown"  # field 100
     async with case() as it:
         head = RequestHead(

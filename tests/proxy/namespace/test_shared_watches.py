@@ -35,7 +35,7 @@ class Case:
         self._link = link
 
     def open(self, number: int) -> Answer:
-        """A client's stream with one watch of all keys from "a" on."""
+        """Open a client stream with one watch of all keys from "a" onward."""
         head = RequestHead(b"POST", b"http", b"here", PATH, ((b"content-type", b"application/grpc"),))
         sink = self._route.serve(self._link, number, head, b"")
         assert sink is not None
@@ -54,7 +54,7 @@ class Case:
 
 @asynccontextmanager
 async def two_clients() -> AsyncIterator[tuple[Case, list[Answer]]]:
-    """Both watches are made; the second rides on the first."""
+    """Create a watch for each of two clients. The second shares the upstream watch of the first."""
     with trio.fail_after(5):
         async with trio.open_nursery() as nursery:
             upstreams = FakeUpstreams()
@@ -93,6 +93,6 @@ async def test_an_event_outside_the_namespace_fails_only_the_affected_streams(ke
         for answer in answers:
             assert answer.grpc_status == (13, "dualmode: the member returned a key outside the namespace")
             assert len(answer.messages) == 1
-        case.open(5)  # the service goes on
+        case.open(5)  # the service keeps running
         await wait_all_tasks_blocked()
         assert len(case.upstreams.asked) == 2

@@ -25,7 +25,7 @@ HEAD = Fields((b":status", b"200"), (b"content-type", b"application/grpc"))
 
 
 class FakeLink:
-    """Takes note of what is sent."""
+    """A link that records what is sent."""
 
     peer = PEER
 
@@ -76,7 +76,7 @@ class Served:
 
 
 class Clock:
-    """Every look is a quarter of a second later."""
+    """A clock that advances by 0.25 s on every read."""
 
     def __init__(self) -> None:
         self.seconds = 0.0
@@ -262,7 +262,7 @@ def test_no_line_without_the_option(tmp_path: Path, etcd: Server) -> None:
 
 @pytest.mark.interop
 def test_calls_in_a_namespace_are_logged_with_their_endpoint(tmp_path: Path, etcd: Server) -> None:
-    """In a namespace each call is made anew, and has no sink that knows where it went."""
+    """In a namespace each call is reissued, so it has no sink that knows its endpoint."""
     log = tmp_path / "log"
     paths = ("/etcdserverpb.KV/Range", "/v3/kv/range", "/etcdserverpb.Auth/Authenticate")
 

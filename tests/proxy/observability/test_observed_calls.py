@@ -11,7 +11,7 @@ from tests.rpc.fake_link import FakeLink, grpc_head
 
 
 class Sink:
-    """Of an answer that is sent piece by piece."""
+    """The sink of a response that is sent in chunks."""
 
     is_reset = False
 
@@ -28,7 +28,7 @@ def test_a_disconnect_during_a_large_response_is_reported() -> None:
 
 
 async def test_each_call_task_records_its_own_endpoint() -> None:
-    """For itself, and for nobody who runs beside it."""
+    """Concurrent tasks do not see each other's endpoint."""
     endpoints = list[str]()
 
     async def ask(call: ObservedCall, endpoint: str | None) -> None:

@@ -75,7 +75,7 @@ async def test_the_proxy_registers_again_after_a_long_outage(autojump_clock: tri
         assert not one.is_registered
         tries = cluster.calls.count("LeaseGrant")
         await trio.sleep(100)
-        assert 8 <= cluster.calls.count("LeaseGrant") - tries <= 13  # ever longer pauses, up to ten seconds
+        assert 8 <= cluster.calls.count("LeaseGrant") - tries <= 13  # back-off up to ten seconds
         cluster.problem = None
         await trio.sleep(11)
         assert one.is_registered

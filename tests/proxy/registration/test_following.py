@@ -50,7 +50,7 @@ async def test_the_list_is_loaded_watched_and_reloaded(autojump_clock: trio.test
         await trio.sleep(11)
         assert urls(following) == ["a:1", "c:1", "d:1"]
 
-        # A watch that the member ends, for want of a leader or of history, is followed by a range too.
+        # The list is also reloaded when the member cancels the watch because of a lost leader or a compaction.
         write(cluster, "e:1")
         cluster.streams[-1].tell(pb.WatchResponse(canceled=True, compact_revision=5))
         await trio.sleep(2)

@@ -19,7 +19,7 @@ def answer(lease: int) -> bytes:
 
 
 def test_responses_arrive_in_request_order() -> None:
-    """Also where one answer is for two requests, with another one between them."""
+    """This holds even if one response serves two requests that have a third between them."""
     sent: list[bytes] = []
     keep_alives, client = KeepAlives(sent.append), Client()
     for lease in (5, 6, 5):

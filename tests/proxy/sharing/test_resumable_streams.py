@@ -33,7 +33,7 @@ RANGE = b"/etcdserverpb.KV/Range"
 
 
 class Case:
-    """Clients of one proxy, and what has come to the members."""
+    """The clients of one proxy, and the calls that its members have received."""
 
     def __init__(self, nursery: trio.Nursery, upstreams: FakeUpstreams, methods: list[Any]) -> None:
         self.upstreams = upstreams
@@ -50,23 +50,23 @@ class Case:
         return sink, self._link.answer(self._newest)
 
     def ask(self, path: bytes, message: Any) -> Answer:
-        """A unary call."""
+        """Make a unary call."""
         self._newest += 2
         self._routes[path].serve(self._link, self._newest, grpc_head(path), frame(message.SerializeToString()))
         return self._link.answer(self._newest)
 
     @property
     def member(self) -> Asked:
-        """The newest stream that has come to one."""
+        """The newest stream that a member has received."""
         return self.upstreams.asked[-1]
 
     async def until_asked(self, path: bytes, count: int) -> None:
-        """So many calls of this method have come to the members."""
+        """Wait until the members have received `count` calls of this method."""
         await until(lambda: sum(asked.head.get(b":path") == path for asked in self.upstreams.asked) >= count)
         await wait_all_tasks_blocked()
 
     async def lose_member(self) -> None:
-        """Another one is there at once."""
+        """Drop the current member and wait until the stream resumes at the next one."""
         count = len(self.upstreams.asked)
         self.member.lose(may_have_left=True)
         await until(lambda: len(self.upstreams.asked) > count)
@@ -221,7 +221,7 @@ async def test_an_observer_receives_each_leader_once() -> None:
         case.member.send(leader(5))
         await case.lose_member()
         assert v3electionpb.LeaderRequest.FromString(case.member.messages[0]).name == b"e"
-        for revision in (4, 5, 7):  # this one was behind
+        for revision in (4, 5, 7):  # the new member lags
             case.member.send(leader(revision))
         await wait_all_tasks_blocked()
         assert answer.messages == [leader(5), leader(7)]
@@ -231,7 +231,7 @@ async def test_an_observer_receives_each_leader_once() -> None:
 
 
 async def test_an_observer_receives_a_new_leader_whose_key_is_older() -> None:
-    """Whose key was written before the last word of the one who led."""
+    """The new leader's key was written before the previous leader's last proclamation."""
     async with serving() as case:
         _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
         await wait_all_tasks_blocked()
@@ -239,7 +239,7 @@ async def test_an_observer_receives_a_new_leader_whose_key_is_older() -> None:
         for message in told:
             case.member.send(message)
         await case.lose_member()
-        case.member.send(leader(9))  # this one is behind
+        case.member.send(leader(9))  # the new member lags
         await wait_all_tasks_blocked()
         assert answer.messages == told
 
@@ -275,8 +275,10 @@ def watch_response(**fields: Any) -> bytes:
 async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
     is_taken: bool, autojump_clock: MockClock
 ) -> None:
-    """Where no watch of others holds the answer back, and nothing overtakes what was asked before. A client whose token
-    has ended stays where it has its watches."""
+    """On a private stream, other clients' watches cannot delay the response, and requests keep their order.
+
+    A client whose token has expired stays on the shared stream.
+    """
     async with serving() as case:
         creates = [pb.WatchRequest(create_request={"key": key, "watch_id": len(key)}) for key in (b"k", b"kk")]
         sink, answer = case.open(WATCH, *creates)
@@ -313,7 +315,7 @@ async def test_a_client_with_a_stalled_progress_request_gets_a_private_stream(
 
 @pytest.mark.slow
 async def test_a_stream_that_fails_during_a_move_does_not_affect_other_clients(autojump_clock: MockClock) -> None:
-    """The member's word on its token comes some turns of the loop behind the end of its watches."""
+    """The result of the token check arrives a few event-loop iterations after the client's watches have ended."""
     for turns in 4 * (0, 1, 2, 3, 4, 5):
         async with serving() as case:
             for _ in range(2):

@@ -24,14 +24,14 @@ from dualmode.rpc.grpc.framing import unframed
 
 
 class Member:
-    """All events, and watches on them. A watch in the past is brought up to date in one response when it is made."""
+    """A fake member with an event log. A historical watch catches up in one response when it is created."""
 
     def __init__(self) -> None:
         self.revision = 10
         self.compacted = 0
         self.log: list[tuple[int, bytes]] = [(number, b"a" if number % 2 else b"b") for number in range(2, 11)]
         self.watches: dict[int, Any] = {}
-        #: Whose past was compacted: they hold progress back, too, until they are cancelled.
+        #: Compacted watches, which also block progress responses until they are cancelled.
         self.ended: set[int] = set()
         self.made = 0
         self.control: deque[bytes] = deque()
@@ -49,7 +49,7 @@ class Member:
             if self.watches.pop(watch_id, None) is not None or is_ended:
                 self.control.append(self._response(watch_id, canceled=True))
         else:
-            # Everything that was sent before is before it. A watch whose start is still to come holds it back.
+            # The progress response follows all earlier events. A watch on a future revision suppresses it.
             if not self.ended and all(watch.start_revision <= self.revision for watch in self.watches.values()):
                 self.events.append(self._response(-1))
 
@@ -88,7 +88,7 @@ class Member:
 
 
 class Client:
-    """One client: what it was sent on each watch, and what it asked for."""
+    """A client's requests, and the responses that it received on each watch."""
 
     def __init__(self) -> None:
         self.unsent_bytes = 0
@@ -119,7 +119,7 @@ class Client:
 
 
 class World:
-    """Everything together, driven by hand."""
+    """A member, the shared watches and their clients, stepped by the test."""
 
     def __init__(self) -> None:
         self.member = Member()
@@ -133,17 +133,17 @@ class World:
         return self.clients[-1]
 
     def put_elsewhere(self, count: int) -> None:
-        """The revision goes on without an event for anybody here."""
+        """Advance the revision without an event for any watch."""
         self.member.revision += count
 
     def deliver(self, queue: deque[bytes] | None = None) -> None:
-        """One response, or all."""
+        """Deliver one response, or all of them."""
         member = self.member
         if queue is None:
             while member.control or member.events:
                 self.shared.on_response((member.control or member.events).popleft())
         elif queue:
-            # A member never speaks of a watch before it has confirmed that one.
+            # A member never sends events for a watch before confirming its creation.
             watch_id = pb.WatchResponse.FromString(queue[0]).watch_id
             while watch_id > 0 and queue is member.events and self._is_unconfirmed(watch_id):
                 self.shared.on_response(member.control.popleft())
@@ -154,7 +154,7 @@ class World:
         return any(one.created and one.watch_id == watch_id for one in answers)
 
     def lose_member(self, behind: int = 0) -> None:
-        """What was on its way is lost; another member takes over, which may be behind for a while."""
+        """Drop the responses in flight and fail over to another member, which may lag for a while."""
         before, self.member = self.member, Member()
         self.member.revision, self.member.log = before.revision, before.log
         self.member.compacted = before.compacted
@@ -165,14 +165,14 @@ class World:
         self.shared.resend()
 
     def catch_up(self) -> None:
-        """The new member has heard of everything."""
+        """Bring the new member up to date."""
         for revision, key in self.lost_events:
             self.member.revision = revision - 1
             self.member.put(key)
         self.lost_events = []
 
     def settle(self) -> None:
-        """Everybody reads, everything is delivered."""
+        """Let all clients read, and deliver all responses."""
         while True:
             self.deliver()
             for client, stream in self.clients:
@@ -227,7 +227,7 @@ def test_an_event_that_overtakes_the_create_response_is_not_lost() -> None:
     two, second = world.client()
     world.shared.create(second, create())
     world.member.put(b"a")
-    world.deliver(world.member.events)  # the group hears of it before the second watch is confirmed
+    world.deliver(world.member.events)  # the group receives it before the second watch is confirmed
     assert two.received == []
     world.deliver()
     assert one.revisions(0) == two.revisions(0) == [11]
@@ -302,7 +302,7 @@ def test_an_interrupted_fragmented_response_is_completed_by_the_next_member() ->
 
 
 def test_a_watch_resumes_from_the_last_progress_notification() -> None:
-    """Nothing has happened to the key for long, and the past is compacted."""
+    """The key has not changed for a long time, and its history is compacted."""
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create())
@@ -320,7 +320,7 @@ def test_a_watch_resumes_from_the_last_progress_notification() -> None:
 
 
 def test_earlier_progress_does_not_advance_a_new_watch() -> None:
-    """It brings the past, which takes its time, and then the member is lost."""
+    """The member is lost while the new watch is still waiting for its historical events."""
     world = World()
     _, first = world.client()
     world.shared.create(first, create(b"b"))
@@ -340,7 +340,7 @@ def test_earlier_progress_does_not_advance_a_new_watch() -> None:
 
 
 def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
-    """Nothing has happened to its key since, and the past is compacted."""
+    """The client's key has not changed since, and its history is compacted."""
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create())
@@ -359,7 +359,7 @@ def test_a_client_keeps_its_progress_when_it_moves_to_another_stream() -> None:
 
 
 def test_a_watch_from_the_next_revision_does_not_block_progress() -> None:
-    """As who has read everything, and watches from there on, begins."""
+    """A client starts such a watch after it has read the current state."""
     world = World()
     (one, first), (two, second) = world.client(), world.client()
     world.shared.create(first, create(b"b"))
@@ -439,7 +439,7 @@ def test_a_watch_from_a_compacted_revision_is_cancelled() -> None:
 
 @pytest.mark.parametrize("riders", [1, 2])
 def test_a_cancel_response_has_the_current_revision(riders: int) -> None:
-    """As the member would answer, though it is not the member that ends the watch."""
+    """The response matches what the member would send, although the proxy cancels the watch itself."""
     world = World()
     clients = [world.client() for _ in range(riders)]
     for _, stream in clients:
@@ -448,7 +448,7 @@ def test_a_cancel_response_has_the_current_revision(riders: int) -> None:
     world.put_elsewhere(7)
     client, stream = clients[0]
     world.shared.cancel(stream, 4)
-    world.shared.create(stream, create(b"a", watch_id=4))  # the id is free at once
+    world.shared.create(stream, create(b"a", watch_id=4))  # the ID is free immediately
     world.shared.create(stream, create(b"b", watch_id=4))
     world.deliver()
     told = [(one.watch_id, one.created, one.canceled, one.header.revision) for one in client.received]
@@ -495,7 +495,7 @@ def test_cancelling_a_watch_does_not_affect_other_clients() -> None:
 
 
 def test_requests_reach_the_member_in_the_clients_order() -> None:
-    """Also to end what it has not confirmed yet: else its word on progress would come before that on the end."""
+    """This includes cancelling an unconfirmed watch. Otherwise progress could overtake the cancel response."""
     sent = list[str]()
     shared = SharedWatches(lambda data: sent.append(str(pb.WatchRequest.FromString(data).WhichOneof("request_union"))))
     stream = shared.open(Client())
@@ -509,7 +509,7 @@ def test_requests_reach_the_member_in_the_clients_order() -> None:
 
 
 def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None:
-    """Its watches go on where they were; nobody else is kept waiting for progress."""
+    """The client's watches resume at their positions, and progress for other clients is not blocked."""
     world = World()
     own_member = Member()
     private = SharedWatches(own_member.take)
@@ -537,9 +537,9 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
     world.shared.request_progress(second)
     world.deliver()
     assert (one.revisions(1), one.revisions(2)) == ([11, 13], [14])
-    # What it asked for itself is held back by its own watch, as it would be without a proxy.
+    # The client's own progress request is blocked by its own watch, as it would be without a proxy.
     assert [(answer.watch_id, answer.created) for answer in one.received if not answer.events] == [(1, True), (2, True)]
-    # The member has dropped one question, so its next answer may be to that one: it is asked once more.
+    # The member dropped one progress request, so its next response is ambiguous and the request is repeated.
     assert (two.revisions(1), two.received[-1].watch_id) == ([11, 13], 1)
     world.shared.retry_progress()
     world.deliver()
@@ -551,7 +551,7 @@ def test_a_client_that_watches_a_future_revision_gets_a_private_stream() -> None
 
 
 def test_a_client_moved_to_a_private_stream_gets_pending_cancel_responses() -> None:
-    """Also where nobody is left on the one before, which ends."""
+    """This holds even if the previous stream has no clients left and closes."""
     for cancelled_before_it_is_made in (True, False):
         world = World()
         own_member = Member()
@@ -585,7 +585,7 @@ def test_progress_is_reported_after_all_earlier_events() -> None:
     world = World()
     one, first = world.client()
     two, second = world.client()
-    world.shared.request_progress(first)  # no watches: no answer
+    world.shared.request_progress(first)  # no watches, so no response
     world.shared.create(first, create())
     world.shared.create(second, create())
     world.deliver()
@@ -608,7 +608,7 @@ def test_progress_is_reported_after_all_earlier_events() -> None:
 
 
 def test_progress_is_reported_after_failover_without_new_events() -> None:
-    """Members do not answer while the first revision of a watch is still to come."""
+    """Members ignore progress requests while a watch's start revision is in the future."""
     world = World()
     client, stream = world.client()
     world.shared.create(stream, create(b"a"))
@@ -714,11 +714,11 @@ STEPS = st.lists(
 @pytest.mark.slow
 @settings(max_examples=300, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(STEPS)
-# A watch in the past is made at the revision its group comes to next, and has brought nothing yet.
+# A historical watch is created at its group's next revision and has delivered nothing yet.
 @example([("create", 0, b"a", 0), ("put", b"a"), ("create", 0, b"a", 1)])
-# The next member is behind: a watch that is made there hears of more than those who go on from the one before.
+# The next member lags, so a watch created there receives more events than the resumed watches.
 @example([("put", b"a"), ("create", 0, b"a", 1), ("create", 0, b"a", 0), ("events",), ("lose", 1)])
-# A client reads on before its question of progress is answered: what it missed comes after that answer.
+# A client resumes reading before its progress request is answered, so the missed events follow that response.
 @example([("stall", 0), ("create", 0, b"a", 0), ("put", b"a"), ("progress", 0), ("events",), ("read", 0)])
 def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tuple[Any, ...]]) -> None:
     world = World()
@@ -774,7 +774,7 @@ def test_every_client_receives_the_same_events_as_without_sharing(steps: list[tu
 
 
 def _check_progress(world: World, asked: dict[tuple[int, int], Any]) -> None:
-    """After an answer that says how far everything is, nothing older comes."""
+    """Check that no older event follows a progress response."""
     for number, (client, _) in enumerate(world.clients):
         told = 0
         for answer in client.received:

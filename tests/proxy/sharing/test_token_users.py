@@ -39,7 +39,7 @@ async def watch(case: Case, token: bytes) -> Answer:
 
 
 async def judge(case: Case, **refused: Any) -> None:
-    """Answers who wants to know whether tokens are taken."""
+    """Respond to all pending token checks."""
     while waiting := [one for one in asked_on(case, RANGE) if not one.sink.http_status]:
         for question in waiting:
             token = (question.head.get(b"token") or b"").decode()
@@ -49,7 +49,7 @@ async def judge(case: Case, **refused: Any) -> None:
 
 
 async def create_all(stream: Asked, answered: int = 0) -> int:
-    """Confirms what was asked for there, but for so many; gives how many watches the member has then."""
+    """Confirm the create requests after the first `answered` requests, and return the member's number of watches."""
     requests = [pb.WatchRequest.FromString(message) for message in stream.messages]
     for request in requests[answered:]:
         if request.WhichOneof("request_union") == "create_request":
@@ -77,7 +77,7 @@ async def test_equal_watches_are_shared_across_the_tokens_of_a_user() -> None:
 
 
 async def test_other_users_and_unknown_tokens_share_nothing() -> None:
-    """Somebody else, whoever shows a token that was given elsewhere, and whoever claims to be a user."""
+    """Covers another user, a token that was issued elsewhere, and a token that equals a user name."""
     async with serving() as case:
         await log_in(case, "alice", "a")
         await log_in(case, "bob", "b")
@@ -99,7 +99,7 @@ async def test_an_invalid_token_cannot_join_the_watches_of_a_valid_one() -> None
 
 
 async def test_watches_outlive_their_token_and_a_newer_token_gets_its_own_stream() -> None:
-    """As at a member. Made anew they would miss what is compacted by now."""
+    """This matches a member. Recreated watches would miss events that have been compacted since."""
     async with serving() as case:
         await log_in(case, "alice", "old")
         await log_in(case, "alice", "new")
@@ -124,7 +124,7 @@ async def test_watches_outlive_their_token_and_a_newer_token_gets_its_own_stream
 
 
 async def test_recently_verified_tokens_are_checked_again_after_a_new_login() -> None:
-    """Who has a new password has none of the old logins any more."""
+    """A password change invalidates all earlier tokens of the user."""
     async with serving() as case:
         await log_in(case, "alice", "old")
         await log_in(case, "alice", "other")

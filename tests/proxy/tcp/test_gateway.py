@@ -27,7 +27,7 @@ DESCRIPTORS = 200
 
 
 class Echo:
-    """A server that greets with its name, then sends back what it hears."""
+    """A server that sends its name and then echoes what it receives."""
 
     def __init__(self, name: str, nursery: trio.Nursery) -> None:
         self.name = name
@@ -36,7 +36,7 @@ class Echo:
         self.port = 0
 
     async def start(self) -> Echo:
-        """On the same port as before."""
+        """Start listening, on the same port as before if restarted."""
         listeners = await trio.open_tcp_listeners(self.port, host="127.0.0.1")
         self.port = listeners[0].socket.getsockname()[1]
         self._scope = trio.CancelScope()
@@ -44,7 +44,7 @@ class Echo:
         return self
 
     def stop(self) -> None:
-        """Its connections are closed, its port is free."""
+        """Close the connections and release the port."""
         self._scope.cancel()
 
     @property
@@ -67,7 +67,7 @@ class Echo:
 
 @dataclass
 class Setting:
-    """A gateway that runs."""
+    """A running gateway."""
 
     gateway: Gateway
     port: int
@@ -80,7 +80,7 @@ class Setting:
         return trio.SocketStream(sock)
 
     async def who(self) -> str:
-        """Which server a new connection comes to; nothing when it is closed at once."""
+        """Return the name of the server that a new connection reaches, or "" if it is closed immediately."""
         async with await self.connect() as stream:
             try:
                 return (await stream.receive_some()).decode()
@@ -129,7 +129,7 @@ async def test_a_remote_that_does_not_read_hits_the_write_timeout() -> None:
 
 async def until(holds: Callable[[], bool]) -> None:
     while not holds():  # noqa: ASYNC110
-        await trio.sleep(0.01)  # between two looks; bounded by the deadline around the test
+        await trio.sleep(0.01)  # the test's deadline limits the polling
 
 
 @pytest.fixture

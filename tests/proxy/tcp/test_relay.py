@@ -22,7 +22,7 @@ PATIENCE_SECONDS = 10.0
 
 
 async def pair() -> tuple[trio.SocketStream, trio.SocketStream]:
-    """Two ends of one TCP connection on loopback."""
+    """Return both ends of a loopback TCP connection."""
     with trio.socket.socket() as listener:
         await listener.bind(("127.0.0.1", 0))
         listener.listen(1)
@@ -34,7 +34,7 @@ async def pair() -> tuple[trio.SocketStream, trio.SocketStream]:
 
 @dataclass
 class Relayed:
-    """Both outer ends of a relay that runs."""
+    """The outer ends of a running relay."""
 
     client: trio.SocketStream
     remote: trio.SocketStream
@@ -130,7 +130,7 @@ async def test_an_aborted_relay_resets_both_ends() -> None:
 
 
 async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
-    """What is under way stays below what the kernel buffers; all of it arrives once it is read."""
+    """Data in flight is limited to the kernel's buffers, and all of it arrives once it is read."""
     async with relayed() as ends:
         for stream in (ends.client, ends.remote):
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 16 * 1024)
@@ -148,7 +148,7 @@ async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(send)
             before = -1
-            while sent != before:  # until it has come to a standstill
+            while sent != before:  # until the sender stalls
                 before = sent
                 await trio.sleep(0.1)
             assert 0 < sent < total / 2
@@ -161,7 +161,7 @@ async def test_a_slow_reader_applies_backpressure_to_its_sender() -> None:
 
 
 async def test_at_most_one_read_is_buffered() -> None:
-    """With streams in memory, where nothing else buffers."""
+    """Uses in-memory streams, which add no buffering of their own."""
     given_out = 0
     gate = trio.Event()
     taken = bytearray()

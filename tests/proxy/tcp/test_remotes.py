@@ -104,7 +104,7 @@ def test_a_higher_priority_number_waits_until_the_lower_ones_are_gone() -> None:
 
 
 def test_picks_are_proportional_to_weights() -> None:
-    """Seeded, so that it is the same every time; bounds far outside what another seed would give."""
+    """The seed makes it deterministic, and the bounds are wide enough for other seeds."""
     draw = random.Random(7).randrange
     remotes = Remotes([remote("a", 0, 1), remote("b", 0, 3), remote("c", 0, 0)], DELAY_SECONDS)
     counted = Counter(one.url.host for one in (remotes.pick(draw) for _ in range(20_000)) if one is not None)

@@ -51,7 +51,7 @@ def test_two_objects_are_split_correctly_at_every_chunk_boundary() -> None:
 
 
 def test_many_small_objects_take_linear_time() -> None:
-    """Taking one must not copy the rest: with a window full of them that would hold the loop for minutes."""
+    """Taking one object must not copy the rest, or a full window would block the event loop for minutes."""
     count = 300_000
     splitter = JsonSplitter(LIMIT)
     splitter.feed(b" {}\n" * count)

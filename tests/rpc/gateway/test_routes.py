@@ -40,7 +40,7 @@ def call(handler: UnaryHandler, body: bytes, *fields: tuple[bytes, bytes], share
 
 
 def answer_with_lease(call: UnaryCall, message: bytes) -> None:
-    """Says back what it understood."""
+    """Respond with data from the decoded request."""
     request = pb.PutRequest.FromString(message)
     call.reply(pb.PutResponse(header={"revision": request.lease}, prev_kv={"key": request.key}).SerializeToString())
 
@@ -232,7 +232,7 @@ def test_an_unknown_path_is_not_found() -> None:
 
 
 async def echo(stream: ServerStream) -> None:
-    """Answers each create request with its start revision as watch id."""
+    """Respond to each create request with its start revision as the watch ID."""
     while (message := await stream.receive()) is not None:
         watch_id = pb.WatchRequest.FromString(message).create_request.start_revision
         stream.send_now(pb.WatchResponse(watch_id=watch_id).SerializeToString())

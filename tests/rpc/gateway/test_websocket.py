@@ -30,7 +30,7 @@ from tests.rpc.fake_link import FakeLink
 settle = trio.testing.wait_all_tasks_blocked
 
 KEY = b"dGhlIHNhbXBsZSBub25jZQ=="
-ACCEPT = b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo="  # both of RFC 6455 section 1.3
+ACCEPT = b"s3pPLMBiTxaQ9kYGzzhZRbK+xOo="  # both values are from RFC 6455 section 1.3
 HANDSHAKE = ((b"upgrade", b"websocket"), (b"sec-websocket-version", b"13"), (b"sec-websocket-key", KEY))
 
 
@@ -39,7 +39,7 @@ def upgrade_head(*fields: tuple[bytes, bytes], path: bytes = b"/v3/watch", metho
 
 
 async def echo(stream: ServerStream) -> None:
-    """Says back the key of each watch; a watch id of 9 ends it, 8 fails it."""
+    """Echo the key of each watch. Watch ID 9 ends the stream, and 8 fails it."""
     while (message := await stream.receive()) is not None:
         request = pb.WatchRequest.FromString(message).create_request
         if request.watch_id == 9:
@@ -66,7 +66,7 @@ def routes(watch: Any = echo) -> dict[bytes, Any]:
 
 
 class Client:
-    """The other end of one WebSocket."""
+    """The client end of one WebSocket."""
 
     def __init__(self, link: FakeLink, head: RequestHead, route: Any = None) -> None:
         self.link = link
@@ -76,7 +76,7 @@ class Client:
         self.sink: Sink | None = WebSocketRoute(route or routes()[path]).serve(link, 1, head, b"")
 
     def send(self, *events: Event, cut: int = 0) -> None:
-        """All events as one stretch of bytes, cut into pieces of `cut`."""
+        """Serialize the events and send them in chunks of `cut` bytes."""
         data = b"".join(self._frames.send(event) for event in events)
         for start in range(0, len(data), cut or len(data)):
             piece = data[start : start + (cut or len(data))]
@@ -212,9 +212,9 @@ def test_an_unknown_path_is_not_found() -> None:
         (b"\x81\x01a", 1002),  # not masked
         (b"\xc1\x81\0\0\0\0a", 1002),  # a reserved bit
         (b"\x83\x81\0\0\0\0a", 1002),  # a reserved opcode
-        (b"\x80\x81\0\0\0\0a", 1002),  # goes on with nothing
-        (b"\x09\x81\0\0\0\0a", 1002),  # a ping in pieces
-        (b"\x81\x81\0\0\0\0\xff", 1007),  # no UTF-8
+        (b"\x80\x81\0\0\0\0a", 1002),  # a continuation without a first frame
+        (b"\x09\x81\0\0\0\0a", 1002),  # a fragmented ping
+        (b"\x81\x81\0\0\0\0\xff", 1007),  # invalid UTF-8
     ],
 )
 async def test_invalid_frames_close_the_socket(nursery: trio.Nursery, data: bytes, code: int) -> None:
@@ -235,7 +235,7 @@ async def test_an_oversized_message_closes_the_socket(nursery: trio.Nursery) -> 
 
 
 async def test_a_client_that_floods_is_not_read_from(nursery: trio.Nursery) -> None:
-    """Credit is given for what the call has read, and not while the client does not read what it is sent."""
+    """Credit is returned only for data that the call has read, and only while the client reads its responses."""
     sent = 0
 
     async def deaf(stream: ServerStream) -> None:

@@ -82,7 +82,7 @@ def test_messages_are_unframed_for_any_chunking(messages: list[bytes], data: st.
 
 
 def outcome(pieces: list[bytes]) -> list[bytes | str]:
-    """Everything that comes out of a body that came so, errors included."""
+    """Return the messages and errors that result from a body with this chunking."""
     unframer = Unframer(None, LIMIT)
     received: list[bytes | str] = []
     try:

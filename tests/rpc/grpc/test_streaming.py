@@ -86,7 +86,7 @@ async def test_a_message_answered_inline_wakes_no_task(nursery: trio.Nursery) ->
     assert link.answer().messages == [b"one", b""]
     assert link.acknowledged_bytes == 20
     sink.on_data(frame(b"two") + frame(b"no") + frame(b"three"), 30)
-    sink.on_data(frame(b"four"), 10)  # behind those that the task has not taken
+    sink.on_data(frame(b"four"), 10)  # queued after the messages that the task has not read
     sink.on_end(())
     await settle()
     assert link.answer().messages == [b"one", b"", b"two", b"no", b"three", b"four"]
@@ -270,7 +270,7 @@ async def test_sending_waits_above_the_high_water_mark(nursery: trio.Nursery) ->
     sink = present(route_of(handler).serve(link, 1, grpc_head(PATH), b""))
     await settle()
     assert sent == []
-    sink.on_drained()  # still too much
+    sink.on_drained()  # still above the mark
     await settle()
     assert sent == []
     link.unsent = limits.STREAM_UNSENT_BYTES

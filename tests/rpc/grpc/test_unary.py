@@ -39,7 +39,7 @@ def echo(call: UnaryCall, message: bytes) -> None:
 
 
 class Parking:
-    """A handler that answers nothing by itself."""
+    """A handler that leaves its calls unanswered."""
 
     def __init__(self, at_start: Callable[[UnaryCall], None] = lambda call: None) -> None:
         self.calls: list[UnaryCall] = []
@@ -191,7 +191,7 @@ def test_a_parked_call_times_out() -> None:
     shared.deadlines.tick(100.9)
     assert link.answers == {}
     shared.deadlines.tick(101.0)
-    assert link.answer().grpc_status == (14, "etcdserver: request timed out")  # it may still be done
+    assert link.answer().grpc_status == (14, "etcdserver: request timed out")  # it may still be applied
     handler.calls[0].reply(b"too late")
 
 
