@@ -10,7 +10,7 @@ import grimp
 def test_there_are_no_import_cycles() -> None:
     graph = grimp.build_graph("dualmode", cache_dir=None)
     needs = {module: graph.find_modules_directly_imported_by(module) for module in graph.modules}
-    needs["dualmode"] = set()  # what it offers to programs is imported when they ask for it
+    needs["dualmode"] = set()  # its public names are imported lazily
     TopologicalSorter(needs).prepare()  # raises CycleError, which names them
 
 

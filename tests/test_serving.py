@@ -26,7 +26,7 @@ def answer(link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
 
 
 async def statuses(directory: Path, *urls: str) -> dict[str, tuple[int, int]]:
-    """What a call of gRPC and a request get at each address that clients are served at."""
+    """Return the statuses of a gRPC call and an HTTP request at each client address."""
     mux = MuxBuilder().grpc(b"/a/b", Whole(answer)).path(b"/a/b", Whole(answer)).build()
     serving = Serving(settings_of(*urls).serving, directory, Flusher())
     found = {}

@@ -6,7 +6,7 @@ import os
 import subprocess
 import sys
 
-#: protobuf without its C part, as on a free-threaded Python: its classes take long to make.
+#: Uses pure-Python protobuf, as on free-threaded Python, where creating classes is slow.
 PROGRAM = """
 import sys, threading
 from dualmode.api import etcdserverpb

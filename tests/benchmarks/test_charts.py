@@ -57,7 +57,7 @@ def test_one_chart_per_shape_and_per_separate_target() -> None:
     assert all(f"Watch fan-out {shape}" in made["cpu-watch.svg"] for shape in ("10x100", "1000x1"))
 
 
-def test_every_chart_is_referenced(tmp_path: Path) -> None:
+def test_draw_returns_the_names_of_the_written_files(tmp_path: Path) -> None:
     names = draw(RESULTS, tmp_path)
     assert sorted(names) == sorted(path.name for path in tmp_path.iterdir())
 

@@ -14,7 +14,7 @@ def test_requests_are_varied(name: str, bar: float, requests: object) -> None:
     field = Field(30_000)
     script = requests(field)  # type: ignore[operator]
     calls = [call for turn in range(2 * READS_FOR_EACH_PUT) for call in script.chain(turn % 2, turn)]
-    # A queue is asked for its first job again and again: that is what queues are for.
+    # A queue workload repeats the request for its first job by design.
     assert len({call.body for call in calls}) > 0.8 * len(calls) or "Queue" in name
     assert all(0 < call.smallest < call.largest for call in calls)
     assert bar >= 1.5

@@ -14,7 +14,7 @@ KEYS = [b"field/%06d" % number for number in range(2500)]
 
 
 def answer(keys: list[bytes], count: int, more: bool = False) -> Any:
-    """Revisions that take one to three bytes, as those of a store do."""
+    """Build a response whose revisions take one to three bytes, as in a real store."""
     kvs = [
         mvccpb.KeyValue(key=key, value=b"v" * 256, create_revision=it, mod_revision=it, version=1)
         for key in keys

@@ -24,7 +24,7 @@ from dualmode.config.durations import MAX_NANOSECONDS, SECOND, format_duration, 
         ("3\u00b5s", 3_000),
         ("3\u03bcs", 3_000),
         ("7ns", 7),
-        ("1.9ns", 1),  # cut off, as in Go
+        ("1.9ns", 1),  # truncated, as in Go
         (".5s", SECOND // 2),
         ("5.s", 5 * SECOND),
         ("-1m", -60 * SECOND),

@@ -164,7 +164,7 @@ def test_the_help_flag_is_recognized_despite_errors() -> None:
     ],
 )
 def test_an_address_without_a_scheme_is_https_with_a_certificate(flags: list[str], url: str) -> None:
-    """`etcd grpc-proxy start --listen-addr` is: served as http, everybody would come in."""
+    """`etcd grpc-proxy start --listen-addr` does the same; plain HTTP would admit every client."""
     settings = load("proxy", ["--listen-addr=127.0.0.1:1", *flags], {}).settings(Mode.PROXY)
     assert [str(one) for one in settings.serving.client_urls] == [url]
     given = load("proxy", ["--listen-client-urls=http://127.0.0.1:1", *flags], {}).settings(Mode.PROXY)

@@ -11,7 +11,7 @@ from dualmode.config.option import Mode, Option
 from dualmode.config.options import BY_NAME, BY_YAML_PATH, GROUPS, OPTIONS, YAML_GROUPS
 from tests.interop.servers import DEBIAN_ETCD, ETCD
 
-#: What 3.6 has and 3.5.1 has not.
+#: Flags that etcd 3.6 has and 3.5.1 lacks.
 ADDED_IN_36 = frozenset(
     """
     feature-gates log-format max-learners discovery-token discovery-endpoints discovery-dial-timeout
@@ -25,7 +25,7 @@ ADDED_IN_36 = frozenset(
 """.split()  # noqa: SIM905
 )
 
-#: Of `etcd grpc-proxy start` and `etcd gateway start`.
+#: Flags of `etcd grpc-proxy start` and `etcd gateway start`.
 OF_THE_PROXIES = frozenset(
     """
     listen-addr endpoints discovery-srv discovery-srv-name insecure-discovery metrics-addr advertise-client-url

@@ -10,13 +10,13 @@ from dualmode.config.options import OPTIONS
 from dualmode.config.resolve import member_settings, proxy_settings
 from tests.config.readers import fields_of, fields_read, recorded
 
-#: What every mode runs through.
+#: Code that every mode runs.
 SHARED = ("serving.py", "start.py", "lifecycle.py", "datadir.py", "log.py", "throttling")
 
-#: Options that say what is to be done before there are settings.
+#: Options that are handled before the settings are built.
 READ_BEFORE = {"config-file", "help", "version", "proxy"}
 
-#: (class, field) of settings that both modes are made with, and a proxy has no use for.
+#: (class, field) of the shared settings that a proxy does not use.
 UNREAD_BY_PROXIES = {
     ("TlsSettings", "client_cert_file"): "calls to members have --cert",
     ("TlsSettings", "client_key_file"): "calls to members have --key",

@@ -57,7 +57,7 @@ def test_zero_values_and_invalid_bcrypt_costs_select_the_default() -> None:
 
 
 def test_a_zero_keepalive_timeout_disables_the_timeout() -> None:
-    """As a bound of no seconds it would end every connection whose other end is not quick enough."""
+    """Taken literally, a timeout of 0 seconds would close every connection that does not respond instantly."""
     assert _member("--grpc-keepalive-timeout=0").serving.keepalive_timeout_seconds == math.inf
     assert _proxy("--dial-keepalive-timeout=0").keepalive_timeout_seconds == 20
     discovery = "--discovery-dial-timeout=0 --discovery-request-timeout=0 --discovery-keepalive-timeout=0"
@@ -65,7 +65,7 @@ def test_a_zero_keepalive_timeout_disables_the_timeout() -> None:
 
 
 def test_zero_peer_timeouts_disable_the_timeouts() -> None:
-    """As a bound of no seconds it would end every connection between them."""
+    """Taken literally, a timeout of 0 seconds would close every peer connection."""
     core = _member("--raft-read-timeout=0 --raft-write-timeout=0s").core
     assert (core.peer_read_seconds, core.peer_write_seconds) == (math.inf, math.inf)
 

@@ -15,7 +15,7 @@ from dualmode.errors import ConfigError
 
 
 def started(line: str = "", environ: dict[str, str] | None = None) -> tuple[MemberSettings, list[str]]:
-    """What a member would be started with, and what is said about it."""
+    """Return the settings that a member would start with, and the notices."""
     loaded = load("", shlex.split(line), environ or {})
     settings = loaded.settings(Mode.MEMBER)
     assert isinstance(settings, MemberSettings)
@@ -30,7 +30,7 @@ def errors(line: str = "", environ: dict[str, str] | None = None) -> list[str]:
 
 
 def test_a_kubernetes_static_pod() -> None:
-    """Flags of two releases of etcd at once, a second port for probes, and a snapshot count of old."""
+    """The pod mixes flags of two etcd releases, has a second port for probes and uses a legacy snapshot count."""
     settings, notices = started(
         "--advertise-client-urls=https://10.0.0.5:2379 --cert-file=/pki/server.crt --client-cert-auth=true "
         "--data-dir=/var/lib/etcd --feature-gates=InitialCorruptCheck=true --watch-progress-notify-interval=5s "
@@ -48,7 +48,7 @@ def test_a_kubernetes_static_pod() -> None:
 
 
 def test_a_compose_file_for_a_vector_database() -> None:
-    """Flags with one dash and with two, and sizes in the environment."""
+    """The file uses single-dash and double-dash flags, and sets sizes in the environment."""
     settings, notices = started(
         "-advertise-client-urls=http://etcd:2379 -listen-client-urls http://0.0.0.0:2379 --data-dir /etcd",
         {
@@ -64,7 +64,7 @@ def test_a_compose_file_for_a_vector_database() -> None:
 
 
 def test_an_environment_file_from_a_python_template() -> None:
-    """Booleans with a capital, and the comma that a loop over hosts leaves at the end."""
+    """The file has capitalized booleans, and a trailing comma from a loop over hosts."""
     settings, notices = started(
         environ={
             "ETCD_NAME": "etcd1",
@@ -88,7 +88,7 @@ def test_an_environment_file_from_a_python_template() -> None:
 
 
 def test_a_flag_overrides_its_variable() -> None:
-    """etcd refuses the pair since 3.4, and units that worked before did not start any more."""
+    """etcd refuses this combination since 3.4, which broke units that used to work."""
     assert started("--name=m2", {"ETCD_NAME": "m1"})[0].name == "m2"
 
 
@@ -99,7 +99,7 @@ def test_a_compose_list_with_colons_produces_a_notice() -> None:
 
 
 def test_a_stray_backslash_in_a_systemd_unit_is_diagnosed() -> None:
-    """It joins the next line of the unit to the command."""
+    """The backslash joins the next line of the unit to the command."""
     (fault,) = errors("--client-cert-auth Restart=on-failure")
     assert "it looks like a systemd setting; check for a stray backslash before it" in fault
 
@@ -114,7 +114,7 @@ def test_a_typographic_dash_is_diagnosed() -> None:
 
 
 def test_an_unexpanded_command_substitution_produces_a_notice() -> None:
-    """systemd runs none there, and etcd makes a directory of that name."""
+    """systemd does not run commands in an environment file, so etcd would use the literal text as a name."""
     _, notices = started(environ={"ETCD_NAME": "$(hostname -s)"})
     assert notices == ["ETCD_NAME: $(hostname -s) contains an unexpanded placeholder"]
 
@@ -126,7 +126,7 @@ def test_host_names_and_placeholders_in_listen_urls_are_refused(host: str) -> No
 
 
 def test_advertising_a_wildcard_address_produces_a_notice() -> None:
-    """Clients that ask for the members then try to connect to themselves."""
+    """Clients that list the members would try to connect to themselves."""
     _, notices = started("--listen-client-urls=http://0.0.0.0:2379 --advertise-client-urls=http://0.0.0.0:2379")
     assert notices == [
         "--advertise-client-urls: http://0.0.0.0:2379 is a wildcard address; advertise an address that others can reach"
@@ -150,13 +150,13 @@ _CERTIFICATES = "--cert-file=c --key-file=k --client-cert-auth"
     ],
 )
 def test_certificates_for_plaintext_listeners_produce_a_notice(line: str, notice: str | None) -> None:
-    """The member asks nobody for the certificates that its command line speaks of."""
+    """The member would never request the client certificates that its flags configure."""
     _, notices = started(line)
     assert notices == ([f"{notice}, where TLS is not used"] if notice else [])
 
 
 def test_whitelist_entries_that_are_not_host_names_produce_notices() -> None:
-    """Requests are looked up by the name of the host, and none has such a one."""
+    """Requests are matched by host name only, so these entries can never match."""
     _, notices = started("--host-whitelist=a.org,::1,a.org:2379,https://a.org,*.a.org,10.0.0.1")
     assert notices == [
         f"--host-whitelist: {name} matches no host; omit schemes, ports and wildcards"
@@ -170,7 +170,7 @@ def test_max_concurrent_streams_is_capped_with_a_notice() -> None:
 
 
 def test_kubernetes_service_variables_change_no_setting() -> None:
-    """Kubernetes puts them into every pod of the namespace; none of them is an option."""
+    """Kubernetes sets these variables in every pod of the namespace; none of them is an option."""
     neighbours = {
         "ETCD_SERVICE_HOST": "10.43.0.9",
         "ETCD_SERVICE_PORT_CLIENT": "2379",
@@ -183,7 +183,7 @@ def test_kubernetes_service_variables_change_no_setting() -> None:
 
 
 def test_a_file_generated_by_helm_or_an_operator(tmp_path: Path) -> None:
-    """JSON is YAML; numbers went through a float, and what is off is there as an empty text."""
+    """The file is JSON, with numbers in float notation and empty strings for disabled options."""
     file = tmp_path / "etcd.conf"
     file.write_text(
         '{"name":"etcd-0","quota-backend-bytes":8.589934592e+09,"snapshot-count":1e+06,"discovery-srv":"",'
@@ -197,7 +197,7 @@ def test_a_file_generated_by_helm_or_an_operator(tmp_path: Path) -> None:
 
 
 def test_a_duration_without_a_unit_in_the_file(tmp_path: Path) -> None:
-    """etcd takes nanoseconds there, and nothing else; who writes 5 means seconds."""
+    """etcd reads a bare number as nanoseconds, but an operator who writes 5 means seconds."""
     file = tmp_path / "etcd.yml"
     file.write_text("warning-apply-duration: 5\ngrpc-keepalive-interval: 5000000000\ncorrupt-check-time: 0\n")
     settings, notices = started(f"--config-file={file}")
@@ -209,7 +209,7 @@ def test_a_duration_without_a_unit_in_the_file(tmp_path: Path) -> None:
 
 
 def test_a_folded_yaml_list_is_parsed(tmp_path: Path) -> None:
-    """YAML folds the lines of a long list, and leaves a space behind each comma."""
+    """YAML folds the lines of a long list and leaves a space after each comma."""
     file = tmp_path / "etcd.yml"
     file.write_text("name: a\ninitial-cluster: >\n  a=http://10.0.0.1:2380,\n  b=http://10.0.0.2:2380\n")
     values: Any = load("", [f"--config-file={file}"], {}).values

@@ -19,7 +19,7 @@ from dualmode.config.yaml_file import parse_file
 from dualmode.errors import ConfigError
 
 ROOT = Path(__file__).parents[2]
-#: Of members and proxies; the rules for alerts are Prometheus' own.
+#: Member and proxy samples only; the alert rules are in Prometheus's format.
 SAMPLES = [path for path in sorted((ROOT / "conf").glob("**/*.yml")) if path.name != "alerts.yml"]
 
 

@@ -137,7 +137,7 @@ def test_help() -> None:
 
 
 def test_outdated_certificates_are_regenerated(directory: Path) -> None:
-    """A server that has to have another name, and a user of an authority that is gone."""
+    """This covers a server that needs another host name, and a client whose CA was replaced."""
     create = ["create", "--dir", str(directory)]
     assert main([*create, "--client-cn", "bob"]) == 0
     proxy = (directory / "proxy.pem").read_bytes()

@@ -46,7 +46,7 @@ def test_human_readable_sizes(size: int, words: str) -> None:
         (b"a", b"c", b"[a, c)"),
         (b"a", b"\0", b"[a, <open ended>"),
         (b"\0", b"\0", b"[\0, <open ended>"),
-        (b"", b"\0", b"[, <open ended> (prefix )"),  # what the role root has
+        (b"", b"\0", b"[, <open ended> (prefix )"),  # the root role's permission
     ],
 )
 def test_permission_ranges_are_formatted(key: bytes, range_end: bytes, words: bytes) -> None:
@@ -96,7 +96,7 @@ def test_the_new_hash_columns_include_the_revision() -> None:
 
 
 def test_hexadecimal_ids() -> None:
-    """A lease has sixteen of them; JSON has them where it is about members."""
+    """A lease ID has 16 digits; JSON uses hexadecimal IDs in member responses."""
     grant = leases.format_granted(pb.LeaseGrantResponse(header=HEADER, ID=0x1234, TTL=5)).render("fields", in_hex=True)
     assert grant.startswith(b'"ClusterID" : 1f\n"MemberID" : ab\n"Revision" : 9\n')
     assert b'"ID" : 0000000000001234\n' in grant

@@ -37,7 +37,7 @@ class Imported:
 
 
 class Asked:
-    """Takes the place of the member's tools."""
+    """A fake of the offline tools that records its arguments."""
 
     def __init__(self, error: Exception | None = None) -> None:
         self.source: Path | None = None
@@ -136,7 +136,7 @@ def test_an_error_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
 def test_status(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     data = written({b"key": {bytes(7) + b"\x09_" + bytes(8): b"v"}, b"meta": {b"k": b"v"}})
     file = tmp_path / "s.db"
-    # With the hash that `save` puts behind it, and without.
+    # With and without the hash that `save` appends.
     for content in (data, data + hashlib.sha256(data).digest()):
         file.write_bytes(content)
         assert Asked().run("status", str(file)) == 0

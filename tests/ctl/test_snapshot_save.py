@@ -21,7 +21,7 @@ BLOBS = [DATA[start : start + 32768] for start in range(0, len(DATA), 32768)]
 
 
 class Server:
-    """Answers Snapshot with `answers`, then with `error`; `token` is what the client must show."""
+    """A server that responds to Snapshot with `answers`, then `error`, and requires `token`."""
 
     def __init__(self) -> None:
         self.answers: list[Any] = []

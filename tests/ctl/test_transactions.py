@@ -37,7 +37,7 @@ def test_comparisons(text, target, result, operand):
         'mod("k") ~ "1"',
         'mod("k") = "x"',
         'mod("k") == "1"',
-        # Quotations that are none: they would compare another key, or another value.
+        # Malformed quoting, which would otherwise compare a different key or value.
         "ver('k') = \"0\"",
         "value(k) = 'x'",
         'value("k") != "x',

@@ -49,14 +49,14 @@ def nested_put(key: bytes) -> Any:
 
 
 class Mixed:
-    """Two of etcd's members, e1 and e2, and one of ours, d1."""
+    """A cluster of two etcd members, e1 and e2, and one dualmode member, d1."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.clients = {name: Client(member.target) for name, member in cluster.members.items()}
         self.root = ""
 
     def txn(self, member: str, request: Any, token: str = "") -> str:
-        """What it was refused with, empty when it was done."""
+        """Run a transaction and return its error message, or an empty string on success."""
         call = self.clients[member].channel.unary_unary(
             path_of("Txn"), request_serializer=pb.TxnRequest.SerializeToString
         )
@@ -67,7 +67,7 @@ class Mixed:
         return ""
 
     def holders(self, key: bytes) -> set[str]:
-        """Who has a key, once all have come to the same revision and hold the same."""
+        """Return the members that have a key, once all have converged on the same revision and state."""
         eventually(lambda: len({key_state(one, self.root) for one in self.clients.values()}) == 1, "equal members")
         read = pb.RangeRequest(key=key, serializable=True)
         found = set()
@@ -112,7 +112,7 @@ def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: Mixed) -> N
     try:
         assert "space" in mixed.txn("d1", nested_put(b"full"))
         assert mixed.holders(b"full") == NOBODY
-        assert not mixed.txn("e1", nested_put(b"full"))  # this release does it
+        assert not mixed.txn("e1", nested_put(b"full"))  # this etcd release applies it
         assert mixed.holders(b"full") == EVERYBODY
     finally:
         ask(client, "Alarm", action=2, memberID=7, alarm=1)
@@ -120,7 +120,7 @@ def test_members_agree_on_a_nested_put_during_a_nospace_alarm(mixed: Mixed) -> N
 
 @pytest.mark.parametrize("kinds", [(1, 2), (2, 1)])
 def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: Mixed, kinds: tuple[int, int]) -> None:
-    """This release takes everything again then, though the other one is still raised."""
+    """This etcd release then accepts all writes again, although the other alarm is still raised."""
     client = mixed.clients["d1"]
     for kind in kinds:
         ask(client, "Alarm", action=1, memberID=7, alarm=kind)
@@ -135,7 +135,7 @@ def test_members_agree_after_one_of_two_alarm_types_is_disarmed(mixed: Mixed, ki
 
 
 def test_members_agree_on_a_permission_with_an_empty_range(mixed: Mixed) -> None:
-    """This release keeps it, which later ones refuse: the revision of users and roles has to be the same everywhere."""
+    """This etcd release accepts what later ones refuse, and the auth revision must match on all members."""
     ask(mixed.clients["d1"], "RoleAdd", name="r")
     upside_down = authpb.Permission(key=b"b", range_end=b"a")
     with pytest.raises(grpc.RpcError, match="invalid auth management"):
@@ -154,7 +154,7 @@ def test_members_agree_on_a_nested_put_without_permission(mixed: Mixed) -> None:
     try:
         assert "permission denied" in mixed.txn("d1", nested_put(b"denied"), guest)
         assert mixed.holders(b"denied") == NOBODY
-        assert not mixed.txn("e1", nested_put(b"denied"), guest)  # this release does it
+        assert not mixed.txn("e1", nested_put(b"denied"), guest)  # this etcd release applies it
         assert mixed.holders(b"denied") == EVERYBODY
         read = pb.RequestOp(request_range=pb.RangeRequest(key=b"x"))
         assert "permission denied" in mixed.txn("d1", in_txn(read, pb.RequestOp(request_txn=in_txn())), guest)

@@ -17,13 +17,13 @@ from tests.interop.servers import Server, start_proxy
 pytestmark = pytest.mark.interop
 
 OPERATIONS = 600
-#: Ends in 0xff, as no text does: what lies behind it is not one byte higher.
+#: Ends in 0xff, so the end of its range cannot be found by incrementing the last byte.
 PREFIX = b"n\xff"
 NEIGHBOURS = (b"\0", b"a", b"n", b"n\xfe", b"n\xfe\xff", b"o", b"o\0", b"z", b"\xff", b"\xff\xff")
 
 
 def foreign(client: Client) -> list[tuple[bytes, bytes, int]]:
-    """Key, value and version of all that is outside."""
+    """Return the key, value and version of every key outside the namespace."""
     kvs = client.Range(key=b"\0", range_end=b"\0").kvs
     return [(kv.key, kv.value, kv.version) for kv in kvs if not kv.key.startswith(PREFIX)]
 
@@ -48,7 +48,7 @@ def test_a_namespace_responds_like_a_separate_server(
     tmp_path: Path,
 ) -> None:
     member: Server = request.getfixturevalue(behind)
-    # bytes that are no text, as a shell hands them over
+    # non-text bytes, passed as a shell would pass them
     flags = (f"--namespace={PREFIX.decode(errors='surrogateescape')}", f"--share-watches={str(share_watches).lower()}")
     with (
         Client(member.target) as outside,

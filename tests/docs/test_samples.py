@@ -43,7 +43,7 @@ def test_the_dashboard_uses_existing_metrics() -> None:
 @pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd is not installed")
 @pytest.mark.parametrize("unit", sorted(CONF.glob("*.service")), ids=lambda path: path.name)
 def test_systemd_units_are_valid_and_hardened(unit: Path, tmp_path: Path) -> None:
-    """The program is not installed where tests run, so another one stands in its place."""
+    """The program is not installed at the units' path, so the test substitutes another executable."""
     copy = tmp_path / unit.name
     copy.write_text(unit.read_text().replace("/usr/local/bin/dualmode", "/bin/true"))
     checked = subprocess.run(["systemd-analyze", "verify", copy], capture_output=True, text=True)

@@ -66,7 +66,7 @@ def test_start_does_not_wait_for_isolated_or_frozen_members() -> None:
             cluster.start()
         cluster.heal()
         cluster.start()
-        other.start()  # as good as to thaw it
+        other.start()  # equivalent to thaw()
         with other.client() as etcd:
             assert etcd.count("a") == 1
 

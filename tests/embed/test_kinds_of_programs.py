@@ -15,7 +15,7 @@ from tests.embed.programs import ROOT, run_program
 
 pytestmark = pytest.mark.slow
 
-#: Puts and gets, and says so.
+#: A program that puts and gets a key, then prints "used".
 USES = """
 import dualmode
 with dualmode.Member() as member, member.client() as etcd:
@@ -129,7 +129,7 @@ with dualmode.Member() as member, member.client() as etcd:
 
 
 def test_a_read_only_system_with_a_tiny_temporary_directory(tmp_path: Path) -> None:
-    """All is read-only but 8 MiB for temporary files."""
+    """The file system is read-only, except for 8 MiB of temporary files."""
     (tmp_path / "program.py").write_text(USES)
     (tmp_path / "disk").mkdir()
     script = f"""

@@ -21,7 +21,7 @@ from dualmode.embed.member import wait_until
 from dualmode.embed.ports import Port
 from tests.embed.programs import ROOT
 
-#: A program that starts a member, says where and waits to be killed.
+#: A program that starts a member, prints its location and waits to be killed.
 PROGRAM = """
 import sys, dualmode
 member = dualmode.Member().start()
@@ -69,7 +69,7 @@ def test_a_closed_member_stays_closed_and_leaves_other_files_alone(tmp_path: Pat
     member = dualmode.Member()
     with member:
         pass
-    files = [(tmp_path / str(number)).open("w") for number in range(8)]  # they get the numbers that it had
+    files = [(tmp_path / str(number)).open("w") for number in range(8)]  # reuse its descriptors
     for start in (member.start, member.__enter__):
         with pytest.raises(RuntimeError, match="create a new one"):
             start()
@@ -154,7 +154,7 @@ def test_a_full_member_keeps_its_alarm_until_disarmed() -> None:
 
 def test_a_port_in_use_by_another_member_is_refused() -> None:
     with dualmode.Member(listen_client_urls="http://127.0.0.1:0") as member, member.client() as etcd:
-        etcd.put("a", "b")  # at the port that was drawn for it
+        etcd.put("a", "b")  # on its randomly chosen port
         with pytest.raises(dualmode.StartError, match="address is already in use"):
             dualmode.Member(listen_client_urls=member.url).start()
         member.stop()

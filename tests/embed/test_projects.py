@@ -24,7 +24,7 @@ ROOT = Path(__file__).parents[2]
 EXAMPLES = ROOT / "examples"
 PACKAGES = ("fastapi", "uvicorn", "uvloop", "flask", "gunicorn", "pytest-asyncio")
 
-# They share the environment that the first of them makes.
+# The projects share the environment that the first one creates.
 pytestmark = pytest.mark.xdist_group("projects")
 
 
@@ -38,7 +38,7 @@ def python() -> str:
 
 @contextmanager
 def served(command: list[str], project: str, port: int, **variables: str) -> Iterator[str]:
-    """A web server of a project; gives its URL."""
+    """Run a project's web server and yield its URL."""
     url = f"http://127.0.0.1:{port}"
     environment = {"PATH": "/usr/bin:/bin", "PYTHONUNBUFFERED": "1", **variables}
     server = subprocess.Popen(command, cwd=EXAMPLES / project, env=environment, stderr=subprocess.PIPE, text=True)
@@ -53,7 +53,7 @@ def served(command: list[str], project: str, port: int, **variables: str) -> Ite
 
 
 def ask(url: str, method: str = "GET", data: bytes | None = None) -> tuple[int, str]:
-    """Status and text of an answer; redirections are not followed."""
+    """Return the status and text of a response, without following redirects."""
 
     class Stay(urllib.request.HTTPRedirectHandler):
         def redirect_request(self, *_: object) -> None:
@@ -119,7 +119,7 @@ def test_a_project_on_flask_and_gunicorn(python: str) -> None:
     with served([*command, "links:app"], "flask_project", port) as url:
         assert ask(f"{url}/home", "PUT", b"http://example.org/") == (201, "created\n")
         assert ask(f"{url}/home", "PUT", b"http://example.org/other") == (409, "taken\n")
-        for _ in range(12):  # workers end after three each; their master's etcd stays
+        for _ in range(12):  # workers exit after three requests; the master's member stays
             assert ask(f"{url}/home") == (302, "http://example.org/")
         assert len(json.loads(ask(f"{url}/home/workers")[1])) >= 3
 
@@ -134,7 +134,7 @@ def test_a_suite_with_xdist_and_async_tests(python: str, tmp_path: Path) -> None
 
 @pytest.mark.slow
 def test_the_projects_pass_mypy(python: str, tmp_path: Path) -> None:
-    """Nor against the examples of the manual."""
+    """The manual's examples are checked too."""
     files = sorted(map(str, [*EXAMPLES.rglob("*.py"), *write_examples(tmp_path)[0]]))
     options = ["--strict", "--python-executable", python, "--cache-dir", str(ROOT / "build" / "mypy-examples")]
     command = [sys.executable, "-m", "mypy", *options, *files]

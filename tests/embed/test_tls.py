@@ -27,7 +27,7 @@ def test_a_member_with_tls_files_requires_a_client_certificate(certificates: Cer
         ):
             with wrong, pytest.raises(dualmode.EtcdError):
                 wrong.put("a", "b")
-        with member.client() as etcd:  # which has the member's files
+        with member.client() as etcd:  # the client uses the member's TLS files
             etcd.put("a", "b")
             assert etcd.count("") == 1
 

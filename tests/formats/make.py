@@ -96,7 +96,7 @@ def write_load(server: Server, seconds: float) -> None:
     writers = [Writer(server, Ledger(f"writer{number}"), number) for number in range(4)]
     for writer in writers:
         writer.start()
-    time.sleep(seconds)  # how long the load lasts; nothing is waited for
+    time.sleep(seconds)  # the duration of the load, not a wait for a condition
     server.kill()
     for writer in writers:
         writer.join(20)

@@ -73,7 +73,7 @@ class Writer(threading.Thread):
                     (self._put_pair, self._put_log, self._delete_log, self._grant_lease), (60, 30, 8, 2)
                 )[0]()
         except grpc.RpcError:
-            pass  # killed: what this call did is what the ledger calls unsure
+            pass  # killed: the ledger records this call's outcome as unknown
         finally:
             self._client.close()
 
@@ -81,7 +81,7 @@ class Writer(threading.Thread):
         return self._client.call(method, request_class(method)(**fields), CALL_TIMEOUT_SECONDS)
 
     def _put_pair(self) -> None:
-        """Both keys in one transaction."""
+        """Put both keys in one transaction."""
         ledger = self._ledger
         ledger.sent += 1
         value = str(ledger.sent).encode()

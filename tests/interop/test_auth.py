@@ -29,7 +29,7 @@ from tests.interop.tested import IS_DUALMODE, IS_PROXY, start_tested
 
 pytestmark = pytest.mark.interop
 
-#: Where ours answers as later releases do, and says so in the test.
+#: Cases where dualmode follows later etcd releases; the tests note each one.
 LATER_THAN_3_5_1 = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5.1 does not have it yet")
 
 READ, WRITE, READWRITE = 0, 1, 2
@@ -58,7 +58,7 @@ class Side:
         return [("token", self.tokens[user])] if user else []
 
     def ask(self, user: str, method: str, /, **fields: Any) -> Any:
-        """The answer of a unary call; raises grpc.RpcError."""
+        """Make a unary call and return its response; raise grpc.RpcError on failure."""
         service = next((name for name, methods in SERVICES.items() if method in methods), "Auth")
         name = f"Auth{method}" if method.startswith(("User", "Role")) else method.replace("Compact", "Compaction")
         call = self.channel.unary_unary(
@@ -69,7 +69,7 @@ class Side:
         return call(getattr(pb, name + "Request")(**fields), timeout=10, metadata=self.metadata(user))
 
     def outcome(self, user: str, method: str, /, **fields: Any) -> str:
-        """The same in words that do not depend on the server."""
+        """Make a call and return its outcome as server-independent text."""
         try:
             answer = self.ask(user, method, **fields)
         except grpc.RpcError as error:
@@ -85,7 +85,7 @@ class Side:
         self.tokens[name] = self.ask("", "Authenticate", name=name, password=password).token
 
     def watch(self, user: str, key: bytes, range_end: bytes) -> str:
-        """What a watch is answered with at first."""
+        """Describe the first response to a watch request."""
         feed = RequestFeed()
         call = self.channel.stream_stream(
             "/etcdserverpb.Watch/Watch",
@@ -108,7 +108,7 @@ class Sides:
     ours: Side
 
     def same(self, user: str, method: str, /, **fields: Any) -> str:
-        """Both answer alike; gives how."""
+        """Assert that both servers respond alike, and return the outcome."""
         theirs, ours = (side.outcome(user, method, **fields) for side in (self.etcd, self.ours))
         assert ours == theirs, f"{method} as {user or 'nobody'}: {fields}"
         return ours
@@ -133,7 +133,7 @@ def permission(kind: int, key: bytes, range_end: bytes = b"") -> Any:
 
 
 def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
-    """Every call about users and roles, in an order in which each of their errors comes up, with and without login."""
+    """Run every user and role call, with and without a login, in an order that triggers each error."""
     no_password = authpb.UserAddOptions(no_password=True)
     steps: list[tuple[str, dict[str, Any]]] = [
         ("AuthStatus", {}),
@@ -222,7 +222,7 @@ def test_user_and_role_management_matches_etcd(sides: Sides) -> None:
     sides.same("", "UserDelete", name="root")
 
 
-#: Users with the permissions of one role each; nobody is ''.
+#: Users with one role each; '' is the anonymous user.
 USERS: dict[str, list[Any]] = {
     "reader": [permission(READ, b"b", b"d")],
     "writer": [permission(WRITE, b"b", b"d")],
@@ -269,7 +269,7 @@ def settle(sides: Sides) -> None:
 
 
 def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, Any]]]:
-    """What can be done with an interval, alone and in transactions, that 3.5.1 checks as etcd does now."""
+    """List the operations on a range, alone and in transactions, that 3.5.1 authorizes as current etcd does."""
     reading = pb.RangeRequest(key=key, range_end=range_end)
     deleting = pb.DeleteRangeRequest(key=key, range_end=range_end)
     compare = pb.Compare(key=key, range_end=range_end, target=0, result=1, version=0)
@@ -292,7 +292,7 @@ def operations(key: bytes, range_end: bytes) -> Iterator[tuple[str, dict[str, An
 
 @LATER_THAN_3_5_1
 def test_permission_checks_match_etcd(sides: Sides) -> None:
-    """All users with all intervals, operation by operation; and a watch of each."""
+    """Compare every operation, and a watch, for every user and range."""
     settle(sides)
     for user in ("", "root", *USERS):
         for key, range_end in RANGES:
@@ -302,7 +302,7 @@ def test_permission_checks_match_etcd(sides: Sides) -> None:
                 sides.same(user, method, **fields)
             if range_end != b"\0":
                 theirs, ours = (side.watch(user, key, range_end) for side in sides.both())
-                # 3.5.1 cancels with the first free id and always says that permission is denied.
+                # etcd 3.5.1 cancels with the first free ID and always reports permission denied.
                 assert ours[: len("True True")] == theirs[: len("True True")], (user, key, range_end)
                 assert ours.startswith(("True False 0", "True True -1 rpc error: code = "))
 
@@ -313,7 +313,7 @@ def nested(operation: Any) -> dict[str, Any]:
 
 @LATER_THAN_3_5_1
 def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
-    """etcd's advisories of 2026 (and what changed before), as etcd answers since; 3.5.1 lets most of these through."""
+    """dualmode includes the fixes for etcd's 2026 advisories and earlier ones; 3.5.1 allows most of these calls."""
     settle(sides)
     for side in sides.both():
         side.ask("root", "LeaseGrant", ID=7, TTL=1000)
@@ -334,7 +334,7 @@ def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
         ("both", "Txn", {"success": [leased]}),
         # read permission on the keys of a lease
         ("both", "LeaseTimeToLive", {"ID": 7, "keys": True}),
-        # root's
+        # root only
         ("both", "Compact", {"revision": 1}),
         ("both", "Alarm", {"action": 1, "alarm": 1}),
         ("both", "MoveLeader", {"targetID": 1}),
@@ -353,7 +353,7 @@ def test_authorization_gaps_of_etcd_3_5_1_are_closed(sides: Sides) -> None:
         assert DENIED.split(" ", 1)[1] in ours.watch("both", key, b"\0")
     assert ours.watch("tail", b"c", b"\0").startswith("True False")
     assert ours.watch("all", b"", b"\0").startswith("True False")
-    # etcd 3.7: whether to log in can be asked before logging in
+    # etcd 3.7: the authentication status is available without a login
     assert ours.ask("", "AuthStatus").enabled
 
 
@@ -381,7 +381,7 @@ def test_token_invalidation_matches_etcd(sides: Sides) -> None:
 
 
 def test_etcdctl_output_matches_etcd_with_authentication(sides: Sides) -> None:
-    """The commands people type, as etcdctl prints them."""
+    """Compare etcdctl's output for common commands."""
     etcd, tested = (side.server for side in sides.both())
     pair = server_group_of(ETCDCTL, etcd=etcd, tested=tested)
     pair.reset()
@@ -443,7 +443,7 @@ def test_etcdctl_output_matches_etcd_with_authentication(sides: Sides) -> None:
 
 
 def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None:
-    """Both have the key, so each believes what the other has signed."""
+    """Both servers have the same key, so each accepts the tokens that the other signed."""
     key = rsa.generate_private_key(65537, 2048)
     pem, public = tmp_path / "key.pem", tmp_path / "pub.pem"
     pem.write_bytes(
@@ -481,7 +481,10 @@ def test_etcd_and_dualmode_accept_each_others_jwt_tokens(tmp_path: Path) -> None
 @LATER_THAN_3_5_1
 @pytest.mark.skipif(IS_PROXY, reason="a certificate ends at a proxy; test_proxy_identity.py has what becomes of it")
 def test_a_client_certificate_authenticates_a_user(tmp_path: Path) -> None:
-    """Over gRPC as in etcd; over JSON too, which etcd refuses, since its gateway comes with its own certificate."""
+    """This works over gRPC, as in etcd, and also over JSON.
+
+    etcd refuses it over JSON, because its gateway presents its own certificate.
+    """
     tls = make_certificates(tmp_path / "tls")
     with ExitStack() as stack:
         servers = (start_etcd(tmp_path, tls, CHEAP), start_tested(tmp_path, tls, CHEAP))
@@ -534,7 +537,7 @@ def post(
 
 @LATER_THAN_3_5_1
 def test_authentication_over_json(sides: Sides) -> None:
-    """The paths, and the token in Authorization: bare as in etcd 3.5.1, with Bearer as in later ones."""
+    """The Authorization header takes a bare token, as in etcd 3.5.1, or a Bearer token, as in later releases."""
     settle(sides)
     server = sides.ours.server
     status, answer = post(server, "/v3/auth/authenticate", {"name": "reader", "password": "reader"})

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.interop
 PER_SECOND = 10
 #: docs/limits.md has the figures of two.
 SECONDS = 1.0
-#: One request: the code of its answer, and how long it says to wait.
+#: Makes one request and returns its status code and retry delay.
 Ask = Callable[[], tuple[int, float]]
 
 
@@ -84,7 +84,7 @@ def over_json(server: Server, user: str) -> Ask:
 
 
 def count(ask: Ask, codes: Counter[int], pause_seconds: float = 0.0) -> None:
-    """Asks again and again, whatever the answer, for a while."""
+    """Send requests continuously for a fixed time and count the outcomes."""
     end = time.monotonic() + SECONDS
     while time.monotonic() < end:
         code, wait_seconds = ask()
@@ -114,7 +114,7 @@ def test_each_client_gets_its_own_allowance(
 
 
 def statuses(server: Server, address: str, requests: int) -> Counter[int]:
-    """Of so many reads from one address, one behind the other."""
+    """Count the statuses of sequential reads from one address."""
     found = Counter[int]()
     connection = http.client.HTTPConnection(server.target, timeout=10, source_address=(address, 0))
     for _ in range(requests):
@@ -127,7 +127,7 @@ def statuses(server: Server, address: str, requests: int) -> Counter[int]:
 
 
 def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Path) -> None:
-    """Where nobody logs in. The member would count them all as one."""
+    """Without authentication, the member would count all of the proxy's clients as one."""
     flags = ("--max-requests-per-second=5",)
     with (
         start_dualmode(tmp_path, flags=(*flags, "--unlimited-clients=127.0.0.1")) as member,
@@ -143,7 +143,7 @@ def test_a_proxy_limits_each_client_separately_and_members_trust_it(tmp_path: Pa
 
 
 def test_cross_origin_and_websocket_clients_see_rate_limit_errors(tmp_path: Path) -> None:
-    """Those of other sites, which see no answer without CORS headers, and those that open WebSockets."""
+    """A cross-origin page cannot read a response that lacks CORS headers."""
     with start_dualmode(tmp_path, flags=("--max-bytes-per-second=1", "--cors=http://page")) as member:
         headers = {"origin": "http://page"}
         answers = [httpx.post(f"{member.url}/v3/kv/range", json={"key": "YQ=="}, headers=headers) for _ in range(2)]

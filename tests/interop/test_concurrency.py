@@ -25,12 +25,12 @@ pytestmark = pytest.mark.interop
 PACKAGES = {"Election": v3electionpb, "Lock": v3lockpb}
 SERVICES = {"Lock": "Lock", "Unlock": "Lock"}
 TIMEOUT_SECONDS = 10.0
-#: The deadline of calls that shall miss it, and that even a busy machine shall have begun to serve by then.
+#: The deadline for calls that must time out; long enough for a busy machine to start serving them.
 LATE_SECONDS = 2.0
 
 
 class Recipes:
-    """The calls of both services on one server. A header counts by its revision alone, from that of the start."""
+    """The lock and election calls of one server. Headers are reduced to their revision relative to the start."""
 
     def __init__(self, client: Client, start_revision: int) -> None:
         self.client = client
@@ -66,7 +66,7 @@ class Recipes:
         )
 
     def plain(self, answer: Any) -> str:
-        """An answer as text that must be the same on both sides."""
+        """Return a response as text that must be the same for both servers."""
         answer.header.cluster_id = answer.header.member_id = answer.header.raft_term = 0
         answer.header.revision -= self._start_revision
         return str(answer)
@@ -122,8 +122,8 @@ def callers_who_go(recipes: Recipes) -> Iterator[Any]:
         recipes.begin("Lock", LATE_SECONDS, name=b"m", lease=2),
         recipes.begin("Campaign", LATE_SECONDS, name=b"e", lease=2, value=b"2"),
     ]
-    yield recipes.until_keys(4)  # both wait in the store, so that their end is written too
-    yield [type(recipes.outcome(one)) for one in late]  # who says first that it is late is a race
+    yield recipes.until_keys(4)  # both are queued in the store, so their removal is written too
+    yield [type(recipes.outcome(one)) for one in late]  # client and server race to report it
     yield recipes.until_keys(2)
     canceled = recipes.begin("Lock", name=b"m", lease=3)
     yield recipes.until_keys(3)
@@ -216,7 +216,7 @@ def post(server: Server, path: str, body: dict[str, Any]) -> tuple[int, Any]:
         connection.close()
     if isinstance(answer, dict):
         answer.pop("header", None)
-        if "code" in answer:  # the shape of errors is another in etcd 3.6's gateway, and has tests of its own
+        if "code" in answer:  # etcd 3.6's gateway has a different error format, tested separately
             answer = {"code": answer["code"], "message": answer["message"]}
     return response.status, answer
 

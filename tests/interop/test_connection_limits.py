@@ -40,7 +40,7 @@ def test_further_connections_are_closed_and_counted(tmp_path: Path, mode: str) -
         started, page = start_dualmode(tmp_path, flags=flags), "/metrics"
 
     def number(name: str) -> int:
-        text = httpx.get(metrics_url + page).text  # the listener for metrics has places of its own
+        text = httpx.get(metrics_url + page).text  # the metrics listener has its own limit
         return int(next(line for line in text.splitlines() if line.startswith(f"{name} ")).split()[1])
 
     with started as server, ExitStack() as stack:
@@ -58,7 +58,7 @@ def test_further_connections_are_closed_and_counted(tmp_path: Path, mode: str) -
 
 
 def httpx_answers(url: str) -> bool:
-    """Whether there is a place again."""
+    """Return whether the server accepts a connection again."""
     try:
         return httpx.get(f"{url}/version").status_code in (200, 503)
     except httpx.HTTPError:

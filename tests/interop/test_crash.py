@@ -17,7 +17,7 @@ pytestmark = pytest.mark.interop
 
 @pytest.fixture
 def server(tmp_path: Path) -> Iterator[Server]:
-    """One of its own: it is killed."""
+    """A dedicated server, because the tests kill it."""
     with start_tested(tmp_path) as server:
         yield server
 

@@ -19,7 +19,7 @@ from tests.interop.test_etcdctl_every_command import until
 
 pytestmark = pytest.mark.interop
 
-#: What etcdctl 3.5.30 has besides 3.5.1.
+#: Additions in etcdctl 3.5.30 compared with 3.5.1.
 LATER = {
     ("completion", "bash"): {"no-descriptions"},
     ("completion", "fish"): {"no-descriptions"},
@@ -53,7 +53,7 @@ def both(shared: ServerGroup) -> ServerGroup:
     return shared
 
 
-#: One of each kind of answer.
+#: One command for each response type.
 ANSWERS = {
     "keys": (
         "put a 1",
@@ -112,7 +112,7 @@ def test_output_matches_etcdctl_in_each_format(both: ServerGroup, kind: str, for
 
 
 def test_protobuf_output_matches_etcdctl(both: ServerGroup, ours: InProcess) -> None:
-    """Of one server: the ids within are its own."""
+    """Both programs query the same server, because the output contains its IDs."""
     theirs = Side(ETCDCTL, ours.server, ours.client, ids=ours.ids)
     for command in ("put a 1", "role add r", "role grant-permission r read a", "lease grant 100", "user add u:p"):
         assert ours.run(command).code == 0
@@ -153,14 +153,14 @@ def test_elect_resigns_on_exit(both: ServerGroup) -> None:
 def test_edit_writes_the_value_or_keeps_the_draft_on_conflict(
     both: ServerGroup, ours: InProcess, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """It is written; and where the key has changed meanwhile the text stays in a file."""
+    """If the key changes during editing, the edited text is kept in a file."""
     ours.client.Put(key=b"a.txt", value=b"old")
     monkeypatch.setenv("EDITOR", "sh -c 'printf new > $0'")
     monkeypatch.delenv("VISUAL", raising=False)
     assert ours.run("edit a.txt") == Output(0, "OK\n", "")
     assert ours.client.Range(key=b"a.txt").kvs[0].value == b"new"
     theirs = Side(ETCDCTL, ours.server, ours.client)
-    slow = tmp_path / "editor"  # somebody else writes while it is open
+    slow = tmp_path / "editor"  # another client writes during editing
     slow.write_text(f"#!/bin/sh\n{shlex.join(theirs.command('put a.txt theirs'))}\nprintf mine > $1\n")
     slow.chmod(0o755)
     monkeypatch.setenv("EDITOR", str(slow))
@@ -173,7 +173,7 @@ def test_edit_writes_the_value_or_keeps_the_draft_on_conflict(
 
 
 def test_make_mirror_copies_existing_and_new_keys(both: ServerGroup) -> None:
-    """From one server to the other: what is there, and what comes."""
+    """The mirror runs from one server to the other."""
     source, target = both.sides[1], both.sides[0]
     source.client.Put(key=b"k1", value=b"1")
     mirror = source.start(f"make-mirror --prefix k --dest-prefix m {target.server.target}")
@@ -188,7 +188,7 @@ def test_make_mirror_copies_existing_and_new_keys(both: ServerGroup) -> None:
 
 
 def test_make_mirror_copies_more_than_fits_in_one_request(both: ServerGroup) -> None:
-    """Also from revision 1 on, which is no longer in the history."""
+    """This also works from revision 1, which is no longer in the history."""
     source, target = both.sides[1], both.sides[0]
     values = {b"large/%02d" % number: bytes([number]) * 200_000 for number in range(16)}
     for key, value in values.items():

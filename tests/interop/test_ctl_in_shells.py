@@ -28,7 +28,7 @@ pytestmark = pytest.mark.interop
 
 
 def test_an_interrupt_stops_the_enclosing_shell_loop(member: dualmode.Member, shell: Shell) -> None:
-    """bash goes on with its loop when a command ends by ^C with an exit code of its own."""
+    """bash continues a loop if a command handles Ctrl-C by exiting with its own status."""
     loop = shell.start('for key in a b; do etcdctl watch "$key" || true; echo "after $key"; done')
     with member.client() as etcd:
         etcd.put("a", "1")
@@ -51,7 +51,7 @@ def test_a_closed_pipe_terminates_a_command_with_sigpipe(member: dualmode.Member
 
 
 def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -> None:
-    """Nothing that is opened then gets what was to be printed."""
+    """Output must not go to a file or socket that reuses a closed descriptor."""
     shell.run("etcdctl put a 1 >&- && etcdctl get a >&- 2>&- <&-")
     with member.client() as etcd:
         assert etcd.get("a").value == b"1"
@@ -59,7 +59,7 @@ def test_standard_streams_may_be_closed(member: dualmode.Member, shell: Shell) -
 
 
 def test_certificates_can_be_read_from_pipes(server_pool: ServerPool, shell: Shell) -> None:
-    """As from `<(kubectl get secret ...)`: a pipe can be read only once."""
+    """A pipe, such as `<(kubectl get secret ...)`, can be read only once."""
     server = server_pool.tested(tls=True)
     files = server_pool.certificates()
     shell.environment["ETCDCTL_ENDPOINTS"] = server.url
@@ -70,7 +70,7 @@ def test_certificates_can_be_read_from_pipes(server_pool: ServerPool, shell: She
 
 
 def test_a_password_is_read_from_standard_input(member: dualmode.Member, shell: Shell) -> None:
-    """Without the end of its line; and a command before the pipe that failed makes no account that is open to all."""
+    """The newline is stripped, and empty input from a failed command does not create an unprotected account."""
     with dualmode.Member() as other:
         shell.environment["ETCDCTL_ENDPOINTS"] = other.url
         shell.run(
@@ -94,7 +94,7 @@ def test_watch_exits_when_its_command_fails(member: dualmode.Member, shell: Shel
 
 
 def interactive_watch(shell: Shell, lines: str) -> Any:
-    """One that has been told so much, and goes on reading. What it complains of comes with what it prints."""
+    """Start an interactive watch with this input, keeping stdin open and merging stderr into stdout."""
     watch = shell.start("exec etcdctl watch -i 2>&1")
     assert watch.stdin is not None
     watch.stdin.write(lines)
@@ -122,7 +122,7 @@ def test_a_refused_interactive_watch_does_not_cancel_the_others(member: dualmode
 
 
 def test_an_interactive_watch_exits_when_its_command_fails(member: dualmode.Member, shell: Shell) -> None:
-    """Though there may be more to read from the standard input."""
+    """The watch exits even though standard input is still open."""
     with member.client() as etcd:
         revision = etcd.put("a", "1").revision
     watch = interactive_watch(shell, f"watch a --rev={revision} -- false\n")
@@ -147,7 +147,7 @@ def test_unsupported_settings_are_refused(member: dualmode.Member, shell: Shell)
 
 
 def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
-    """Where the password is given apart."""
+    """This requires the password to be passed separately."""
     with dualmode.Member() as other:
         shell.environment["ETCDCTL_ENDPOINTS"] = other.url
         told = shell.run(
@@ -163,7 +163,7 @@ def test_a_user_name_may_contain_a_colon(shell: Shell) -> None:
 
 
 def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, shell: Shell) -> None:
-    """Whoever stops the service that took it."""
+    """The lock stays held even if the holder is signalled to stop."""
     first = shell.start("exec etcdctl lock door -- sh -c 'echo begun; read line; echo $line; exit 7'")
     assert first.stdin is not None
     assert first.stdout is not None
@@ -181,7 +181,7 @@ def test_a_lock_is_held_as_long_as_its_command_runs(member: dualmode.Member, she
 
 
 def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
-    """Nobody would renew the lock."""
+    """No process would be left to renew the lock."""
     holder = shell.start("exec etcdctl lock door -- sh -c 'trap \"echo told; exit\" TERM; echo begun; sleep 60 & wait'")
     assert holder.stdout is not None
     assert holder.stdout.readline() == "begun\n"
@@ -191,7 +191,7 @@ def test_killing_a_lock_holder_terminates_its_command(shell: Shell) -> None:
 
 
 def test_edit_ignores_a_trailing_newline_added_by_the_editor(member: dualmode.Member, shell: Shell) -> None:
-    """vi and nano do so; a program that reads a port number may not take the new line."""
+    """vi and nano add one, which can break a program that reads the value as a port number."""
     with member.client() as etcd:
         etcd.put("port", "8080")
         etcd.put("text", "one\n")
@@ -204,7 +204,7 @@ def test_edit_ignores_a_trailing_newline_added_by_the_editor(member: dualmode.Me
 def terminal_of(
     command: list[str], environment: dict[str, str], columns: int
 ) -> Iterator[tuple[int, subprocess.Popen[bytes]]]:
-    """Runs it in a terminal of that width."""
+    """Run a command in a terminal of the given width."""
     ours, theirs = pty.openpty()
     fcntl.ioctl(theirs, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
     child = subprocess.Popen(
@@ -220,7 +220,7 @@ def terminal_of(
 
 
 def read_until(terminal: int, wanted: str) -> str:
-    """What it shows up to that, without the codes that place and colour it."""
+    """Read terminal output up to the given text, without cursor and colour codes."""
     seen, end = b"", time.monotonic() + SCRIPT_TIMEOUT_SECONDS
     while wanted not in (text := re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", seen.decode())):
         assert time.monotonic() < end, text
@@ -230,7 +230,7 @@ def read_until(terminal: int, wanted: str) -> str:
 
 
 def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None:
-    """It names who is away, and q ends it."""
+    """`top` names the unreachable member and exits on `q`."""
     away = f"http://127.0.0.1:{free_port()}"
     command = ["etcdctl", "--endpoints", f"{member.url},{away}", "top", "--interval=0.1"]
     with terminal_of(command, shell.environment, 80) as (terminal, child):
@@ -254,7 +254,7 @@ def test_top_in_a_narrow_terminal(member: dualmode.Member, shell: Shell) -> None
     ],
 )
 def test_bash_completion(shell: Shell, typed: str, offered: list[str]) -> None:
-    """It takes `:` and `=` for words of their own. The script is called as bash calls it."""
+    """bash treats `:` and `=` as separate words. The test calls the script as bash does."""
     words = re.sub("([=:])", r" \1 ", typed)
     script = f"""
         compopt() {{ COMPREPLY+=(file); }}

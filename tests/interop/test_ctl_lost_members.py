@@ -24,7 +24,7 @@ def line(child: subprocess.Popen[str]) -> str:
 
 
 class Watch:
-    """It misses no event, and tells none twice."""
+    """A watch, which must not miss or repeat an event."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         revision = etcd.put("watched", "0").revision
@@ -38,7 +38,7 @@ class Watch:
 
 
 class KeepAlive:
-    """The lease stays."""
+    """A keep-alive, which must keep its lease from expiring."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         self.command = start("exec etcdctl lease keep-alive $(etcdctl lease grant 6 | cut -d ' ' -f 2)")
@@ -46,12 +46,12 @@ class KeepAlive:
         assert "keepalived with TTL(6)" in self.said
 
     def goes_on(self, etcd: dualmode.Client) -> None:
-        for _ in range(4):  # more than the lease would have without it
+        for _ in range(4):  # longer than the lease's TTL
             assert line(self.command) == self.said
 
 
 class Lock:
-    """It is held until its command ends."""
+    """A lock, which must be held until its command exits."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         self.command = start("exec etcdctl lock --ttl=10 door -- sh -c 'echo mine; read word; echo $word'")
@@ -70,7 +70,7 @@ class Lock:
 
 
 class Election:
-    """Who is elected stays so, and who listens hears of the next."""
+    """An election, in which the leader must stay elected and an observer must see its successor."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         self.command = start("exec etcdctl elect head first")
@@ -89,7 +89,7 @@ class Election:
 
 
 class Mirror:
-    """It copies what comes, and what is deleted."""
+    """A mirror, which must copy new keys and deletions."""
 
     def __init__(self, start: Start, etcd: dualmode.Client) -> None:
         etcd.put("from/a", "1")
@@ -103,7 +103,7 @@ class Mirror:
 
 
 def takes_writes(etcd: dualmode.Client) -> bool:
-    """A write that a lost leader had may have been done or not, and ends with an error that says so."""
+    """Return whether writes succeed. A write sent to a lost leader fails with an unknown outcome."""
     try:
         etcd.put("ready", "")
     except dualmode.EtcdError:

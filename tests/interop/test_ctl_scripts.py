@@ -20,7 +20,7 @@ def run(shell: Shell) -> Callable[[str], str]:
 
 
 def test_a_script_compacts_to_the_current_revision(member: dualmode.Member, run: Callable[[str], str]) -> None:
-    """A nightly job: the revision is cut out of the JSON of a status, by a pattern and not by a parser."""
+    """A nightly job extracts the revision from the status JSON with a pattern instead of a parser."""
     with member.client() as etcd:
         for number in range(5):
             etcd.put("counter", str(number))
@@ -37,7 +37,7 @@ def test_a_script_compacts_to_the_current_revision(member: dualmode.Member, run:
 
 
 def test_a_script_deletes_leftover_keys(member: dualmode.Member, run: Callable[[str], str]) -> None:
-    """Names of keys go through a pipe, with the empty lines that stand for their values."""
+    """Key names go through a pipe, along with the empty lines that replace their values."""
     with member.client() as etcd:
         for name in ("jobs/1/done", "jobs/2/running", "jobs/3/done"):
             etcd.put(name, "x")
@@ -46,7 +46,7 @@ def test_a_script_deletes_leftover_keys(member: dualmode.Member, run: Callable[[
 
 
 def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
-    """What `member add` prints is read by the shell that starts the new one; ids come from the first column."""
+    """The shell that starts the new member reads the output of `member add`; IDs come from the first column."""
     told = run(
         """
         eval "$(etcdctl member add spare --learner --peer-urls=http://127.0.0.1:9 | grep '^ETCD_')"
@@ -63,7 +63,7 @@ def test_a_script_replaces_a_member(run: Callable[[str], str]) -> None:
 
 
 def test_a_backup_script_with_an_environment_file(member: dualmode.Member, run: Callable[[str], str]) -> None:
-    """The variables are in a file that is sourced; old backups go by their age."""
+    """The script sources its variables from a file and deletes old backups by age."""
     told = run(
         f"""
         printf 'export ETCDCTL_ENDPOINTS="%s"\\n' {member.url} > etcdctl.env
@@ -96,7 +96,7 @@ def test_commands_added_in_etcdctl_3_6(member: dualmode.Member, capsys: pytest.C
 
 
 def test_commands_added_in_etcdutl_3_6(member: dualmode.Member, run: Callable[[str], str]) -> None:
-    """The hash of a backup is that of the member it is from; a data dir of ours fits all releases."""
+    """A backup has the same hash as its member, and a dualmode data directory suits every target release."""
     told = run(
         """
         etcdctl put a 1 >/dev/null; etcdctl put b 2 >/dev/null; etcdctl del a >/dev/null

@@ -84,9 +84,9 @@ CALLS: list[tuple[str, Any]] = [
 
 
 def comparable(body: Any) -> Any:
-    """Without what is every server's own; of errors code and text (the gateways of 3.5 and 3.6 add other fields)."""
+    """Drop server-specific fields, and reduce errors to code and text (the 3.5 and 3.6 gateways add other fields)."""
     if "code" in body:
-        # A decoder's own words differ between the gateways' generations, as they do between languages.
+        # Decoder messages differ between gateway versions and between languages.
         is_decoder = body["code"] == 3 and not body["message"].startswith("etcdserver")
         return {"code": body["code"], "message": "(the decoder's)" if is_decoder else body["message"]}
     return {name: value for name, value in body.items() if name not in ("header", "TTL")} | {
@@ -109,7 +109,7 @@ def test_responses_match_etcd(servers: tuple[Server, Server], way: str) -> None:
 
 
 def test_url_safe_base64_is_accepted(servers: tuple[Server, Server], way: str) -> None:
-    """As the gateway of 3.6 does; the one of 3.5 refuses it."""
+    """etcd 3.6's gateway accepts it; the 3.5 gateway does not."""
     if not IS_DUALMODE:
         pytest.skip("came with the gateway of etcd 3.6")
     _, tested = servers

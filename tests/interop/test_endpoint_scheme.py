@@ -26,7 +26,7 @@ FLAGS = {
 
 
 def first_speech(program: tuple[str, ...], words: list[str]) -> str:
-    """What a program says first to an endpoint that it knows as `host:port`."""
+    """Return what a program first sends to an endpoint given as `host:port`."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(HEARD_SECONDS)
         endpoint = f"--endpoints=127.0.0.1:{listener.getsockname()[1]}"

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.interop
 
 
 class Writers:
-    """Put again and again at one member, each on a connection of its own, until that takes no more."""
+    """Clients that each put to one member on their own connection until it stops accepting writes."""
 
     def __init__(self, target: str) -> None:
         self._target = target
@@ -67,7 +67,7 @@ def test_a_removed_member_and_a_leader_shut_down_gracefully_under_load(tmp_path:
         process, writers = cluster.members[removed].running, Writers(cluster.members[removed].target)
         with writers.at_work():
             cluster.remove(removed, via=leader)
-        assert max(writers.refused_seconds, default=0.0) < 3  # it has 7 for a request that gets no answer
+        assert max(writers.refused_seconds, default=0.0) < 3  # the request timeout is 7 seconds
         assert "please report it" not in process.log_path.read_text()
 
         process = cluster.members[leader].running

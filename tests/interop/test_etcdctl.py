@@ -22,7 +22,7 @@ def test_commands_print_the_same(server_group: ServerGroup, scenario: Scenario) 
         expected, *outputs = server_group.run(step.command, step.stdin)
         for side, output in zip(server_group.sides[1:], outputs, strict=True):
             if isinstance(side, InProcess) and scenario.name == "delete with --range":
-                continue  # a flag that etcdctl 3.5.1 has not
+                continue  # etcdctl 3.5.1 lacks this flag
             if not is_same(output, expected, isinstance(side, InProcess)):
                 found = (("etcd", expected), (side.name, output))
                 texts = (f"--- {name}, exit code {it.code}\n{it.out}{it.error}" for name, it in found)
@@ -32,7 +32,7 @@ def test_commands_print_the_same(server_group: ServerGroup, scenario: Scenario) 
 
 
 def is_same(output: Output, expected: Output, is_of_ours: bool) -> bool:
-    """Ours tells help in words of its own."""
+    """Compare outputs, allowing for dualmode's different help text."""
     if is_of_ours and "USAGE:" in expected.out + expected.error:
         return output.code == expected.code
     return output == expected
@@ -65,7 +65,7 @@ def test_streaming_commands_print_the_same(
 
 def test_watch_interactive(server_group: ServerGroup) -> None:
     lines = "watch a --rev={r1}\nwatch --prefix b --rev={r1} --prev-kv\n"
-    # Two watches on one stream: which of them is first with its event is open.
+    # The order of events from two watches on one stream is unspecified.
     expected, *outputs = (
         sorted(it.splitlines()) for it in server_group.watch("watch -i", ("put a 1", "put b1 1"), 6, lines)
     )

@@ -27,7 +27,7 @@ from tests.interop.tested import IS_MULTI_MEMBER
 
 pytestmark = pytest.mark.interop
 
-#: They never speak to a server.
+#: Commands that never contact a server.
 OF_THE_CLIENT = {
     "completion bash": "prints a script",
     "completion fish": "prints a script",
@@ -35,7 +35,7 @@ OF_THE_CLIENT = {
     "completion zsh": "prints a script",
     "migrate": "turns v2 files of a stopped server into v3",
 }
-#: `check perf` takes a minute, whatever it is told.
+#: `check perf` takes a minute, regardless of its flags.
 HAS_TIME = bool(os.environ.get("INTEROP_SLOW"))
 _LEASE = re.compile(r"\b[0-9a-f]{10,16}\b")
 
@@ -53,7 +53,7 @@ def both(shared: ServerGroup) -> ServerGroup:
 
 
 def commands_of(program: Path) -> list[str]:
-    """What `etcdctl help` lists."""
+    """Return the commands that `etcdctl help` lists."""
     told = subprocess.run([program, "help"], capture_output=True, text=True, env=environment() | {"ETCDCTL_API": "3"})
     block = told.stdout.split("COMMANDS:")[1].split("OPTIONS:")[0]
     return [re.split(r"\t|\s{2,}", line.strip())[0] for line in block.splitlines() if line.strip()]
@@ -135,13 +135,13 @@ def test_member_commands(both: ServerGroup, command: str) -> None:
 
 
 def _ids_out(text: str) -> str:
-    """Members stand in the order of their ids, which are every server's own."""
+    """Normalize member output, whose IDs and order are server-specific."""
     parts = re.split(r"(ETCD_INITIAL_CLUSTER=)(\".*?\")", _LEASE.sub("<id>", text))
     return "".join(str(sorted(part.strip('"').split(","))) if part.startswith('"') else part for part in parts)
 
 
 def test_a_lock_is_held_until_the_command_is_signalled(both: ServerGroup) -> None:
-    """Prints the key; a second one waits for it."""
+    """The holder prints its key, and a second client waits for the lock."""
     for side in both.sides:
         first = side.start("lock l")
         assert first.stdout is not None
@@ -157,7 +157,7 @@ def test_a_lock_is_held_until_the_command_is_signalled(both: ServerGroup) -> Non
 
 
 def test_elect(both: ServerGroup) -> None:
-    """One campaigns, one listens."""
+    """One client campaigns and another observes."""
     outputs = []
     for side in both.sides:
         leader = side.start("elect e me")
@@ -174,7 +174,7 @@ def test_elect(both: ServerGroup) -> None:
 
 
 def test_make_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
-    """Keys that are there, and those that come, appear on another server with another prefix in place of theirs."""
+    """Existing and new keys appear on the other server under the destination prefix."""
     target = server_pool.etcd(purpose="mirrors")
     few = {b"k1": b"1", b"k2": b"2"}
     for number, side in enumerate(both.sides):
@@ -202,7 +202,7 @@ def test_make_mirror(both: ServerGroup, server_pool: ServerPool) -> None:
 
 
 def test_snapshots(both: ServerGroup, tmp_path: Path) -> None:
-    """Saved, looked at and restored by etcdctl."""
+    """etcdctl saves, inspects and restores a snapshot."""
     for number, side in enumerate(both.sides):
         side.client.Put(key=b"a", value=b"1")
         file = tmp_path / f"{number}.db"
@@ -219,7 +219,7 @@ def test_snapshots(both: ServerGroup, tmp_path: Path) -> None:
 
 
 def test_check_datascale(both: ServerGroup) -> None:
-    """10,000 keys; how much memory that took is every server's own."""
+    """The check writes 10,000 keys; the reported memory use is server-specific."""
     codes = [_check(side, "check datascale --load=s --auto-compact=true") for side in both.sides]
     assert all("Approximate system memory used" in out for _, out in codes), codes
     assert [code for code, _ in codes] == [0, 0]
@@ -232,7 +232,7 @@ def test_check_perf(both: ServerGroup) -> None:
 
 
 def _check(side: Side, command: str) -> tuple[int, str]:
-    # `check datascale` asks /metrics of the first endpoint, and wants it without a scheme in some versions.
+    # `check datascale` reads /metrics from the first endpoint, which some versions require without a scheme.
     done = subprocess.run(
         [str(side.program), f"--endpoints={side.server.url}", *shlex.split(command)],
         capture_output=True,
@@ -244,9 +244,9 @@ def _check(side: Side, command: str) -> tuple[int, str]:
 
 
 def until(condition: object, timeout_seconds: float = 15.0) -> None:
-    """Asks again and again; fails the test when it takes too long."""
+    """Poll a condition, and fail the test on timeout."""
     assert callable(condition)
     deadline = time.monotonic() + timeout_seconds
     while not condition():
         assert time.monotonic() < deadline, "time is up"
-        time.sleep(0.02)  # between two questions
+        time.sleep(0.02)  # polling interval

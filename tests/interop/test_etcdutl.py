@@ -24,7 +24,7 @@ pytestmark = pytest.mark.interop
 
 FORMS = ("simple", "json", "fields", "protobuf", "table", "nonsense")
 RESTORE = "snapshot restore copied.db --skip-hash-check"
-#: In this order, in one folder for each: a command may work on what an earlier one has made.
+#: Run in order, in one directory per program, because a command may use the output of an earlier one.
 COMMANDS = (
     *(f"snapshot status copied.db -w {form}" for form in FORMS),
     "snapshot status",
@@ -53,7 +53,7 @@ COMMANDS = (
     "",
     "help",
 )
-#: They end with the same code, and ours says why in other words.
+#: Commands with the same exit code but a different error message.
 IN_OTHER_WORDS = {
     f"{RESTORE} --data-dir none --initial-advertise-peer-urls http://localhost:1": "it tells what names resolve to",
     f"{RESTORE} --data-dir none --name other": "ours names those that there are, behind the same words",
@@ -61,7 +61,7 @@ IN_OTHER_WORDS = {
     "backup --data-dir restored --backup-dir backup": "it is told in the log, with a stack trace",
     "backup --data-dir none --backup-dir none-backup": "the same",
 }
-#: What 3.5.30 has besides 3.5.1.
+#: Additions in 3.5.30 compared with 3.5.1.
 LATER = {
     ("check",): {"write-out"},
     ("check", "v2store"): {"data-dir", "wal-dir"},
@@ -71,7 +71,7 @@ LATER = {
 
 @pytest.fixture
 def folders(tmp_path: Path) -> tuple[Path, Path]:
-    """One for each, with the store of a data dir in `copied.db`, which has no hash behind it."""
+    """One directory per program, with a data directory's database in `copied.db`, which has no trailing hash."""
     backend = Backend.open(tmp_path / "store")
     store = Store(backend)
     store.begin_pass()
@@ -89,7 +89,7 @@ def folders(tmp_path: Path) -> tuple[Path, Path]:
 
 
 def answer(code: int, out: str, error: str) -> tuple[int, str, list[str]]:
-    """The log is everybody's own, and help is told in words of our own."""
+    """Normalize a result by dropping log lines and help text, which differ between the programs."""
     out = re.sub(r"(?s)^Usage:.*", "<help>", re.sub(r"3\.\d(\.\d+)?", "<version>", out))
     return code, out, sorted({line for line in error.splitlines() if line.startswith("Error: ")})
 

@@ -20,7 +20,7 @@ ONLY_OURS = pytest.mark.skipif(not IS_DUALMODE, reason="etcd 3.5 does not have i
 
 @pytest.fixture(params=["plain", "tls", "proxy"])
 def clients(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator[tuple[Client, Client]]:
-    """(etcd, the tested server), empty and at one revision. "proxy" is our proxy in front of another etcd."""
+    """Clients of (etcd, the tested server), both empty and at one revision. "proxy" forwards to another etcd."""
     tls = request.param == "tls"
     server = server_pool.proxy() if request.param == "proxy" else server_pool.tested(tls=tls)
     with connect(server_pool.etcd(tls=tls)) as etcd, connect(server) as tested:
@@ -30,14 +30,14 @@ def clients(request: pytest.FixtureRequest, server_pool: ServerPool) -> Iterator
 
 @pytest.fixture
 def member(server_pool: ServerPool) -> Iterator[Client]:
-    """The tested member alone: for what etcd 3.5 does not have."""
+    """Only the tested member, for features that etcd 3.5 lacks."""
     with connect(server_pool.tested()) as client:
         reset_servers(client)
         yield client
 
 
 def status_of(call: Any) -> tuple[grpc.StatusCode, str]:
-    """Code and text of a call that must fail."""
+    """Return the code and message of a call that must fail."""
     with pytest.raises(grpc.RpcError) as caught:
         call()
     return caught.value.code(), caught.value.details()
@@ -96,17 +96,18 @@ def test_unknown_methods(clients: tuple[Client, Client], path: str) -> None:
 def test_a_malformed_path(clients: tuple[Client, Client]) -> None:
     etcd, tested = clients
     code, text = status_of(lambda: raw(etcd, "/etcdserverpb.KV", b""))
-    # Go's grpc says Unimplemented since the release that etcd 3.6 has; in 3.5 (and so through our proxy) it is another.
+    # grpc-go returns Unimplemented since the version in etcd 3.6; etcd 3.5 (also through the proxy) returns another
+    # code.
     wanted = {(code, text), (grpc.StatusCode.UNIMPLEMENTED, text)}
     assert status_of(lambda: raw(tested, "/etcdserverpb.KV", b"")) in wanted
 
 
-# A field of another wire type is not among them: gogo refuses it, Google's decoders (etcd 3.7, and ours) skip it.
+# A wrong wire type is not tested: gogo refuses it, while Google's decoders (etcd 3.7 and dualmode) skip it.
 @pytest.mark.parametrize("body", [b"\xff", b"\x0a\x05ab"], ids=["tag", "cut"])
 def test_malformed_messages(clients: tuple[Client, Client], body: bytes) -> None:
     etcd, tested = clients
     expected, _ = status_of(lambda: raw(etcd, "/etcdserverpb.KV/Range", body))
-    code, _ = status_of(lambda: raw(tested, "/etcdserverpb.KV/Range", body))  # the text is each decoder's own
+    code, _ = status_of(lambda: raw(tested, "/etcdserverpb.KV/Range", body))  # the text is decoder-specific
     assert code == expected
 
 
@@ -125,11 +126,11 @@ def test_large_messages(clients: tuple[Client, Client], size: int) -> None:
 
 @ONLY_OURS
 def test_a_deadline_ends_a_stream(member: Client) -> None:
-    """etcd 3.5 ends it too, with code Unknown: its grpc-go did not yet turn the error of a context into a status."""
+    """etcd 3.5 also closes it, but with code Unknown: its grpc-go does not convert context errors to a status."""
     feed = RequestFeed()
     feed.send(etcdserverpb.WatchRequest(create_request=etcdserverpb.WatchCreateRequest(key=b"a")))
     call = member.watch(feed, timeout=0.3)
-    code, _ = status_of(lambda: list(call))  # "created" is among it, unless the machine was slower than the deadline
+    code, _ = status_of(lambda: list(call))  # includes "created", unless the deadline passed first
     assert code == grpc.StatusCode.DEADLINE_EXCEEDED
     feed.close()
 
@@ -177,7 +178,7 @@ def test_many_watch_streams_on_one_connection(clients: tuple[Client, Client]) ->
 
 
 def test_a_large_response_arrives_complete(clients: tuple[Client, Client]) -> None:
-    """More than every flow-control window at its default size."""
+    """The response exceeds every default flow-control window."""
     _, tested = clients
     for number in range(8):
         tested.Put(key=b"big%d" % number, value=bytes([number]) * 1_000_000)
@@ -209,7 +210,7 @@ def test_keep_alive_responds_to_every_request_in_order(clients: tuple[Client, Cl
 
 
 def test_many_short_lived_connections(server_pool: ServerPool) -> None:
-    """More connections than any pool, one after another and some at once."""
+    """Open more connections than any pool holds, sequentially and concurrently."""
     server = server_pool.tested()
     request = etcdserverpb.RangeRequest(key=b"a").SerializeToString()
     for _ in range(3):

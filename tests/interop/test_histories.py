@@ -36,7 +36,7 @@ def save(cluster: Cluster, name: str = "backup") -> Path:
 
 
 def restore(cluster: Cluster, backup: Path, *names: str) -> None:
-    """Makes new data dirs of these members, with the names, URLs and token that the cluster has always had."""
+    """Restore these members into new data directories, with the cluster's original names, URLs and token."""
     initial = {one.name: [one.peer_url] for one in cluster.members.values()}
     for name in names:
         member = cluster.members[name]
@@ -45,7 +45,7 @@ def restore(cluster: Cluster, backup: Path, *names: str) -> None:
 
 
 def start(cluster: Cluster, *names: str) -> None:
-    """All that it takes for a quorum."""
+    """Start these members, which must be enough for a quorum."""
     for name in names:
         cluster.launch(cluster.members[name])
     for name in names:
@@ -58,7 +58,7 @@ def says(member: ClusterMember, text: str) -> None:
 
 
 def ends_saying(member: ClusterMember, text: str) -> str:
-    """By itself, with the cause and the next step in one line, which is given."""
+    """Wait for the member to exit, and return the log line that gives the cause and the remedy."""
     child = member.running._child
     assert child is not None
     assert child.wait(30) == 1
@@ -97,7 +97,7 @@ def test_a_member_of_the_old_cluster_is_refused_after_a_restore(cluster: Cluster
 
 
 def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: Cluster) -> None:
-    """It had replaced m2, so a restored m2 has the id of one that was removed there."""
+    """The old cluster had replaced m2, so the restored m2 has an ID that was removed there."""
     cluster.kill("m2")
     shutil.rmtree(cluster.members["m2"].directory)
     initial = ",".join(f"{one.name}={one.peer_url}" for one in cluster.members.values())
@@ -110,7 +110,7 @@ def test_a_removal_in_the_old_cluster_does_not_stop_a_restored_member(cluster: C
         cluster.kill(name)
     restore(cluster, backup, "m1", "m2")
     old = cluster.members["m3"]
-    cluster.launch(old)  # and so it is there before those that are restored
+    cluster.launch(old)  # start it before the restored members
     start(cluster, "m1", "m2")
     ends_saying(old, "the cluster of this data directory no longer exists")
     cluster.ctl("put", "since", "1", via="m2")
@@ -124,7 +124,7 @@ def test_a_member_restored_alone_does_not_affect_the_running_cluster(cluster: Cl
     alone = cluster.members["m3"]
     cluster.launch(alone)
     ends_saying(alone, "other members are still running the cluster from before")
-    # Nobody was there to ask, and they come later: now they tell each other.
+    # The restored member starts without peers; the conflict is detected when they return.
     cluster.kill("m1")
     cluster.kill("m2")
     cluster.launch(alone)
@@ -152,7 +152,7 @@ def test_members_restored_from_different_backups_do_not_mix(cluster: Cluster) ->
 
 
 def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster) -> None:
-    """A machine that was cloned, or a folder that was copied to have one more member."""
+    """This happens when a machine is cloned, or a directory is copied to add a member."""
     original = cluster.members["m3"]
     cluster.stop("m3")
     copied = cluster.directory / "copy"
@@ -171,7 +171,7 @@ def test_a_cloned_data_dir_is_detected_while_the_original_runs(cluster: Cluster)
 
 
 def test_a_rolled_back_data_dir_is_refused(cluster: Cluster) -> None:
-    """A virtual machine that is set back to yesterday's snapshot."""
+    """This happens when a virtual machine is reverted to an earlier snapshot."""
     name = next(one for one in cluster.members if one != cluster.wait_for_leader())
     member, copied = cluster.members[name], cluster.directory / "copy"
     cluster.stop(name)
@@ -198,7 +198,7 @@ def test_a_removed_member_cannot_rejoin(cluster: Cluster) -> None:
 
 
 def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -> None:
-    """Its members say nothing of their data dirs. Those that were known did."""
+    """The restored etcd members do not report a data directory identity, unlike the peers that the member knew."""
     backup = save(cluster)
     cluster.ctl("put", "lost", "1")
     for name in cluster.members:
@@ -224,7 +224,7 @@ def test_an_old_member_returns_to_a_cluster_restored_by_etcd(cluster: Cluster) -
 
 
 def test_a_lost_member_can_be_replaced_with_the_logged_commands(cluster: Cluster) -> None:
-    """Where users must log in it cannot do so itself."""
+    """With authentication enabled, the member cannot replace itself automatically."""
     for command in ("user add root:pw", "user grant-role root root", "auth enable"):
         cluster.ctl(*command.split())
     cluster.user = "root:pw"

@@ -20,7 +20,7 @@ from tests.interop.servers import ETCDCTL, Server, start_etcd
 
 pytestmark = pytest.mark.interop
 
-#: etcd's empty file has some 20 KiB; a megabyte is passed by a few puts on both sides.
+#: etcd's empty database is about 20 KiB; a few puts exceed a megabyte on both servers.
 QUOTA_BYTES = 1 << 20
 
 NO_SPACE = (grpc.StatusCode.RESOURCE_EXHAUSTED, "etcdserver: mvcc: database space exceeded")
@@ -29,7 +29,7 @@ NOSPACE, CORRUPT = 1, 2
 
 
 def call(client: Client, method: str, **fields: Any) -> Any:
-    """A method of Maintenance."""
+    """Call a Maintenance method."""
     stub = client.channel.unary_unary(
         f"/etcdserverpb.Maintenance/{method}",
         request_serializer=getattr(pb, f"{method}Request").SerializeToString,
@@ -39,7 +39,7 @@ def call(client: Client, method: str, **fields: Any) -> Any:
 
 
 def status_of(method: Any, **fields: Any) -> Any:
-    """Code and text that a call fails with, None when it does not."""
+    """Return the code and message of a failed call, or None if it succeeds."""
     try:
         method(**fields)
     except grpc.RpcError as error:
@@ -48,7 +48,7 @@ def status_of(method: Any, **fields: Any) -> Any:
 
 
 def is_served(client: Client) -> bool:
-    """Whether somebody answers, whatever it is."""
+    """Return whether the server responds, even with an error."""
     outcome = status_of(client.Range, key=b"0")
     return outcome is None or outcome[0] is not grpc.StatusCode.UNAVAILABLE
 
@@ -68,7 +68,7 @@ def small(tmp_path: Path) -> Iterator[tuple[Server, Server]]:
 
 
 def until_full(client: Client) -> Any:
-    """Puts until one is refused; gives how. (etcd notices late: its file grows with every tenth of a second.)"""
+    """Put until a write is refused, and return the error. etcd refuses late, because its file grows every 100 ms."""
     for number in range(400):
         refusal = status_of(client.Put, key=b"%d" % number, value=b"v" * 50_000)
         if refusal is not None:
@@ -89,16 +89,16 @@ def test_a_full_store_refuses_writes_and_recovers_like_etcd(small: tuple[Server,
                 status_of(client.Put, key=b"a"),
                 status_of(client.Txn, failure=[put]),
                 status_of(client.LeaseGrant, TTL=5),
-                # A Txn that only reads is not asked: etcd 3.5.1 refuses it, later ones do not.
+                # A read-only Txn is not compared: etcd 3.5.1 refuses it, but later releases do not.
                 status_of(client.Range, key=b"0"),
                 status_of(client.DeleteRange, key=b"\0", range_end=b"\0"),
             ]
             client.Compact(revision=client.Range(key=b"0").header.revision, physical=True)
             call(client, "Defragment")
         server.stop()
-        server.launch()  # with an alarm raised it never says that it is healthy
+        server.launch()  # it never reports healthy while an alarm is raised
         with connect(server) as client:
-            eventually(lambda: is_served(client), "it serves")  # behind a proxy the channel says nothing of that
+            eventually(lambda: is_served(client), "it serves")  # a proxy's channel stays ready regardless
             outcome.append(status_of(client.Put, key=b"a"))
             answer = call(client, "Alarm", action=DEACTIVATE, memberID=alarms[0].memberID, alarm=NOSPACE)
             outcome.append([one.alarm for one in answer.alarms])

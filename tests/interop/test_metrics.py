@@ -14,7 +14,7 @@ from tests.interop.servers import Server
 
 pytestmark = pytest.mark.interop
 
-#: Of a member alone; what is about peers is counted where there are some.
+#: Metrics of a single member; peer metrics appear only when there are peers.
 ASKED_FOR = (
     "etcd_server_has_leader",
     "etcd_server_leader_changes_seen_total",
@@ -68,7 +68,7 @@ def test_metrics_used_by_dashboards_and_alerts_are_exported(server_pool: ServerP
 
 
 def test_line_format_matches_etcd(server_pool: ServerPool) -> None:
-    """Scripts search for them as text: labels in the same order, the cluster's version in the same form."""
+    """Scripts match the lines as text, so the label order and the cluster version format must be the same."""
     lines = []
     for server in (server_pool.etcd(), server_pool.tested()):
         for _ in range(150):  # a new cluster settles on a version soon
@@ -85,7 +85,7 @@ def test_line_format_matches_etcd(server_pool: ServerPool) -> None:
 
 
 def test_histogram_buckets_match_etcd(server_pool: ServerPool) -> None:
-    """Of all that both have: a dashboard that adds up buckets of mixed members needs the same ones."""
+    """A dashboard that sums buckets across a mixed cluster needs identical bounds."""
 
     def bounds(server: Server) -> dict[str, list[float]]:
         found: dict[str, set[float]] = {}

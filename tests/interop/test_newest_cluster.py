@@ -21,7 +21,7 @@ NEWEST = ("--highest-cluster-version=3.7", "--downgrade-check-time=200ms")
 
 
 def versions(member: ClusterMember, port: int = 0) -> dict[str, str]:
-    """Its page /version, for clients or at another port."""
+    """Return a member's /version response, from its client port or another port."""
     connection = http.client.HTTPConnection("127.0.0.1", port or member.client_port, timeout=5)
     connection.request("GET", "/version")
     answer: dict[str, str] = json.loads(connection.getresponse().read())
@@ -50,7 +50,7 @@ def test_a_new_cluster_reaches_the_newest_version(tmp_path: Path) -> None:
 
 
 def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_path: Path) -> None:
-    """The data dir is made as etcd 3.7's source has it."""
+    """The data directory is constructed in the format that etcd 3.7's source defines."""
     with Cluster(tmp_path) as cluster:
         old = cluster.prepare("old", "dualmode", NEWEST)
         etcd = EtcdDir(tmp_path / "etcd")
@@ -65,7 +65,7 @@ def test_a_data_dir_of_the_newest_etcd_is_imported_joined_and_downgraded(tmp_pat
         cluster.promote("new")
         assert cluster.ctl("get", "k10", "--print-value-only", via="new").stdout.strip() == "v"
         assert cluster_versions(cluster) == {"3.7.0"}
-        # Wanted as 3.6, it is a member of 3.7 while its cluster is one.
+        # Although configured as 3.6, the member runs as 3.7 while its cluster does.
         assert versions(new, new.listen_port)["etcdserver"].startswith("3.7.")
 
         ask(cluster, "Downgrade", pb.DowngradeRequest(action=1, version="3.6"))

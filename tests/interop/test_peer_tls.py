@@ -13,7 +13,7 @@ pytestmark = pytest.mark.interop
 
 
 def mutual(certificates: Certificates, *more: str) -> tuple[str, ...]:
-    """A member serves and calls with one certificate, which the others want to see."""
+    """Configure mutual TLS, with one certificate per member for both serving and connecting."""
     return (
         f"--peer-cert-file={certificates.peer_certificate}",
         f"--peer-key-file={certificates.peer_key}",
@@ -54,7 +54,7 @@ def test_automatic_tls(tmp_path: Path) -> None:
     ],
 )
 def test_a_peer_with_a_disallowed_name_is_rejected(tmp_path: Path, rule: str, refusal: str) -> None:
-    """The third member answers nobody with that name. It still calls the others itself, and so hears who leads."""
+    """The third member rejects peers with that name. It still connects to them, so it learns of the leader."""
     certificates = make_certificates(tmp_path / "certs")
     with Cluster(tmp_path, mutual(certificates), is_peer_tls=True) as cluster:
         cluster.start_new({"d1": "dualmode", "d2": "dualmode"})
@@ -68,7 +68,7 @@ def test_a_peer_with_a_disallowed_name_is_rejected(tmp_path: Path, rule: str, re
 
 
 def ask(url: str, certificates: Certificates) -> httpx.Response:
-    """As a member with this certificate would."""
+    """Send a peer request with this certificate."""
     context = ssl.create_default_context(cafile=str(certificates.authority))
     context.load_cert_chain(certificates.peer_certificate, certificates.peer_key)
     return httpx.get(f"{url}/version", verify=context)

@@ -20,7 +20,7 @@ PREFIXES = ("a/", "b/")
 
 
 def told(cluster: dualmode.Cluster) -> list[dict[str, tuple[int, int]]]:
-    """Keys and bytes by prefix, as `ctl` has them of each member; empty while one still counts."""
+    """Return the keys and bytes per prefix that `ctl` reports for each member; empty while one is still counting."""
     urls = ",".join(member.url for member in cluster.members)
     command = [sys.executable, "-m", "dualmode", "ctl", f"--endpoints={urls}", "endpoint", "usage", "-w", "json"]
     answers = json.loads(subprocess.run(command, capture_output=True, check=True).stdout)
@@ -51,11 +51,11 @@ def test_all_members_report_the_same_usage(seed: int) -> None:
                         etcd.delete(f"{prefix}{dice.randrange(50)}")
                     else:
                         etcd.delete_prefix(f"{prefix}{dice.randrange(5)}")
-                except dualmode.EtcdError as error:  # on a busy machine an election may be among them
+                except dualmode.EtcdError as error:  # a busy machine may cause an election
                     refused += "--max-prefix-" in error.message
 
         def agree() -> bool:
-            """With what is there, and so with each other."""
+            """Return whether every member's usage matches the stored keys."""
             there = {}
             for prefix in PREFIXES:
                 found = list(clients[0].get_prefix(prefix))

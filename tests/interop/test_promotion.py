@@ -10,7 +10,7 @@ pytestmark = pytest.mark.interop
 
 
 def test_promotion_through_dualmode_with_an_etcd_leader_and_authentication(tmp_path: Path) -> None:
-    """This etcd, 3.5.1, does not hear on its peer port who asks."""
+    """etcd 3.5.1 does not read the caller's identity on its peer port."""
     with Cluster(tmp_path, ("--bcrypt-cost=4",)) as cluster:
         cluster.start_new({"e1": "etcd", "d1": "dualmode"})
         cluster.move_leader("e1")

@@ -52,7 +52,7 @@ def test_reads_are_served_from_the_cache_until_the_key_changes(member: Server, p
         assert counted(proxy, "etcd_grpc_proxy_cache_hits_total") == 4
         assert counted(proxy, "etcd_grpc_proxy_cache_keys_total") == 2
         direct.Put(key=b"a", value=b"2")
-        assert client.Range(key=b"a").kvs[0].value == b"2"  # linearizable: never from what is kept
+        assert client.Range(key=b"a").kvs[0].value == b"2"  # linearizable reads bypass the cache
         eventually(lambda: client.Range(key=b"a", serializable=True).kvs[0].value == b"2", "the change is heard of")
         direct.Put(key=b"b", value=b"1")
         eventually(lambda: client.Range(key=b"a", range_end=b"c", serializable=True).count == 2, "the change is heard")

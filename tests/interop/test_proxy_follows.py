@@ -23,7 +23,7 @@ pytestmark = pytest.mark.interop
 
 
 class Proxy(InFront):
-    """`dualmode proxy`, by its flags."""
+    """A `dualmode proxy` process, configured with flags."""
 
     def __init__(self, directory: Path, *flags: str) -> None:
         listens = "--listen-client-urls=http://OWN"
@@ -36,7 +36,7 @@ class Proxy(InFront):
 
 
 def puts(client: Client, key: str) -> bool:
-    """Whether a put comes through."""
+    """Return whether a put succeeds."""
     try:
         client.Put(key=key.encode(), value=b"v")
     except grpc.RpcError:
@@ -58,7 +58,7 @@ def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
                 cluster.wait_for_leader()
                 eventually(lambda number=number: puts(client, f"k{number}"), "a put after a replacement")
             client.close()
-        # Nobody of those it was told of is left; what it remembers brings it back.
+        # None of the configured endpoints is left; the proxy reconnects using its saved member list.
         with Proxy(tmp_path, f"--initial-cluster=e0={first.peer_url}") as proxy:
             client = Client(proxy.target)
             eventually(lambda: puts(client, "z"), "a put after a restart")
@@ -68,7 +68,7 @@ def test_a_proxy_follows_member_replacement(tmp_path: Path) -> None:
 
 
 def logs_in(client: Client) -> bool:
-    """Whether a login comes through."""
+    """Return whether a login succeeds."""
     try:
         return bool(client.Authenticate(name="root", password="r").token)
     except grpc.RpcError:
@@ -77,7 +77,7 @@ def logs_in(client: Client) -> bool:
 
 @pytest.mark.parametrize("has_own_user", [True, False])
 def test_a_proxy_follows_members_with_authentication_enabled(tmp_path: Path, has_own_user: bool) -> None:
-    """By a user of the proxy's own without any role, or with what a client may ask that logs in."""
+    """The proxy lists the members as its own user, which needs no role, or with a client's login."""
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"d0": "dualmode", "d1": "dualmode", "d2": "dualmode"})
         cluster.wait_for_leader()

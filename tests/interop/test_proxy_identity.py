@@ -23,7 +23,7 @@ from tests.interop.servers import Certificates, Server, make_certificates, start
 from tests.interop.test_auth import Side
 
 pytestmark = pytest.mark.interop
-#: What the client's certificate of `make_certificates` says.
+#: The common name in the client certificate from `make_certificates`.
 CN = "interop-client"
 
 
@@ -34,7 +34,7 @@ def tls(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
 
 @pytest.fixture(params=[start_etcd, start_dualmode], ids=["etcd", "dualmode"])
 def member(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Server]:
-    """With users: root, and one as the certificate says who may touch a to b."""
+    """A member with two users: root, and the certificate's user, who may access the keys from a to b."""
     start: Callable[..., Server] = request.param
     with start(tmp_path, flags=("--bcrypt-cost=4",)) as server:
         side = Side(server)
@@ -63,7 +63,7 @@ def refused(call: Callable[..., Any], **fields: Any) -> tuple[grpc.StatusCode, s
 
 
 def refusals_until_done(call: Callable[[], Any]) -> set[grpc.StatusCode]:
-    """The codes it was refused with, before it was done."""
+    """Retry a call until it succeeds, and return the error codes seen."""
     codes: set[grpc.StatusCode] = set()
 
     def tried() -> bool:
@@ -135,7 +135,7 @@ def test_identical_watches_of_a_user_are_coalesced_across_logins(tmp_path: Path,
 
 
 def test_a_proxy_with_its_own_user_registers_itself(tmp_path: Path, member: Server) -> None:
-    """As far as that user may write."""
+    """Registration is subject to that user's write permissions."""
     for name, prefix, is_announced in (("may", "a", True), ("may-not", "b", False)):
         announced = ("--advertise-client-url=127.0.0.1:1", f"--resolver-prefix={prefix}", "--resolver-ttl=5")
         with start_proxy(tmp_path, member.url, name=name, flags=(f"--proxy-user={CN}:p w", *announced)) as proxy:
@@ -150,7 +150,7 @@ def test_the_proxy_logs_in_again_when_a_member_loses_its_tokens(
         client.Put(key=b"a1", value=b"v")
         member.stop()
         member.start()
-        # grpcio repeats nothing by itself: a token that is no longer good must not be seen here.
+        # grpcio does not retry automatically, so an invalid token must never reach the client.
         assert refusals_until_done(lambda: client.Put(key=b"a1", value=b"w")) <= {grpc.StatusCode.UNAVAILABLE}
         assert client.Range(key=b"a1").kvs[0].value == b"w"
 

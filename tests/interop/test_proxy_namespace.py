@@ -26,7 +26,7 @@ from tests.interop.servers import ETCD, ETCDCTL, Server, start_dualmode, start_e
 pytestmark = pytest.mark.interop
 
 NAMESPACE = "team/"
-#: Outside, close to it, and the prefix itself.
+#: Keys outside the namespace, including adjacent keys and the prefix itself.
 FOREIGN = ("a", "team", "team.", "team0", "z")
 TIMEOUT_SECONDS = 20.0
 FAST = ("--unsafe-no-fsync",)
@@ -44,14 +44,14 @@ class Way:
 
 
 def ctl(server: Server, *arguments: str, stdin: str = "") -> str:
-    """What etcdctl says, log lines left out."""
+    """Return etcdctl's output without log lines."""
     command = [str(ETCDCTL), f"--endpoints={server.url}", *arguments]
     done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=30, check=False)
     return done.stdout + "".join(line for line in done.stderr.splitlines(True) if not line.startswith("{"))
 
 
 def start_etcd_proxy(directory: Path, member: Server) -> Server:
-    """etcd's own."""
+    """Start `etcd grpc-proxy`."""
     port = free_port()
     data_directory = directory / "etcd-proxy"
     command = [str(ETCD), "grpc-proxy", "start", f"--endpoints={member.target}", f"--namespace={NAMESPACE}"]
@@ -90,7 +90,7 @@ def ours(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 @pytest.fixture
 def way(ours: Way) -> Way:
-    """With nothing in the namespace, and foreign keys around it."""
+    """An empty namespace, surrounded by foreign keys."""
     begin(ours)
     return ours
 
@@ -103,7 +103,7 @@ def begin(way: Way) -> None:
 
 
 def keys_at_member(way: Way) -> list[str]:
-    """Without the foreign ones, which are all there."""
+    """Return the member's keys without the foreign ones, which must all still exist."""
     with connect(way.member) as client:
         keys = [kv.key.decode() for kv in client.Range(key=b"\0", range_end=b"\0").kvs]
     assert set(FOREIGN) <= set(keys)
@@ -164,7 +164,7 @@ def test_a_transaction(way: Way, etcds_own: Way) -> None:
 
 
 def test_a_transaction_that_puts_and_deletes_all(way: Way, etcds_own: Way) -> None:
-    """To etcd "all keys" has no end that it would compare with what is put; in a namespace it has."""
+    """etcd's duplicate check ignores an open-ended range, but within a namespace "all keys" has an end."""
     begin(etcds_own)
     told = '\nput a 1\ndel --prefix ""\n\n\n'
     assert "duplicate key" in way.ctl("txn", stdin=told)
@@ -240,7 +240,7 @@ def watch(client: Client, feed: RequestFeed) -> Any:
     ],
 )
 def test_watches(way: Way, key: bytes, range_end: bytes, heard: list[bytes]) -> None:
-    """Two clients that ask for the same, and what is outside changes too."""
+    """Two clients watch the same range while keys outside the namespace change too."""
     with connect(way.proxy) as one, connect(way.proxy) as other, connect(way.member) as outside:
         feeds = [RequestFeed(), RequestFeed()]
         streams = [watch(client, feed) for client, feed in zip((one, other), feeds, strict=True)]
@@ -373,7 +373,7 @@ def test_a_read_only_namespace(way: Way, tmp_path: Path) -> None:
 
 
 def test_user_permissions_apply(tmp_path: Path) -> None:
-    """A token goes along, over gRPC and JSON."""
+    """The client's token is forwarded, over both gRPC and JSON."""
     with (
         start_etcd(tmp_path) as member,
         start_proxy(tmp_path, member.url, flags=(f"--namespace={NAMESPACE}",)) as proxy,

@@ -24,7 +24,7 @@ HOST = socket.gethostname()
 
 
 class Proxy(InFront):
-    """`dualmode proxy`, or etcd's `grpc-proxy`, by the flags they share."""
+    """A `dualmode proxy` or `etcd grpc-proxy` process, configured with the flags that they share."""
 
     def __init__(self, program: str, directory: Path, endpoint: str, *flags: str) -> None:
         if program == "etcd":
@@ -47,7 +47,7 @@ def announcing(ttl_seconds: int = 5) -> tuple[str, ...]:
 
 
 def written(etcd: Server, prefix: str = PREFIX) -> dict[str, tuple[Any, int]]:
-    """address -> (what stands there, its lease)"""
+    """Map each registered address to its value and lease."""
     with Client(etcd.target) as client:
         found = client.Range(key=prefix.encode(), range_end=prefix.encode() + b"\xff").kvs
     return {kv.key.decode().removeprefix(prefix + "/"): (json.loads(kv.value), kv.lease) for kv in found}
@@ -68,7 +68,7 @@ def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) 
             all_three = {(HOST, one.target) for one in (ours, second, theirs)}
             for one in (ours, second, theirs):
                 eventually(lambda one=one: one.named() == all_three, "all proxies in MemberList")
-            # Nothing but the address tells the announcements apart.
+            # The registrations differ only in their address.
             found = written(etcd)
             values = [{**value, "Addr": ""} for value, _ in found.values()]
             assert values[0] == values[1] == values[2]
@@ -91,11 +91,11 @@ def test_etcd_and_dualmode_proxies_see_each_other(tmp_path: Path, etcd: Server) 
                 for one in (ours, theirs)
             ]  # fmt: skip
             assert sorted(told[0]) == sorted(told[1])
-            # Everything else is the members' still.
+            # All other calls still go to the members.
             with Client(ours.target) as client:
                 client.Put(key=b"a", value=b"1")
                 assert client.Status().version == "3.5.1"
-        # Ours take their announcements down at the end; nobody waits for a lease.
+        # dualmode proxies deregister on shutdown, without waiting for the lease to expire.
         assert written(etcd).keys() == {theirs.target}
     with Proxy("dualmode", tmp_path, etcd.target, *announcing()) as ours:
         eventually(lambda: ours.named() == {(HOST, ours.target)}, "the end of the lease of etcd's proxy")
@@ -136,7 +136,7 @@ def test_a_registered_proxy_still_discovers_the_real_members(tmp_path: Path, etc
         file = tmp_path / proxy.target / "proxy" / "cluster"
 
         def remembered() -> list[str]:
-            """The cluster is there before its members are."""
+            """Return the saved client URLs; the file is written before the members are known."""
             return json.loads(file.read_text())["ClientURLs"] if file.exists() else []
 
         assert eventually(remembered, "what is remembered of the members") == [etcd.url]

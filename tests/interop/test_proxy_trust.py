@@ -24,7 +24,7 @@ def keys(client: Client) -> set[bytes]:
 
 
 def comes_back(server: Server, proxy: Client) -> None:
-    """The member is killed and started again, and the proxy finds it."""
+    """Kill and restart the member, and wait for the proxy to reconnect."""
     server.kill()
     server.restart_after_kill()
 
@@ -39,7 +39,7 @@ def comes_back(server: Server, proxy: Client) -> None:
 
 
 def test_an_advertised_address_of_another_cluster_is_not_used(tmp_path: Path) -> None:
-    """`http://localhost:2379`, say, which is somebody else on the machine of the proxy."""
+    """For example, `http://localhost:2379` is a different server on the proxy's machine."""
     with start_etcd(tmp_path, name="other") as other:
         elsewhere = f"--advertise-client-urls={other.url.replace('127.0.0.1', 'localhost')}"
         with start_etcd(tmp_path, flags=(elsewhere,), name="named") as named, start_proxy(tmp_path, named.url) as proxy:
@@ -104,7 +104,7 @@ def test_a_proxy_behind_a_proxy_stays_in_its_namespace(tmp_path: Path) -> None:
 
 
 def test_a_proxy_started_before_its_members_still_verifies_them(tmp_path: Path) -> None:
-    """Nobody knows then that they will serve clients over https."""
+    """At startup, the proxy does not know that the members will serve clients over HTTPS."""
     theirs, others = make_certificates(tmp_path / "theirs"), make_certificates(tmp_path / "others")
     client_url, peer_url = f"https://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
     command = [

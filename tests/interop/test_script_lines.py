@@ -20,18 +20,18 @@ from tests.interop.shell import SCRIPT_TIMEOUT_SECONDS, Shell
 pytestmark = pytest.mark.interop
 
 _FILE: Final = Path(__file__).with_name("script_lines.txt")
-#: Another release of etcd's programs to compare with: the folder that they are in.
+#: The directory of another etcd release to compare with.
 _PROGRAMS: Final = Path(os.environ.get("ETCD_PROGRAMS", ETCDCTL.parent))
-#: What a client logs, and help, which is in everybody's own words.
+#: Client log lines and help text, which differ between the programs.
 _OWN_WORDS: Final = re.compile(
     r'^(?:\{"level":|Deprecated: |In etcd v3.6, |Run \').*\n|^NAME:\n(?s:.*?)(?=^=> )', re.MULTILINE
 )
-#: etcdctl tells some errors twice.
+#: etcdctl prints some errors twice.
 _TWICE: Final = re.compile(r"^(Error: .*\n(?:(?!=> ).*\n)*?)\1", re.MULTILINE)
 
 
 def situations() -> dict[str, list[str]]:
-    """Name -> its lines."""
+    """Map each scenario name to its shell commands."""
     _, *blocks = _FILE.read_text().split("\n== ")
     return {name: [line for line in lines if line] for name, *lines in map(str.splitlines, blocks)}
 
@@ -55,7 +55,7 @@ def shell_of(side: Side, folder: Path) -> Shell:
 
 
 def said(side: Side, shell: Shell, lines: list[str]) -> list[str]:
-    """What the lines print, with their exit codes, and then what is stored."""
+    """Return the output and exit codes of the commands, followed by the stored data."""
     script = "\n".join(f'{line}\necho "=> $?"' for line in lines)
     done = subprocess.run(
         ["bash", "-c", script],
@@ -84,6 +84,6 @@ def test_shell_commands_behave_the_same(both_stores: ServerGroup, tmp_path: Path
 
 
 def test_at_least_100_commands_are_compared() -> None:
-    """Each calls one of the programs."""
+    """Only lines that call etcdctl or etcdutl count."""
     lines = [line for lines in situations().values() for line in lines]
     assert len([line for line in lines if re.search(r"\betcd(?:ctl|utl) ", line)]) >= 100

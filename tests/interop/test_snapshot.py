@@ -38,7 +38,7 @@ from tests.interop.servers import (
 pytestmark = pytest.mark.interop
 
 NAME = "one"
-PEER_URL = "http://127.0.0.1:1"  #: of members that never speak to another one
+PEER_URL = "http://127.0.0.1:1"  # for members that never contact a peer
 
 
 def run(*command: str | Path) -> str:
@@ -51,7 +51,7 @@ def run(*command: str | Path) -> str:
 
 
 def fill(client: Client) -> None:
-    """A history with all that a snapshot has to carry."""
+    """Write a history with every kind of data that a snapshot must preserve."""
     lease = client.LeaseGrant(TTL=5000, ID=77).ID
     client.LeaseGrant(TTL=6000, ID=(1 << 62) + 5)
     for number in range(300):
@@ -66,12 +66,12 @@ def fill(client: Client) -> None:
 
 
 def seen(server: Server) -> dict[str, Any]:
-    """All that clients can see of the store."""
+    """Return everything that clients can observe in the store."""
     with closing(connect(server)) as client:
         everything = client.Range(key=b"\x00", range_end=b"\x00")
         newest = everything.header.revision
         compacted = client.HashKV().compact_revision
-        # etcd 3.5.1 refuses the compacted revision itself; later ones, and we, do not.
+        # etcd 3.5.1 refuses the compacted revision itself; later releases and dualmode accept it.
         hashes = {one: hash_at(client, one) for one in range(max(1, newest - 5), newest + 1) if one != compacted}
         leases = {one.ID for one in client.LeaseLeases().leases}
         details = {one: client.LeaseTimeToLive(ID=one, keys=True) for one in leases}
@@ -123,7 +123,7 @@ def restored_by_us(file: Path, directory: Path, stack: ExitStack, *flags: str) -
 
 
 def without_version(form: str, status: str) -> str:
-    """etcdutl tells it since 3.6."""
+    """Drop the version, which etcdutl reports since 3.6."""
     if form == "table":
         return re.sub(r"(?m)(?<=[+|])[^+|\n]*[+|]$", "", status)
     return re.sub(r',"version":"[^"]*"|"Version" : .*\n', "", status)
@@ -144,7 +144,7 @@ def test_from_dualmode_to_etcd_and_back(tmp_path: Path, stack: ExitStack) -> Non
     assert_status_is_the_same(tmp_path / "ours.db")
     etcd = restored_by_etcd(tmp_path / "ours.db", tmp_path / "etcd", stack)
     assert seen(etcd) == before
-    # etcd's bbolt works on what we wrote: deletes and compaction shrink its trees, and its own check still passes.
+    # etcd's bbolt can modify dualmode's file: deletions and compaction shrink its trees, and its check still passes.
     with closing(connect(etcd)) as client:
         client.DeleteRange(key=b"key/", range_end=b"key0")
         client.Put(key=b"more", value=b"v" * 100)
@@ -218,7 +218,7 @@ def test_a_bumped_revision_is_the_same_for_etcd(tmp_path: Path, stack: ExitStack
 
 @pytest.mark.parametrize("page_size", pages.PAGE_SIZES[1:])
 def test_etcd_reads_dualmode_files_of_any_page_size(tmp_path: Path, page_size: int) -> None:
-    """bbolt takes the system's page size for new files, so files of other machines are made by our writer."""
+    """bbolt creates files with the system's page size, so dualmode's writer produces the other sizes."""
     file = io.BytesIO()
     writer = Writer(file, page_size, with_freelist=page_size % 4096 == 0)
     with writer.bucket(b"key") as bucket:
@@ -240,7 +240,7 @@ def test_etcd_reads_dualmode_files_of_any_page_size(tmp_path: Path, page_size: i
 def test_the_data_dir_of_a_killed_etcd_is_imported_completely(
     tmp_path: Path, stack: ExitStack, has_written_back: bool, program: Path
 ) -> None:
-    """Its database lags behind its log, by everything when it was never written back; there are log snapshots too."""
+    """Its database lags behind its log, entirely if it was never flushed; it also has log snapshots."""
     if not program.exists():
         pytest.skip(f"no {program}: Debian's etcd-server is not installed")
     flags = ["--snapshot-count=90"] + ([] if has_written_back else ["--backend-batch-interval=1h"])
@@ -254,7 +254,7 @@ def test_the_data_dir_of_a_killed_etcd_is_imported_completely(
     run(*DUALMODE, "snapshot", "import", etcd.data_directory, target / f"{NAME}.etcd")
     ours = stack.enter_context(start_dualmode(target, name=NAME))
     assert seen(ours) == before
-    # Its own data dir is as it was.
+    # etcd's data directory is unchanged.
     etcd.start()
     assert seen(etcd) == before
     with closing(connect(ours)) as one, closing(connect(etcd)) as other:
@@ -278,7 +278,7 @@ def test_the_data_dir_of_a_running_etcd_is_not_imported(tmp_path: Path, stack: E
 
 
 def test_both_tools_refuse_the_same_input(tmp_path: Path) -> None:
-    """In the same words, as far as their messages say the same thing."""
+    """The error messages match wherever both tools report the same cause."""
     no_file = tmp_path / "nothing.db"
     text = tmp_path / "text.db"
     text.write_text("no database" * 1000)

@@ -22,7 +22,7 @@ PROGRAMS = {"dualmode": (*DUALMODE, "proxy", "--mode=tcp"), "etcd": (str(ETCD), 
 
 
 class Gateway(InFront):
-    """One of the two, by the flags that both have. Ready when a member behind it answers."""
+    """An etcd or dualmode gateway, configured with their shared flags; ready once a member responds through it."""
 
     def __init__(self, program: str, directory: Path, *flags: str, context: ssl.SSLContext | None = None) -> None:
         super().__init__([*PROGRAMS[program], "--listen-addr=OWN", *flags], directory, "/version", context)
@@ -50,12 +50,12 @@ def test_the_gateway_fails_over_and_reuses_a_recovered_member(tmp_path: Path, pr
     with Cluster(tmp_path) as cluster:
         cluster.start_new({"e0": "etcd", "e1": "dualmode", "e2": "etcd"})
         cluster.wait_for_leader()
-        cluster.move_leader("e2")  # who stays: what a lost leader costs is not the gateway's to show
+        cluster.move_leader("e2")  # e2 stays up, so that no election affects the test
         first, second = cluster.members["e0"], cluster.members["e1"]
         flags = f"--endpoints={first.target},http://{second.target}", "--retry-delay=300ms"
         with Gateway(program, tmp_path, *flags) as gateway:
             assert said(gateway.target, "put", "a", "1") == "OK"
-            # A new connection for each call: they take turns.
+            # Each call opens a new connection, and the gateway assigns them round-robin.
             assert {member_of(gateway) for _ in range(4)} == {first.id, second.id}
             cluster.kill("e0")
             for number in range(3):
@@ -68,7 +68,7 @@ def test_the_gateway_fails_over_and_reuses_a_recovered_member(tmp_path: Path, pr
 
 
 def member_of(gateway: Gateway) -> int:
-    """Which member a call comes to."""
+    """Return the ID of the member that serves a call."""
     answer = json.loads(said(gateway.target, "get", "a", "--consistency=s", "--write-out=json"))
     return int(answer["header"]["member_id"])
 
@@ -80,7 +80,7 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Certificates:
 
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_tls_passes_through(tmp_path: Path, certificates: Certificates, program: str) -> None:
-    """The member sees the client's own certificate, and refuses who has none."""
+    """The member sees the client's own certificate, and refuses a client without one."""
     with start_etcd(tmp_path, certificates) as server:
         context = certificates.client_context()
         with Gateway(program, tmp_path, f"--endpoints={server.url}", context=context) as gateway:

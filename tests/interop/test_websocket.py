@@ -23,7 +23,7 @@ pytestmark = pytest.mark.interop
 
 @pytest.fixture(params=["tested", "proxy"])
 def servers(request: pytest.FixtureRequest, server_pool: ServerPool) -> tuple[Server, Server]:
-    """etcd, and the tested server or our proxy in front of another etcd."""
+    """etcd, and either the tested server or a dualmode proxy in front of another etcd."""
     pair = server_pool.etcd(), server_pool.tested() if request.param == "tested" else server_pool.proxy()
     with ExitStack() as stack:
         reset_servers(*(stack.enter_context(connect(server)) for server in pair))
@@ -35,7 +35,7 @@ def encoded(key: bytes) -> str:
 
 
 def plain(answer: Any) -> Any:
-    """An answer without what is every server's own."""
+    """Return a response without its server-specific fields."""
     header = answer.get("result", answer).get("header", {})
     for name in ("cluster_id", "member_id", "raft_term"):
         header.pop(name, None)
@@ -43,7 +43,7 @@ def plain(answer: Any) -> Any:
 
 
 def watch_with_puts(server: Server) -> list[Any]:
-    """What a page sees that watches two keys on one socket, cancels one, and asks how far it is."""
+    """Watch two keys on one socket, cancel one watch, request progress, and return the responses."""
     told = []
     with connect(server) as client, WebSocketClient(server.target, "/v3/watch") as socket:
         assert socket.is_open

@@ -36,7 +36,7 @@ def _listing(names: str = "", member: str = "", marker: str | None = None, log: 
         (_listing("something else"), None),
         (_listing("proxy"), Mode.PROXY),
         (_listing("proxy fixtures"), Mode.PROXY),
-        (_listing("member"), Mode.MEMBER),  # made, and nothing put into it yet
+        (_listing("member"), Mode.MEMBER),  # created but still empty
         (_listing("member", "dualmode.json", OURS), Mode.MEMBER),
         (_listing("member", "dualmode.json wal store", OURS, log=True), Mode.MEMBER),
         (_listing("member", "dualmode.json wal store snap", OURS, log=True, bbolt=True), Mode.MEMBER),

@@ -21,7 +21,7 @@ Ready = Callable[[], None]
 
 
 class Systemd:
-    """Listens as systemd does."""
+    """A fake systemd notification socket."""
 
     def __init__(self, address: str) -> None:
         self.address = address

@@ -17,7 +17,7 @@ from dualmode.runtime import log
 
 
 class Dispatcher:
-    """Runs `main` in a directory of its own."""
+    """A harness that runs `main` in its own directory."""
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
         self.directory = directory
@@ -27,7 +27,7 @@ class Dispatcher:
         self.out = self.err = ""
         self._capsys = capsys
         monkeypatch.chdir(directory)
-        # The log is the process's: configuring it for real would outlast this test.
+        # Logging is process-wide, so a real configuration would outlast this test.
         monkeypatch.setattr(log, "configure", lambda *arguments: self.logs.append(arguments))
 
     def __call__(self, line: str = "", **environ: str) -> int:
@@ -89,7 +89,7 @@ def test_mode_selection(line: str, there: str, kind: type, dualmode: Dispatcher)
     assert dualmode(line) == 0
     (settings,) = dualmode.started
     assert type(settings) is kind
-    # The directory is the mode's to make, once its ports are bound.
+    # The mode creates the directory after it has bound its ports.
     assert {path.name for path in dualmode.directory.iterdir()} == ({Path(there).parts[0]} if there else set())
 
 

@@ -16,7 +16,7 @@ import pytest
 from tests.interop.processes import environment
 
 PROGRAM = [sys.executable, "-m", "dualmode"]
-#: A member that only says when it is ready; the real ones are tested by tests/interop.
+#: A fake member that only reports readiness; tests/interop covers real members.
 FAKE_MEMBER = """
 import sys, types
 import trio
@@ -164,7 +164,7 @@ def test_a_port_in_use_leaves_nothing_behind(tmp_path: Path, mode: str) -> None:
 
 @pytest.mark.slow
 def test_a_member_with_inconsistent_peer_urls_does_not_start(tmp_path: Path) -> None:
-    """The others would call where nobody is."""
+    """Peers would connect to an address that has no listener."""
     anywhere = ("--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0")
     peers = ("--listen-peer-urls=http://127.0.0.1:0", "--initial-advertise-peer-urls=http://127.0.0.1:2")
     ended = _run("member", "--name=m", *anywhere, *peers, "--initial-cluster=m=http://127.0.0.1:3", cwd=tmp_path)

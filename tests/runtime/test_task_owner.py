@@ -22,7 +22,7 @@ async def test_starting_a_task_during_shutdown_returns_false() -> None:
     assert not owner.start(count)
     async with trio.open_nursery() as outer:
         outer.start_soon(live)
-        for _ in range(20):  # the nursery ends in one of these turns
+        for _ in range(20):  # the nursery closes in one of these iterations
             asked += owner.start(count)
             await trio.lowlevel.checkpoint()
     assert not owner.start(count)

@@ -18,13 +18,13 @@ async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
             await signal.wait()
             woken.append((name, number))
 
-    signal.set()  # for nobody: who comes later does not see it
+    signal.set()  # no waiters yet, and later ones do not see it
     for name in "ab":
         nursery.start_soon(look, name)
     await trio.testing.wait_all_tasks_blocked()
     assert woken == []
     signal.set()
-    signal.set()  # before anybody has run: once more is not owed
+    signal.set()  # no waiter has run yet, so there is no second wake-up
     await trio.testing.wait_all_tasks_blocked()
     assert sorted(woken) == [("a", 0), ("b", 0)]
     signal.set()
@@ -51,7 +51,7 @@ async def test_a_wakeup_while_the_task_is_busy_is_not_lost() -> None:
     with trio.move_on_after(0) as scope:
         await wake.wait()
     assert scope.cancelled_caught
-    wake.set()  # whoever waited has given up: the next one hears of it
+    wake.set()  # the waiter was cancelled, so the next one is woken
     with trio.fail_after(5):
         await wake.wait()
 
@@ -72,12 +72,12 @@ async def test_a_waiting_task_is_woken_once(nursery: trio.Nursery) -> None:
         await trio.testing.wait_all_tasks_blocked()
         assert woken == expected
     wake.set()
-    wake.clear()  # the task would look anyway
+    wake.clear()  # the task is about to check anyway
     nursery.cancel_scope.cancel()
 
 
 def test_no_module_replaces_an_event_to_reset_it() -> None:
-    """An event that is replaced takes along what was set in between, and whoever else waits for it."""
+    """Replacing an event loses any wake-up in between, and strands its other waiters."""
     faults = []
     for path in Path(dualmode.__file__).parent.rglob("*.py"):
         text = path.read_text()

@@ -11,8 +11,8 @@ from tests.soak.run import run_with_rests
 
 ROUNDS = 9
 MINUTES = 10
-#: Each round grants 300 leases and opens 40 streams with 440 watches. What is there at rest varies by some 300 objects
-#: and 1,200 blocks; one object left of each lease would be 1,800 in the end.
+#: Each round grants 300 leases and opens 40 streams with 440 watches. Idle usage varies by about 300 objects and 1,200
+#: blocks; leaking one object per lease would add 1,800 in total.
 ALLOWED_GROWTH = {"objects": 900, "blocks": 3000}
 
 

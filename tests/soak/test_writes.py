@@ -6,7 +6,7 @@ import pytest
 
 from tests.soak.writes import Minute, faults
 
-#: The log gives its segments back one by one, so the disk has one of two sizes.
+#: The WAL releases one segment at a time, so disk usage alternates between two sizes.
 DISK_MIB = (318.0, 380.0, 318.0, 318.0, 380.0, 318.0, 380.0, 380.0, 380.0, 318.0, 380.0, 380.0)
 
 

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.slow
 
 
 def test_each_row_reports_the_known_state_of_a_member() -> None:
-    """Of those of etcd, which tell nothing, the leader knows how far their log is."""
+    """etcd members report no status, but the leader knows their replication progress."""
     names = ("ours", "etcd", "gone", "new")
     members = [Member(number, (), name, is_learner=name == "new") for number, name in enumerate(names, 10)]
     behind, ahead = MemberState("3.6.0", 5, 3, 2, 0), MemberState("3.6.0", 9, 3, 2, 0)

@@ -60,14 +60,14 @@ def test_a_histogram_is_rendered() -> None:
 
 
 def test_labels_are_sorted_by_name() -> None:
-    """As Go's library writes them: scripts cut the lines, though they should not."""
+    """Go's library sorts them, and scripts that split the lines depend on the order."""
     family = FAMILIES["grpc_server_handled_total"]
     assert render(family, {("unary", "etcdserverpb.KV", "Put", "OK"): 1}).splitlines()[2] == (
         'grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1'
     )
 
 
-#: Without what the parser takes for line ends beside the line feed.
+#: Excludes the characters other than line feed that the parser treats as line ends.
 LABELS = st.text(st.characters(exclude_categories=["Cs", "Cc", "Zl", "Zp"]) | st.just("\n"))
 
 

@@ -101,7 +101,7 @@ def test_a_view_does_not_see_later_writes(backend: Backend) -> None:
 
 
 def test_a_view_is_read_in_chunks(backend: Backend) -> None:
-    """Of so many rows or bytes, and others may be asked for between them."""
+    """Chunks are limited by rows or bytes, and other reads are allowed between them."""
     content = {b"%02d" % number: bytes(number) for number in range(20)}
     fill(backend, content)
     view = backend.view()
@@ -161,7 +161,7 @@ def test_an_unusable_store_path_is_refused(tmp_path: Path) -> None:
         Backend.open(tmp_path / "no" / "parent")
 
 
-# --- A disk that lies ------------------------------------------------------------------------------------------
+# --- Corruption ---
 
 
 def largest_table(directory: Path) -> Path:
@@ -169,7 +169,7 @@ def largest_table(directory: Path) -> Path:
 
 
 def damaged(directory: Path) -> Backend:
-    """A store of 3,000 rows with some bytes in the middle of its only table file overwritten."""
+    """Create a store of 3,000 rows and overwrite some bytes in the middle of its only table file."""
     backend = Backend.open(directory)
     fill(backend, {b"%06d" % number: b"%06d" % number * 30 for number in range(3000)})
     backend.flush()

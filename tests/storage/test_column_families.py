@@ -26,7 +26,7 @@ KEYS = st.binary(max_size=2) | st.sampled_from([b"Q\xff", b"R", b"R\0", b"S"])
 
 
 def check(store: Store) -> None:
-    """All numbers and rows are of the same pass."""
+    """Check that all counters and rows belong to the same apply batch."""
     backend, state = store.backend, store.state
     records = list(backend.scan(rows.REVISION, rows.REVISION_END))
     assert len(records) == state.record_count
@@ -52,7 +52,7 @@ def test_both_families_are_consistent_after_any_kill(tmp_path: Path) -> None:
         with subprocess.Popen(command, stdout=subprocess.PIPE) as writer:
             assert writer.stdout is not None
             assert writer.stdout.readline() == b"begun\n"
-            time.sleep(dice.uniform(0.05, 0.5))  # it is killed anywhere
+            time.sleep(dice.uniform(0.05, 0.5))  # kill at a random point
             writer.kill()
         store = Store(Backend.open(tmp_path / "store"))
         check(store)
@@ -67,7 +67,7 @@ def test_a_new_store_has_all_its_records_in_their_family() -> None:
 
 
 def test_flushing_one_family_flushes_both(tmp_path: Path) -> None:
-    """RocksDB does, whoever asks; but for the binding's own flush, which nobody calls."""
+    """RocksDB flushes both for every trigger except the binding's own flush method, which dualmode does not use."""
     backend = Backend.open(tmp_path / "store")
     database: Any = backend._database
     table = TableFiles(tmp_path, "own")

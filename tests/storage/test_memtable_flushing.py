@@ -106,7 +106,7 @@ def test_after_a_failed_flush_writes_wait_for_rocksdb_to_recover() -> None:
 
 
 def test_no_flush_is_requested_while_the_store_waits_for_disk_space() -> None:
-    """Each would keep it from going on."""
+    """Each flush request would prevent RocksDB from recovering."""
     scene = Scene()
     scene.database.errors, scene.database.is_stopped = 1, True
     assert not scene.flushing.has_recovered

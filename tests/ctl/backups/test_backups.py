@@ -181,7 +181,7 @@ def test_a_backup_is_piped_to_a_command(member, tmp_path, capfd):
 def test_a_command_that_reads_only_part_of_the_backup_is_a_failure(member, tmp_path, capfd):
     assert backup("take", "--to-command", "head -c 100", "--endpoints", member.url) == 1
     assert "read only " in capfd.readouterr().err
-    # Who opens it by its name reads all of it too.
+    # A command that opens the stream by its path also reads all of it.
     assert backup("take", "--to-command", f"cp /dev/stdin {tmp_path / 'copy'}", "--endpoints", member.url) == 0
 
 
@@ -217,7 +217,7 @@ def test_check_fails_when_the_newest_backup_is_too_old(tmp_path, capsys):
 
 
 def test_a_backup_is_kept_even_if_its_result_cannot_be_written(member, tmp_path, capsys, monkeypatch):
-    """One that goes on takes the next when it is due, and does not say that there was none."""
+    """A periodic run takes the next backup on schedule and does not report this one as failed."""
     (tmp_path / ".backup.prom").mkdir()
     assert backup("take", tmp_path, "--endpoints", member.url) == 6
     assert "the backup was taken, but its result could not be written: " in capsys.readouterr().err
@@ -252,7 +252,7 @@ def test_backups_with_swapped_names_are_detected(member, tmp_path, capsys):
     assert "the file name does not match its contents" in capsys.readouterr().err
     assert not (tmp_path / "restored").exists()
     (renamed,) = list_backups(tmp_path / "b")
-    assert backup("restore", renamed.path, "--data-dir", tmp_path / "restored") == 0  # somebody knows what it is
+    assert backup("restore", renamed.path, "--data-dir", tmp_path / "restored") == 0  # chosen explicitly
 
 
 @pytest.mark.parametrize("addition", [".gz", ".partial", ".age.zst"])
@@ -288,7 +288,7 @@ def test_check_detects_a_truncated_encrypted_backup(member, tmp_path, capsys):
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_signal_leaves_no_decrypted_or_partial_files(member, tmp_path, number):
-    """A monitor's timeout ends `check` so, an operator's closed terminal `restore`."""
+    """A monitor's timeout can terminate `check`, and a closed terminal can terminate `restore`."""
     pyrage = pytest.importorskip("pyrage", reason="pip install 'dualmode[backup]'")
     key = pyrage.x25519.Identity.generate()
     (tmp_path / "key").write_text(str(key))

@@ -148,7 +148,9 @@ def test_a_failed_import_reports_its_cause_and_progress(
     assert len(contents(client)) == 80
 
 
-def test_non_text_data_is_not_imported(screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path) -> None:
+def test_non_string_values_are_not_imported(
+    screen: Screen, member: dualmode.Member, client: Client, tmp_path: Path
+) -> None:
     for value in ({"value": {"port": 80}}, {"value": 12345678901234567890}, {}):
         imported(screen, member, tmp_path / "keys.json", [{"key": "fine", "value": "v"}, {"key": "a", **value}])
         screen.until("dialog [role=alert]", "not in a supported format")

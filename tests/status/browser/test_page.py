@@ -60,7 +60,7 @@ def test_names_values_and_links_are_copied(screen: Screen, member: dualmode.Memb
 
 
 class AnotherSite(BaseHTTPRequestHandler):
-    """A page that sends what a form may send anywhere."""
+    """A cross-origin page that sends the kind of request that any form may send."""
 
     target = ""
 
@@ -76,16 +76,16 @@ class AnotherSite(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def log_message(self, *_: object) -> None:
-        """Nothing."""
+        """Suppress request logging."""
 
 
 @needs_browser
 def test_a_cross_origin_page_cannot_write(screen: Screen, member: dualmode.Member, client: Client) -> None:
     AnotherSite.target = member.url
-    # Browsers open connections ahead on which nothing comes: each has a thread.
+    # Browsers open idle connections in advance, so each connection needs its own thread.
     with ThreadingHTTPServer(("127.0.0.1", 0), AnotherSite) as site:
         Thread(target=site.serve_forever, daemon=True).start()
-        screen.driver.get(f"http://localhost:{site.server_port}/")  # another name is another site
+        screen.driver.get(f"http://localhost:{site.server_port}/")  # a different host is a different origin
         WebDriverWait(screen.driver, 30, 0.1).until(lambda driver: driver.title == "sent")
         site.shutdown()
     assert client.get(b"evil") is None

@@ -15,7 +15,7 @@ pytestmark = needs_browser
 
 
 def sign_in(screen: Screen, url: str, name: str) -> None:
-    screen.driver.get("about:blank")  # whoever was signed in is forgotten
+    screen.driver.get("about:blank")  # discard the previous session
     screen.driver.get(url)
     screen.until("#health", "sign in")
     assert not screen.text("main")
@@ -26,7 +26,7 @@ def sign_in(screen: Screen, url: str, name: str) -> None:
 
 @pytest.fixture
 def with_users(member: dualmode.Member, client: Client) -> Iterator[None]:
-    """root; admin, who has root's role; reader of some keys; nobody, who has no role."""
+    """Create root, admin (with the root role), reader (of some keys) and nobody (without a role)."""
     for key in ("apple", "banana", "cherry", "cz", "open/a/1", "open/b/1", "secret/a", "solo"):
         client.put(key, "v")
     for name, role in (("root", "root"), ("admin", "root"), ("reader", "readers"), ("nobody", "")):

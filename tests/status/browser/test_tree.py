@@ -34,7 +34,7 @@ def test_new_keys_appear_automatically_and_are_rendered_as_text(
 
 
 def test_a_large_tree_loads_only_the_visible_keys(screen: Screen, member: dualmode.Member, client: Client) -> None:
-    """It asks for what it shows, and no more."""
+    """The number of rows and requests stays small with 10,000 keys."""
     put_many(client, *(f"many/{number:06}" for number in range(10_000)), "z")
     screen.open(member.url)
     screen.until("#tree", "z")
@@ -84,7 +84,7 @@ def test_the_scroll_position_is_preserved(screen: Screen, member: dualmode.Membe
 
 
 def test_keyboard_navigation(screen: Screen, member: dualmode.Member, client: Client) -> None:
-    """Arrows lead through the tree, one Tab to what is beside it, and a slash to the search."""
+    """Arrow keys move through the tree, Tab moves to the value pane, and a slash focuses the search box."""
     put_many(client, *(f"f/k{number}" for number in range(100, 200)), "z")
     screen.open(member.url)
     screen.until("#tree", "f/")

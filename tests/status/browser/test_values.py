@@ -41,7 +41,7 @@ def test_binary_values_are_shown_as_a_hex_dump(screen: Screen, member: dualmode.
 
 
 def message(*fields: tuple[int, int | str | bytes]) -> bytes:
-    """Protobuf of these fields."""
+    """Encode these fields as a protobuf message."""
     encoded = b""
     for number, value in fields:
         if isinstance(value, int):
@@ -117,7 +117,7 @@ def test_the_view_follows_the_key_across_a_restart(browser: Screen) -> None:
         assert not browser.text("#alarms")
 
 
-# --- What it was ---------------------------------------------------------------------------------------------------
+# --- History ---
 
 
 def test_an_old_version_stays_displayed_and_can_be_restored(
@@ -223,7 +223,7 @@ def test_a_draft_survives_viewing_the_history(screen: Screen, member: dualmode.M
 
 
 def test_a_rolled_back_store_is_reloaded_and_not_overwritten(browser: Screen) -> None:
-    """As when a backup was restored: its revisions come again, with other values."""
+    """After a restore from a backup, the same revision numbers recur with different values."""
     url = f"http://127.0.0.1:{free_port()}"
     options = {"name": "m1", "status_page_writes": True, "listen_client_urls": url}
     with dualmode.Member(**options) as member, member.client() as client:  # type: ignore[arg-type]

@@ -46,7 +46,7 @@ def loaded(data: bytes, directory: Path, bump: int = 0) -> Store:
 
 
 def contents(store: Store) -> dict[bytes, bytes]:
-    """All rows but those that a snapshot does not carry."""
+    """Return all rows except those that a snapshot does not include."""
     return {
         row: value
         for row, value in store.backend.scan(b"", b"\xff")
@@ -152,7 +152,7 @@ def test_the_buckets_match_etcd_3_5(store: Store) -> None:
         b"consistent_index": (12).to_bytes(8, "big"),
         b"term": (3).to_bytes(8, "big"),
     }
-    # What says 3.6 would keep an etcd 3.5 from starting; 3.6 raises the version by itself.
+    # A file marked 3.6 would prevent etcd 3.5 from starting; etcd 3.6 raises the version automatically.
     assert tree[b"cluster"] == {b"clusterVersion": b"3.5.0"}
     assert tree[b"members"] == {b"1": b'{"id":1}'}
     first, *_, last = tree[b"key"]
@@ -228,7 +228,7 @@ def test_an_empty_store_has_revision_one(tmp_path: Path) -> None:
     store.backend.close()
 
 
-def test_a_store_without_applied_entries_is_refused(store: Store) -> None:
+def test_a_store_without_applied_entries_cannot_be_dumped(store: Store) -> None:
     with pytest.raises(StorageError, match="no entry was ever applied"):
         dumped(store)
 

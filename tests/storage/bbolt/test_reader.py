@@ -32,8 +32,10 @@ def outcome(data: bytes) -> Tree | str:
 
 @pytest.mark.slow
 def test_every_flipped_byte_is_refused_or_harmless() -> None:
-    """Harmless: a key or a value reads differently, the last items of one page are missing (bbolt has no checksum over
-    either: that is what the hash of a snapshot is for), or the other meta page serves."""
+    """A flip is harmless if it changes a key or value, drops a page's last items, or invalidates one meta page.
+
+    bbolt has no checksum over keys, values or item counts; the snapshot's hash covers those.
+    """
     data = written(TREE, PAGE, with_freelist=True)
     draw = random.Random(1)
     refused = 0
@@ -179,7 +181,7 @@ def test_the_freelist_is_checked_against_the_tree() -> None:
             checked(freelist(data, ids))
     with pytest.raises(StorageError, match="page 2: 65534 free pages exceed"):
         checked(freelist(data, [], 0xFFFE))
-    # A count of 0xFFFF says that the number stands in front of the list.
+    # A count of 0xFFFF means that the real count precedes the list.
     assert checked(freelist(data, [0], 0xFFFF)) == TREE
     meta = BboltFile(data).meta
     longer = pages.Meta(PAGE, meta.root, 2, meta.high_water + 1, meta.transaction).encode(0) + data[PAGE:] + bytes(PAGE)
@@ -229,7 +231,7 @@ def leaf_page(page: int, items: list[tuple[bytes, bytes]], flags: int = 0) -> by
 
 
 def file_of(*bodies: bytes) -> bytes:
-    """A file of these pages from number 2 on, the first of them the root of bucket `b`."""
+    """Build a file with these pages from page 2 onwards; the first is the root of bucket `b`."""
     root = 2 + len(bodies)
     top = leaf_page(root, [(b"b", struct.pack("<QQ", 2, 0))], pages.IS_BUCKET)
     metas = [

@@ -22,7 +22,7 @@ from tests.storage.bbolt.trees import written
 
 
 def lived_in(directory: Path, dice: Random) -> Store:
-    """Keys that come, change and go, a few of them large; several at a revision now and then."""
+    """Create a store with puts, updates and deletions, including large values and multi-key revisions."""
     store = Store(Backend.open(directory))
     store.begin_pass()
     for number in range(400):

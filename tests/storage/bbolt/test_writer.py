@@ -48,7 +48,7 @@ SIZES = st.integers(0, 200) | st.integers(900, 1200) | st.integers(0, 20_000) | 
 @given(st.lists(st.tuples(SIZES, st.integers(1, 400)), max_size=6))
 @settings(max_examples=100, deadline=None)
 def test_the_page_estimate_is_a_tight_upper_bound(sizes: list[tuple[int, int]]) -> None:
-    """Nor many more than its items fill."""
+    """The estimate is never too low, and not much higher than the items need."""
     file = Counting()
     writer = Writer(file)
     items_bytes = number = 0
@@ -61,7 +61,7 @@ def test_the_page_estimate_is_a_tight_upper_bound(sizes: list[tuple[int, int]]) 
             items_bytes += count * (size + 18 + 16)
     writer.finish()
     most = max_pages(items_bytes, 18)
-    assert writer.page_count <= most - 8  # the root of the top level has its own
+    assert writer.page_count <= most - 8  # the top-level root has its own page
     assert most <= items_bytes / 4096 * 1.03 + 25
 
 
@@ -87,7 +87,7 @@ def missing(tree: Tree, page_count: int) -> int:
 
 
 def branch_counts(data: bytes) -> list[int]:
-    """Numbers of children of all branch pages."""
+    """Return the number of children of each branch page."""
     file = BboltFile(data)
     found = []
     page = 2

@@ -72,7 +72,7 @@ def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, mem
                 backend.flush()
                 store.compaction.flushed()
                 flushes += 1
-        if dice.random() < 0.2:  # what a restart leaves: the rows, and no memory
+        if dice.random() < 0.2:  # simulate a restart: rows remain, caches are lost
             store = Store(backend, compaction_bounds=bounds)
         if dice.random() < 0.3:
             while not store.compaction_step(dice.randrange(1, 50)):
@@ -83,7 +83,7 @@ def test_the_remaining_rows_match_the_model(tmp_path: Path, range_rows: int, mem
 
 
 def ten_large_versions(directory: Path, **bounds: int) -> Store:
-    """Of one key, in a store that is told to compact all but the last."""
+    """Create a store with ten large versions of one key, and schedule a compaction of all but the last."""
     store = Store(Backend.open(directory / "store"), compaction_bounds=CompactionBounds(**bounds))
     store.begin_pass()
     for _ in range(10):
@@ -108,7 +108,7 @@ def test_pending_removals_are_written_at_the_byte_limit(tmp_path: Path) -> None:
     assert not store.compaction_step(2)
     assert store.state.record_count == 10
     assert not store.compaction_step(2)
-    assert store.state.record_count == 7  # four were walked, three of them gone
+    assert store.state.record_count == 7  # four were scanned, three of them removed
     store.backend.close()
 
 
@@ -124,7 +124,7 @@ def test_removals_of_adjacent_steps_merge_into_one_range_deletion(tmp_path: Path
     before = store.state.record_count
     for _ in range(9):
         assert not store.compaction_step(rows_of_a_step)
-    assert store.state.record_count == before  # a restart would walk them again
+    assert store.state.record_count == before  # a restart would scan them again
     while not store.compaction_step(rows_of_a_step):
         pass
     assert store.state.record_count == 1

@@ -22,7 +22,7 @@ def test_a_tombstone_at_the_superseded_revision_is_removed(store: Store) -> None
     store.delete_range(b"a")
     store.compact(3)
     store.end_pass(1, 1)
-    # Two records were looked at, which may not be all: the deletion made at 3 itself stays for now.
+    # The step scanned only two records, so the tombstone at revision 3 remains for now.
     assert not store.compaction_step(2)
     store.begin_pass()
     store.put(b"b", b"")

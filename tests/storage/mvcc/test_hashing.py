@@ -72,7 +72,7 @@ def test_no_record_is_skipped_when_no_key_is_live(store: Store) -> None:
 def test_a_key_deleted_and_put_in_one_revision_does_not_count_as_live(
     store: Store, put: bytes, expected: int, later: int
 ) -> None:
-    """Numbers of etcd 3.5.30; those before 3.5.16 count it."""
+    """The expected hashes come from etcd 3.5.30; releases before 3.5.16 count the key as live."""
     store.begin_pass()
     store.put(b"a", b"1")
     store.put(b"a", b"2")

@@ -44,7 +44,7 @@ def all_or_fault(record: bytes) -> object:
 def test_key_revision_and_lease_agrees_with_a_full_decode(
     key: bytes, create: int, mod: int, value: bytes, lease: int, cut: int, tail: bytes
 ) -> None:
-    """Also of records that end too early, or go on."""
+    """The two also agree on truncated records and on records with trailing bytes."""
     encoded = keyvalue.encode(key, create, mod, 1, value, lease)
     for record in (encoded, encoded[:cut], encoded + tail, tail):
         try:

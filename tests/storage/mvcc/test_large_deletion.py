@@ -30,7 +30,7 @@ def filled(directory: Path) -> Store:
 
 
 def everything(store: Store) -> tuple[object, ...]:
-    """All that can be read of it, at any revision."""
+    """Return everything that can be read from the store, at every revision."""
     history = [store.select(b"\x00", b"\x00", revision) for revision in range(1, store.revision + 1)]
     changes = [(one.revision, [(c.key, c.kv) for c in one.changes]) for one in store.changes(1, 1000, b"\x00", b"\x00")]
     run = BucketsRun(store.backend.view())
@@ -51,7 +51,7 @@ def test_an_incremental_deletion_equals_a_direct_one(
     one, other = filled(tmp_path / "one"), filled(tmp_path / "other")
     one.begin_pass()
     removed = one.delete_range(key, range_end)
-    if not removed:  # nothing there: no revision
+    if not removed:  # an empty deletion creates no revision
         return
     one.end_pass(61, 1)
     before = everything(other)
@@ -109,7 +109,7 @@ def test_a_deletion_is_redone_after_a_crash(tmp_path: Path) -> None:
     store = filled(tmp_path / "store")
     before = everything(store)
     store.prepare_deletion(b"k", b"l").step(20)
-    store.backend.close()  # everything written so far is on the disk; the pass is not
+    store.backend.close()  # earlier writes are on disk; the open apply batch is not
     store = Store(Backend.open(tmp_path / "store"))
     assert everything(store) == before
     deletion = store.prepare_deletion(b"k", b"l")

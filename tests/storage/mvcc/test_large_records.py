@@ -24,7 +24,7 @@ def backend(tmp_path: Path) -> Iterator[Backend]:
 
 
 def write(backend: Backend, *puts: tuple[bytes, bytes]) -> Store:
-    """One pass for each, by a store that remembers nothing."""
+    """Write each value in its own apply batch, through a store with empty caches."""
     for key, value in puts:
         store = Store(backend)
         store.begin_pass()

@@ -62,7 +62,7 @@ def test_a_transaction_is_one_revision_and_its_reads_see_its_writes(store: Store
 
 
 def test_a_huge_limit_means_no_limit(store: Store) -> None:
-    """Clients say "all" with the largest number there is, and whoever wants to know of more asks for one more."""
+    """Clients request all keys with the maximum integer, and the caller adds 1 to find out whether more follow."""
     store.begin_pass()
     store.put(b"a", b"0")
     store.put(b"b", b"1")
@@ -90,7 +90,7 @@ def test_the_same_key_twice_in_one_transaction(store: Store) -> None:
 
 
 def test_previous_values_are_the_same_in_live_and_replayed_events(store: Store) -> None:
-    """The record before the whole transaction; none for a put of a key that the transaction created (again)."""
+    """The previous value is the one before the transaction, or none if the transaction created or recreated the key."""
     store.begin_pass()
     store.put(b"a", b"0")
     store.put(b"b", b"0")
@@ -287,7 +287,7 @@ def numbered(store: Store, numbers: Iterable[int], value: bytes) -> None:
 
 @pytest.mark.parametrize("limit", [0, 1, 5, 19, 20, 21])
 def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store, limit: int) -> None:
-    """It is read from history, and what has changed since is told key by key."""
+    """The revision is read from history, and `changed_since` reports each key that has changed."""
     numbered(store, range(0, 40, 2), b"old")
     revision, then = store.revision, store.select(b"k", b"l")
     numbered(store, [0, 1, 0, 7, 38, 39], b"new")
@@ -307,7 +307,7 @@ def test_a_recent_revision_is_readable_and_later_changes_are_listed(store: Store
 
 @pytest.mark.parametrize("newer", [1, 30, 700])
 def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -> None:
-    """Three keys, one with a zero in it, with many versions on both sides of a revision, and one that came later."""
+    """Three keys, one with a zero byte, have many versions before and after the revision; a fourth is newer."""
     keys = [b"a", b"a\0\xff", b"b"]
     for number in range(600):
         write_all(store, [(key, b"%d" % number) for key in keys])
@@ -322,7 +322,7 @@ def test_a_historical_read_skips_irrelevant_versions(store: Store, newer: int) -
     assert store.changed_since(b"a", None, revision, told[1], 10) is None
     assert store.has_changed_since(b"a", None, revision, 100_000)
     assert not store.has_changed_since(b"a", None, store.revision, 100_000)
-    assert store.has_changed_since(b"a", None, store.revision, 10)  # nobody has looked far enough
+    assert store.has_changed_since(b"a", None, store.revision, 10)  # the scan limit was reached
     assert not store.has_changed_since(b"ab", b"b", revision, 100_000)
 
 

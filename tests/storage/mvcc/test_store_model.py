@@ -28,7 +28,7 @@ from tests.storage.mvcc.model import ChangeSeen, Model
 ALL_KEYS = [b"\x00", b"a", b"a\x00", b"a\x00\xff", b"a\x01", b"ab", b"b", b"b\xff", b"\xff\xff"]
 KEYS = st.sampled_from(ALL_KEYS)
 RANGE_ENDS = st.one_of(st.sampled_from([b"", b"\x00"]), KEYS)
-#: One of them makes a record that is stored once.
+#: One value is large enough to be stored by reference.
 VALUES = st.one_of(st.binary(max_size=3), st.binary(max_size=3), st.builds(bytes, st.just(LARGE_RECORD_BYTES)))
 LEASES = st.sampled_from([0, 0, 0, 5, 300])
 ALL = (b"\x00", b"\x00")
@@ -39,7 +39,7 @@ TRANSACTIONS = st.tuples(st.just("transaction"), st.lists(st.one_of(PUTS, DELETI
 COMPACTIONS = st.tuples(st.just("compact"), st.integers(-1, 4))
 PUTS_OF_ALL = st.tuples(st.just("put_all"), VALUES_BY_KEY)
 WRITES = st.lists(st.one_of(PUTS, PUTS, DELETIONS, TRANSACTIONS, PUTS_OF_ALL, COMPACTIONS), max_size=10)
-#: Rules that undo much of what was built up are drawn as often as the others, but mostly do nothing.
+#: Destructive rules are drawn as often as the others, but usually do nothing.
 SELDOM = st.sampled_from([False] * 6 + [True])
 
 
@@ -52,7 +52,7 @@ def seen(change: Change) -> ChangeSeen:
 
 
 def copy_files(before: Path, after: Path) -> None:
-    """What a crash at this moment would leave. RocksDB's own threads may be at work: copied again when they were."""
+    """Copy the files as a crash would leave them, retrying if RocksDB's background threads changed them."""
     while True:
         manifest = [path.read_bytes() for path in sorted(before.glob("MANIFEST-*"))]
         with contextlib.suppress(shutil.Error, FileNotFoundError):
@@ -73,7 +73,7 @@ class StoreMachine(RuleBasedStateMachine):
         self.applied = 0
         self.commits_before_pass = 0
         self.flushed = 0
-        #: The model as it was at the end of each pass.
+        #: The state of the model at the end of each apply batch.
         self.passes: dict[int, Model] = {0: Model()}
 
     def teardown(self) -> None:
@@ -110,7 +110,7 @@ class StoreMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.in_pass and self.model.transaction is None)
     @rule(is_full=SELDOM)
     def end_pass(self, is_full: bool = False) -> None:
-        """Where the disk is full nobody notices: the pass is written before the next one, or before a flush."""
+        """End the apply batch. On a full disk, its write is deferred until the next batch or flush."""
         self.applied += 1
         with full_disk(self.store.backend) if is_full else contextlib.nullcontext():
             commits = self.store.end_pass(self.applied, 3)
@@ -142,7 +142,7 @@ class StoreMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.in_pass and self.model.transaction is None)
     @rule(values=VALUES_BY_KEY)
     def put_all(self, values: dict[bytes, bytes]) -> None:
-        """To the model it is a transaction of puts like any other."""
+        """Put several keys, which the model treats as an ordinary transaction."""
         self.store.put_all(list(values.items()))
         self.model.begin()
         for key, value in values.items():
@@ -183,7 +183,7 @@ class StoreMachine(RuleBasedStateMachine):
     @rule(key=KEYS, range_end=RANGE_ENDS, low=st.integers(0, 12), length=st.integers(0, 12))
     def read_changes(self, key: bytes, range_end: bytes, low: int, length: int) -> None:
         assert self.store.backend.can_write
-        while not self.store.compaction_step(7):  # of a compacted revision, what is left depends on how far it has come
+        while not self.store.compaction_step(7):  # reads at a compacted revision depend on progress
             pass
         start = max(self.model.compacted, 0) + low
         commits = self.store.changes(start, start + length, key, range_end, with_previous=True)
@@ -248,7 +248,7 @@ class StoreMachine(RuleBasedStateMachine):
 
     @rule(really=SELDOM)
     def crash(self, really: bool) -> None:
-        """What is in the files is all that is left, and it is the end of some pass that is not older than the flush."""
+        """Reopen from the files alone; the state must be the end of an apply batch no older than the last flush."""
         if not really:
             return
         before = self.folder / str(self.generation)

@@ -23,7 +23,7 @@ VOTE = 8634260996663806492
 
 
 def make_log(directory: Path) -> tuple[list[LogEntry], int]:
-    """A log of one segment; its entries, and where its records end."""
+    """Create a single-segment log; return its entries and where its records end."""
     random.seed(3)
     log = WriteAheadLog.create(directory, METADATA, SEGMENT_BYTES)
     entries = [LogEntry(1, 1, 1, b"conf"), LogEntry(0, 2, 2, b"")]
@@ -46,7 +46,7 @@ def is_prefix(entries: list[LogEntry], of: list[LogEntry]) -> bool:
 
 
 class Verdict(NamedTuple):
-    """What opening a log with this one segment would come to."""
+    """The outcome of opening a log that consists of one segment."""
 
     entries: list[LogEntry]
     torn_at: int | None
@@ -78,7 +78,7 @@ def test_a_tail_truncated_at_any_byte_is_a_torn_write(tmp_path: Path, preallocat
         assert len(verdict.entries) >= read_before
         read_before = len(verdict.entries)
         if preallocated and has_no_zero_sector(content, cut):
-            continue  # etcd's rule cannot tell this from a flipped bit
+            continue  # etcd's rule cannot distinguish this from a flipped bit
         assert verdict.fault in (None, "a record is missing")
     assert read_before == len(entries)
 
@@ -111,7 +111,7 @@ def test_a_torn_tail_is_truncated_and_the_original_kept(tmp_path: Path, prealloc
 
 
 def has_no_zero_sector(content: bytes, cut: int) -> bool:
-    """Whether the record that was cut has no sector that the cut left all zero."""
+    """Return whether the truncation left no sector of the affected record entirely zero."""
     offset = 0
     while offset < len(content):
         length = int.from_bytes(content[offset : offset + 7], "little")

@@ -30,7 +30,7 @@ def ctl(server: Server, *words: str) -> str:
 
 
 def encode_again(segment: bytes) -> bytes:
-    """What our encoder makes of the same records."""
+    """Re-encode the same records with dualmode's encoder."""
     encoder = Encoder()
     pieces = []
     for record in scan(segment):
@@ -65,13 +65,13 @@ def test_a_log_written_by_etcd_is_read_and_rewritten(tmp_path: Path) -> None:
             message.Data = entry.data
         assert encode_entry(entry) == message.SerializeToString()
         if entry.type == 0 and entry.data:
-            with contextlib.suppress(DecodeError):  # etcd's own settings are requests of its second version
+            with contextlib.suppress(DecodeError):  # etcd stores its own settings as v2 requests
                 request = etcdserverpb.InternalRaftRequest.FromString(entry.data)
                 if request.HasField("put"):
                     puts.append((request.put.key, request.put.value))
     assert puts == [(b"key%d" % (number % 7), b"value %d" % number) for number in range(WRITES)]
 
-    # Now ours adds to it what a member that becomes leader adds: an empty entry of a new term. etcd goes on from there.
+    # Append what a new leader appends, an empty entry in a new term. etcd must continue from there.
     assert recovered.hard_state is not None
     term, vote, commit = recovered.hard_state
     log.append([LogEntry(0, term + 1, log.last_index + 1, b"")], (term + 1, vote, commit))

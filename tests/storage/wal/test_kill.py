@@ -18,7 +18,7 @@ from dualmode.storage.wal import WriteAheadLog
 ROUNDS = 5
 SEGMENT_BYTES = 20_000
 
-#: Appends and syncs entries, says so, applies them to the store; flushes now and then. Replays first, as a member does.
+#: Replays the log like a member, then appends, syncs, reports and applies entries, flushing occasionally.
 CHILD = """
 import random, sys
 from dualmode.storage.backend import Backend
@@ -69,7 +69,7 @@ def run_until_killed(directory: Path, acknowledged: int) -> int:
     with subprocess.Popen(command, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         assert child.stdout.readline() == b"ready\n"
-        time.sleep(random.uniform(0.05, 0.25))  # the moment of the kill is the point
+        time.sleep(random.uniform(0.05, 0.25))  # kill at a random point
         child.kill()
         for line in child.stdout:
             if line.endswith(b"\n"):

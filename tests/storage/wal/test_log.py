@@ -104,7 +104,7 @@ def test_a_conflicting_tail_is_replaced(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("snapshot_index", range(5))
 def test_a_replaced_tail_stays_gone_when_reading_from_any_snapshot(tmp_path: Path, snapshot_index: int) -> None:
-    """A member that was stopped begins at what it had applied, which may be the last that its new leader has sent."""
+    """A member restarts at its applied index, which may be the last entry that the new leader sent."""
     log = create(tmp_path / "wal")
     log.append(entries(1, 6, term=1), (1, 9, 2))
     log.append(entries(3, 4, term=2), (2, 9, 4))
@@ -162,7 +162,7 @@ def test_a_log_that_ends_before_the_snapshot_reports_its_last_index(tmp_path: Pa
 
 
 def test_a_snapshot_record_older_than_its_segment_is_not_a_gap(tmp_path: Path) -> None:
-    # A snapshot is recorded when the store has flushed; entries, and a cut, may have come in between.
+    # A snapshot is recorded after the store flushes; more entries and a rotation may come in between.
     log, index = create(tmp_path / "wal"), 0
     while not log.is_full:
         index += 1
@@ -287,7 +287,7 @@ def test_snapshot_records_after_a_leftover_segment_are_read(tmp_path: Path) -> N
 
 
 def test_an_empty_last_segment_is_reinitialized(tmp_path: Path) -> None:
-    """Not what a crash leaves (the head is synced under another name), but what some file systems make of one."""
+    """A crash cannot cause this (the header is synced under another name), but some file systems can."""
     directory = tmp_path / "wal"
     log = create(directory)
     log.append(entries(1, 100), (1, 9, 50))
@@ -327,11 +327,11 @@ def test_using_a_closed_log_is_an_error(tmp_path: Path) -> None:
         log.append(entries(1, 1))
 
 
-# --- A disk that says no ---------------------------------------------------------------------------------------
+# --- Disk failures ---
 
 
 def on_disk(directory: Path) -> tuple[WriteAheadLog, TestedDisk]:
-    """A new log, and the disk it is on."""
+    """Create a log on a fake disk and provide both."""
     create(directory).close()
     disk = TestedDisk()
     log, _ = WriteAheadLog.open(directory, segment_bytes=SEGMENT_BYTES, disk=disk.calls)
@@ -372,7 +372,7 @@ def test_a_full_disk_during_rotation_leaves_the_old_segment_in_use(tmp_path: Pat
 
 
 def test_data_dropped_by_a_full_disk_during_a_sync_is_rewritten(tmp_path: Path) -> None:
-    """Some file systems find room for what was written only when it is synced."""
+    """Some file systems allocate space for written data only when it is synced."""
     log, disk = on_disk(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 1))
     log.sync()
@@ -414,7 +414,7 @@ def test_a_write_error_is_permanent(tmp_path: Path) -> None:
 
 
 def test_log_operations_are_serialized(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A snapshot noted while the log is cut comes behind the cut: each record goes on from the checksum before it."""
+    """A snapshot recorded during a rotation follows it, because each checksum continues the previous one."""
     log = create(tmp_path / "wal")
     while not log.is_full:
         log.append(entries(log.last_index + 1, log.last_index + 1), (1, 9, 0))
@@ -453,7 +453,7 @@ def test_a_commit_index_beyond_the_log_is_refused(tmp_path: Path) -> None:
 def test_a_stored_commit_index_beyond_the_log_is_ignored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 3), (1, 9, 2))
-    log.last_index = 15  # so the assertion lets it pass, which dualmode 0.1 did not have
+    log.last_index = 15  # bypass the assertion, which dualmode 0.1 did not have
     log.append([], (2, 8, 15))
     log.close()
     assert reopen(tmp_path / "wal") == (entries(1, 3), (2, 8, 2))
@@ -464,7 +464,7 @@ def test_a_stored_commit_index_beyond_the_log_is_ignored(tmp_path: Path, monkeyp
 def test_a_snapshot_recorded_during_rotation_is_read(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, crashes: bool
 ) -> None:
-    """As dualmode 0.1 may have left it: the record at the end of the old segment, its checksum behind the new head."""
+    """dualmode 0.1 could write the record to the old segment with a checksum that continues the new header."""
     directory = tmp_path / "wal"
     log: Any = create(directory)
     while not log.is_full:

@@ -48,7 +48,7 @@ def test_entry_encoding_matches_gogoproto(entry: LogEntry) -> None:
 
 @given(ENTRIES, NUMBERS, UINT64)
 def test_omitted_fields_decode_as_zero(entry: LogEntry, term: int, vote: int) -> None:
-    """As etcd writes its log since 3.7."""
+    """etcd omits zero fields from its log since 3.7."""
 
     def record(kind: int, message: Any) -> Record:
         frame = walpb.Record(type=kind, data=message.SerializeToString()).SerializeToString()

@@ -21,7 +21,7 @@ SEGMENT_BYTES = 1 << 20
 
 
 class Disk:
-    """Stands behind `os`; `cut_power` leaves of a log what was written."""
+    """A fake disk behind `os`; `cut_power` keeps only the data that reached the disk."""
 
     def __init__(self) -> None:
         self.fails = False
