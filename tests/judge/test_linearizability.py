@@ -1,4 +1,4 @@
-"""The judge, on small histories written by hand."""
+"""The linearizability checker, on small explicit histories."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ Draw = Callable[[int], Any]
 
 
 class Scene:
-    """A store of one thread, and a judge who is told of it. `act` does a request at once."""
+    """A sequential store and a checker that observes it. `act` executes a request immediately."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -32,7 +32,7 @@ class Scene:
         return self.judge.begin(draw if callable(draw) else lambda number: draw)
 
     def take_effect(self, request: Any) -> Any:
-        """Gives the answer."""
+        """Execute a request and return its response."""
         model = Model(self.store, getattr(request, "revision", 0) or self.store.revision)
         response = model.execute(request)
         if model.changes:
@@ -60,7 +60,7 @@ class Scene:
         self.judge.failed(self.begin(draw), error.message, is_refusal=True)
 
     def answer(self, request: Any, spoil: Callable[[Any], None]) -> None:
-        """Not as it should be."""
+        """Execute a request and report a response that `spoil` has corrupted."""
         operation = self.begin(request)
         response = self.take_effect(operation.request)
         spoil(response)
@@ -122,7 +122,7 @@ def test_a_response_may_arrive_before_its_watch_event() -> None:
 
 
 def newest_two(scene: Scene, swap: Callable[[Any], None]) -> None:
-    """Of three keys, of which two came at one revision."""
+    """Read the newest two of three keys, two of which share a revision."""
     scene.act(put(b"k0"))
     scene.act(
         lambda number: pb.TxnRequest(success=[pb.RequestOp(request_put=put(key)(number)) for key in (b"k1", b"k2")])
@@ -174,7 +174,7 @@ def done_twice(scene: Scene) -> None:
 
 
 def done_again_by_a_library(scene: Scene) -> None:
-    """It was sent twice, and the second answer came."""
+    """Apply a request twice and report only the second response, as after a retry by a client library."""
     operation = scene.begin(put())
     scene.take_effect(operation.request)
     scene.judge.done(operation, scene.take_effect(operation.request))
@@ -192,7 +192,7 @@ def wrong_value(scene: Scene) -> None:
 
 
 def later_header(scene: Scene) -> None:
-    """A list of one revision with the header of another."""
+    """Report a list from one revision with the header of another."""
     scene.act(put())
     listing = scene.begin(read())
     response = scene.take_effect(listing.request)
@@ -305,7 +305,7 @@ def told_otherwise(scene: Scene) -> None:
 )
 def test_invalid_histories_are_violations(spoil: Callable[[Scene], None], fault: str) -> None:
     scene = Scene()
-    with pytest.raises(Violation, match=fault):  # noqa: PT012 - some faults are seen at once, some in the end
+    with pytest.raises(Violation, match=fault):  # noqa: PT012  # some violations surface only at the end
         spoil(scene)
         scene.judge.finish()
 
@@ -314,10 +314,10 @@ def test_deletions_are_rematched_to_requests_after_a_wrong_first_match() -> None
     scene = Scene()
     scene.act(put(b"k1"))
     narrow = scene.lose(delete(b"k1"), has_effect=False)
-    scene.lose(delete(b"k1", b"k3"), has_effect=True)  # the narrow one would have done as well
+    scene.lose(delete(b"k1", b"k3"), has_effect=True)  # the narrow deletion would also match
     scene.act(put(b"k1"))
     scene.act(put(b"k2"))
-    scene.take_effect(narrow.request)  # only the narrow one leaves k2
+    scene.take_effect(narrow.request)  # only the narrow deletion leaves k2
     scene.judge.finish()
 
 

@@ -1,4 +1,4 @@
-"""The judge at real members: a short run of what `make judge` does for an hour, and that faults are found."""
+"""The checker against real members: a short version of `make judge`, and the detection of injected bugs."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A whole member without listeners: its disk in a temporary folder, its tasks in a nursery of the test."""
+"""A complete member without listeners, with its files in a temporary directory and its tasks in a test nursery."""
 
 import math
 import os
@@ -26,12 +26,12 @@ from dualmode.storage.wal.disk_calls import KERNEL, DiskCalls
 BOOTSTRAP = Bootstrap("default", {"default": ("http://localhost:2380",)}, "etcd-cluster")
 
 
-#: A disk that counts as quick, however slow it is: nothing is synced in a thread.
+#: A disk that always counts as fast, so that nothing is synced in a thread.
 QUICK_DISK = Environment(make_disk_sync=partial(DiskSync, quick_seconds=math.inf))
 
 
 class Room:
-    """What a member is told of its disk's free space, for an `Environment`: none while `is_full`."""
+    """Simulated free disk space for an `Environment`, which is zero while `is_full` is set."""
 
     def __init__(self) -> None:
         self.is_full = False
@@ -66,7 +66,7 @@ async def running_member(
     watch_bounds: WatchBounds = DEFAULT_BOUNDS,
     **options: Any,
 ) -> AsyncIterator[MemberServer]:
-    """A member on what is in `directory`, leading; stopped in order at the end."""
+    """Run a member on `directory`, yield it once it leads, and shut it down gracefully afterwards."""
     (directory / "member").mkdir(parents=True, exist_ok=True)
     opened = open_member(
         directory / "member", directory / "member" / "wal", BOOTSTRAP, forced_peer_urls, segment_bytes, disk=disk
@@ -91,7 +91,7 @@ def start_member() -> StartMember:
 
 
 async def ask(member: MemberServer, kind: int, request: Any) -> bytes:
-    """Sends a request through the log; gives its answer or raises its RpcError."""
+    """Propose a request and return its response, or raise its RpcError."""
     reply = AwaitableReply()
     member.replica.pending.propose(kind, request.SerializeToString(), request, reply)
     with trio.fail_after(20):

@@ -1,4 +1,4 @@
-"""Writes that their clients have given up before anybody has begun with them, over real connections."""
+"""Writes that clients abandon before the member has started on them, over real connections."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ PUT = Fields(
 
 @asynccontextmanager
 async def serving(member: MemberServer) -> AsyncIterator[int]:
-    """The port of its client listener."""
+    """Serve the member's client API and yield the port."""
     table, builder = MethodTable(member.methods()), MuxBuilder()
     for path, route in grpc_routes(table).items():
         builder.grpc(path, route)
@@ -82,7 +82,7 @@ class GrpcClient:
 async def test_a_write_read_together_with_its_cancellation_is_not_applied(
     tmp_path: Path, start_member: StartMember, others: int
 ) -> None:
-    """As when the loop was held up, and the client has given up meanwhile."""
+    """This happens when the event loop stalls and the client cancels in the meantime."""
     async with start_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
         client = GrpcClient(port)
         client.put(b"first")
@@ -101,7 +101,7 @@ async def test_a_write_read_together_with_its_cancellation_is_not_applied(
 
 
 def json_put(port: int, key: bytes) -> socket.socket:
-    """Who has sent one and awaits its answer."""
+    """Send a JSON put and return the socket, without reading the response."""
     client = socket.create_connection(("127.0.0.1", port))
     body = json.dumps({"key": b64encode(key).decode()}).encode()
     client.sendall(b"POST /v3/kv/put HTTP/1.1\r\nhost: a\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
@@ -111,18 +111,18 @@ def json_put(port: int, key: bytes) -> socket.socket:
 async def test_json_writes_abandoned_while_the_member_is_frozen_are_not_applied(
     tmp_path: Path, start_member: StartMember
 ) -> None:
-    """Their ends look like that of a shell, which closes its half and reads. That one has just asked, though."""
+    """A departed client looks like a shell client that half-closes and then reads, but its request is older."""
     async with start_member(tmp_path, environment=QUICK_DISK) as member, serving(member) as port:
         for number in range(5):
             json_put(port, b"gone %d" % number).close()
         late = json_put(port, b"late")
         late.shutdown(socket.SHUT_WR)
-        time.sleep(2 * TYPICAL_RESPONSE_SECONDS)  # noqa: ASYNC251 - the loop stands still
+        time.sleep(2 * TYPICAL_RESPONSE_SECONDS)  # noqa: ASYNC251  # stall the event loop
         await trio.lowlevel.wait_readable(late)
         assert late.recv(4096).startswith(b"HTTP/1.1 499 ")
         answer = b""
         with trio.fail_after(20):
-            while not answer.startswith(b"HTTP/1.1 200 "):  # a busy machine holds it up as well
+            while not answer.startswith(b"HTTP/1.1 200 "):  # a busy machine can stall this request too
                 with json_put(port, b"shell") as shell:
                     shell.shutdown(socket.SHUT_WR)
                     await trio.lowlevel.wait_readable(shell)
@@ -141,7 +141,7 @@ async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(
         await ask(member, requests.PUT, pb.PutRequest(key=b"a"))
         disk.faults["write"] = no_room
         client, closes, resets = (GrpcClient(port) for _ in range(3))
-        client.put(b"in the log")  # whoever has proposed it cannot take it back
+        client.put(b"in the log")  # a proposed write cannot be withdrawn
         client.send()
         await until(lambda: len(member.replica.pending.waiting))
         given_up = resets.put(b"reset")
@@ -154,14 +154,14 @@ async def test_writes_abandoned_while_the_disk_is_full_are_not_applied(
         resets.send()
         closes.close()
         shell.shutdown(socket.SHUT_WR)
-        await trio.sleep(0.3)  # for as long as an answer usually takes
+        await trio.sleep(0.3)  # as long as a typical response takes
         disk.faults.clear()
         await until(lambda: not member.replica.pending.pending_proposals)
         assert member.store.get(b"in the log") is not None
         assert [member.store.get(key) for key in (b"reset", b"closed", b"half closed")] == [None] * 3
         with trio.fail_after(5):
             await trio.lowlevel.wait_readable(shell)
-        assert shell.recv(4096).startswith(b"HTTP/1.1 499 ")  # it may still read: it was not done
+        assert shell.recv(4096).startswith(b"HTTP/1.1 499 ")  # a half-closed client learns of the cancellation
         shell.close()
         client.close()
         resets.close()

@@ -1,4 +1,4 @@
-"""Watches and leases beside a real etcd: the same requests, the same answers, header revisions included."""
+"""Watches and leases compared with a real etcd: equal requests get equal responses, including header revisions."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from tests.interop.servers import start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
 
-#: A bound for what must come, however busy the machine is.
+#: The timeout for expected responses, which is generous because the machine may be busy.
 ANSWER_SECONDS = 30.0
-#: How long is listened for what must not come. Too short to be sure on a busy machine, but then only less is noticed.
+#: How long to listen for unexpected responses. A busy machine may hide some, but cannot cause a false failure.
 QUIET_SECONDS = 0.25
 
 
 @pytest.fixture(scope="module")
 def clients(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Client, Client]]:
-    """etcd, and ours."""
+    """Clients of etcd and of dualmode."""
     with (
         start_etcd(tmp_path_factory.mktemp("etcd"), name="one") as etcd,
         start_dualmode(tmp_path_factory.mktemp("dualmode"), name="one") as ours,
@@ -40,7 +40,7 @@ _END = object()
 
 
 class Watching:
-    """A watch call with what it has been answered."""
+    """A watch call and the responses that it has received."""
 
     def __init__(self, client: Client) -> None:
         self._feed = RequestFeed()
@@ -65,7 +65,7 @@ class Watching:
         self._feed.send(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     def heard(self, count: int, leaving_out: Callable[[Any], bool] = lambda response: False) -> list[str]:
-        """The next `count` responses, and no more, in words that do not depend on the server."""
+        """Return exactly the next `count` responses, as text that does not depend on the server."""
         found: list[str] = []
         while True:
             try:
@@ -88,7 +88,7 @@ class Watching:
 
 
 def outcome(call: Callable[[], Any]) -> str:
-    """The answer of a call without what differs between members, or its error."""
+    """Return a call's response without its member-specific fields, or its error."""
     try:
         answer = call()
     except grpc.RpcError as error:
@@ -103,7 +103,7 @@ SCRIPTS: list[Script] = []
 
 
 def script(function: Script) -> Script:
-    """Registers a conversation: what it yields must be the same on both sides. It is told the revision it starts at."""
+    """Register a script, which gets the starting revision and must yield the same on both servers."""
     SCRIPTS.append(function)
     return function
 
@@ -246,7 +246,7 @@ def leases(client: Client, watching: Watching, start: int) -> Iterator[Any]:
 
 @script
 def the_shortest_leases(client: Client, watching: Watching, start: int) -> Iterator[Any]:
-    for lease_id, ttl in ((76, 1), (77, 0), (78, -5)):  # nothing more is asked: they may end at any moment
+    for lease_id, ttl in ((76, 1), (77, 0), (78, -5)):  # no further queries, as they may expire at any time
         yield outcome(lambda lease_id=lease_id, ttl=ttl: client.LeaseGrant(ID=lease_id, TTL=ttl))  # type: ignore[misc]
 
 
@@ -266,7 +266,7 @@ def keep_alive(client: Client, watching: Watching, start: int) -> Iterator[Any]:
 @script
 def expiry(client: Client, watching: Watching, start: int) -> Iterator[Any]:
     watching.create(key=b"k", range_end=b"l")
-    yield watching.heard(1)  # only now is sure that the watch was there before the put
+    yield watching.heard(1)  # only now is the watch known to precede the put
     put_with_a_short_lease(client, 90, b"k2", b"k1")
     yield watching.heard(1)
     yield watching.heard(1)  # both deletions
@@ -274,7 +274,7 @@ def expiry(client: Client, watching: Watching, start: int) -> Iterator[Any]:
 
 
 def put_with_a_short_lease(client: Client, lease_id: int, *keys: bytes) -> None:
-    """Puts the keys in one transaction; again, should the lease have been quicker to end on a machine that stood."""
+    """Put the keys in one transaction, and retry if the lease expired first on a stalled machine."""
     puts = [pb.RequestOp(request_put=pb.PutRequest(key=key, lease=lease_id)) for key in keys]
     for _ in range(10):
         client.LeaseGrant(ID=lease_id, TTL=2)

@@ -12,6 +12,6 @@ from tests.member.conftest import StartMember
 async def test_a_disabled_quota_is_not_reported_as_a_full_store(
     tmp_path: Path, start_member: StartMember, quota_bytes: int | None, shown: int
 ) -> None:
-    """Alerts divide the size by it: by 0 that would be more than any bound."""
+    """Alerts divide the size by the quota, so a quota of 0 would exceed every threshold."""
     async with start_member(tmp_path, quota_bytes=quota_bytes) as member:
         assert bindings(member)["etcd_server_quota_backend_bytes"]() == shown

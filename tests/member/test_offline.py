@@ -32,7 +32,7 @@ async def put_many(member: object, first: int, last: int) -> None:
 
 @pytest.mark.slow
 async def test_a_copy_is_a_separate_cluster_with_all_the_data(tmp_path: Path) -> None:
-    """Of a member that was killed, had others beside it, and reads its log from a log snapshot on."""
+    """The source member was killed, had peers, and replays its log from a log snapshot."""
     running, killed, copy = tmp_path / "running", tmp_path / "killed", tmp_path / "copy"
     datadir.claim(running, Mode.MEMBER)
     options = {"segment_bytes": SMALL_SEGMENTS, "snapshot_count": 30}

@@ -35,7 +35,7 @@ def append(term: int, log_term: int, index: int, sizes: list[int], commit: int) 
 
 @st.composite
 def a_leaders_appends(draw: st.DrawFn) -> list[Message]:
-    """Mostly each goes on where the last one ended; now and then the leader goes back, or there is a new term."""
+    """Generate appends that are mostly consecutive, with an occasional rewind or new term."""
     found, term, index, log_term = [], 1, 0, 0
     for _ in range(draw(st.integers(1, 8))):
         kind = draw(st.sampled_from(["on", "on", "on", "back", "term"]))
@@ -70,12 +70,12 @@ def test_a_consecutive_append_uses_the_short_form() -> None:
     two = append(2, 2, 6, [], 7)
     two.entries = entries[1:]
     assert encoder.encode(two) == captures.APPENDED
-    assert encoder.encode(append(2, 2, 6, [], 7))[0] == 2  # it goes back
+    assert encoder.encode(append(2, 2, 6, [], 7))[0] == 2  # the leader rewinds
     assert encoder.encode(append(3, 2, 6, [], 7))[0] == 2  # another leader's term
 
 
 def a_leaders_turns() -> list[Message]:
-    """Some that go on where the last one ended, and some that do not."""
+    """Return a mix of consecutive and non-consecutive appends."""
     return [
         append(3, 3, 10, [1], 0),
         append(3, 3, 11, [6, 6, 6], 11),
@@ -89,7 +89,7 @@ def a_leaders_turns() -> list[Message]:
 
 
 def test_catch_up_entries_do_not_retain_their_encoded_bytes() -> None:
-    """A log of thousands of entries would be held twice."""
+    """Otherwise a log of thousands of entries would be held in memory twice."""
     blocks = EntryBlocks()
     old, new = append(2, 2, 5, [9, 9], 5).entries, append(2, 2, 7, [9], 5).entries
     blocks.block(old)
@@ -113,7 +113,7 @@ def test_leader_appends_decode_at_every_split_point() -> None:
 
 
 def test_the_long_form_is_used_if_term_and_log_term_differ() -> None:
-    """The short form says that the entry before is of the sender's own term."""
+    """The short form implies that the previous entry has the sender's term."""
     encoder = AppendEncoder()
     encoder.encode(append(3, 3, 10, [6], 0))
     assert encoder.encode(append(3, 2, 11, [6], 0))[0] == 2
@@ -155,7 +155,7 @@ def test_an_etcd_capture_decodes_at_every_split_point() -> None:
 def test_the_fast_path_decodes_entries_as_protobuf_does(
     index: int, term: int, sizes: list[int], kind: EntryType
 ) -> None:
-    """And an entry that keeps its bytes keeps the very bytes that would be written for it."""
+    """An entry that retains its bytes must also retain exactly what the encoder would write."""
     entries = [Entry(kind, term, number, b"d" * size) for number, size in enumerate(sizes, index + 1)]
     decoder = decoder_at(term, index)
     [message] = decoder.feed(unit(encode_entries(entries)))
@@ -168,7 +168,7 @@ def test_the_fast_path_decodes_entries_as_protobuf_does(
 
 
 def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
-    """It leaves out of its messages what is zero, so the type of most entries."""
+    """The newest etcd omits zero fields, which includes the type of most entries."""
     entries = [Entry(EntryType.NORMAL, 3, index, b"d" * index) for index in (7, 8, 9)]
     conf_change = Entry(EntryType.CONF_CHANGE, 3, 10, b"c")
     encoded = [*(encode_entry(one).removeprefix(b"\x08\x00") for one in entries), encode_entry(conf_change)]
@@ -179,7 +179,7 @@ def test_entries_of_the_newest_etcd_take_the_fast_path() -> None:
 
 @given(st.integers(0, 30), st.integers(0, 255), st.integers(-2, 3))
 def test_a_corrupted_entry_is_decoded_as_by_protobuf(position: int, byte: int, more: int) -> None:
-    """Whatever is not exactly what an encoder writes goes the long way, so it cannot be taken for something else."""
+    """Any input that differs from the encoder's output takes the general path, so it cannot be misread."""
     good = encode_entry(Entry(EntryType.NORMAL, 3, 0x4321, b"some data to be read"))
     bad = bytearray(good)
     bad[position % len(bad)] = byte
@@ -225,14 +225,14 @@ def test_unusual_data_lengths_are_handled_as_by_protobuf(rest: bytes) -> None:
 
 
 def decoder_at(term: int, index: int) -> AppendDecoder:
-    """One that has read up to here."""
+    """Return a decoder that has read up to this term and index."""
     decoder = AppendDecoder(ME, PEER)
     decoder.feed(AppendEncoder().encode(append(term, term, index, [], 0)))
     return decoder
 
 
 def unit(entries: list[bytes]) -> bytes:
-    """The unit that says these entries."""
+    """Return the stream unit that contains these entries."""
     parts = [b"".join((len(entry).to_bytes(8, "big"), entry)) for entry in entries]
     return b"".join((b"\x01", len(entries).to_bytes(8, "big"), *parts, bytes(8)))
 
@@ -266,7 +266,7 @@ def test_an_excessive_entry_count_is_rejected_before_the_entries_arrive() -> Non
         AppendDecoder(ME, PEER).feed(b"\x01" + (PEER_MESSAGE_BYTES // 8 + 1).to_bytes(8, "big"))
     with pytest.raises(PeerError, match="entries"):
         AppendDecoder(ME, PEER).feed(b"\x01" + b"\xff" * 8)
-    # The most that can come is waited for, and takes no memory meanwhile.
+    # With the maximum count, the decoder waits for the entries without allocating memory for them.
     assert AppendDecoder(ME, PEER).feed(b"\x01" + PEER_APPEND_ENTRIES.to_bytes(8, "big")) == []
 
 

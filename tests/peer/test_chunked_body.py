@@ -12,7 +12,7 @@ HEAD = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 
 
 def read_by_h11(data: bytes) -> bytes | None:
-    """What h11 takes the body to be; None where it refuses it."""
+    """Return the body as h11 decodes it, or None if h11 rejects it."""
     connection = h11.Connection(h11.CLIENT)
     connection.send(h11.Request(method="GET", target="/", headers=[("Host", "a")]))
     connection.send(h11.EndOfMessage())
@@ -98,13 +98,13 @@ def test_a_malformed_chunk_is_rejected(data: bytes) -> None:
 @given(st.lists(st.sampled_from([b"0", b"5", b"a", b"\r\n", b"\r", b"\n", b";", b"hello", b" ", b"g"]), max_size=12))
 def test_input_that_h11_rejects_is_not_accepted(pieces: list[bytes]) -> None:
     data = b"".join(pieces)
-    assume(b" ;" not in data)  # RFC 9112 has blanks before an extension passed over; h11 refuses them
+    assume(b" ;" not in data)  # RFC 9112 allows whitespace before an extension, but h11 rejects it
     body = ChunkedBody()
     try:
         found = body.feed(data)
     except PeerError:
         return
-    if not body.is_over:  # h11 looks at what stands behind the end too
+    if not body.is_over:  # h11 also inspects the data after the end
         assert read_by_h11(data) in (found, None)
         if found:
             assert read_by_h11(data) == found

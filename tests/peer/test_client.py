@@ -68,7 +68,7 @@ async def test_a_hash_request_to_another_cluster_is_rejected(end: End) -> None:
 
 
 async def every_call(url: str) -> list[str]:
-    """The faults that calls end with; of all of them when nobody gives a good answer."""
+    """Make every kind of call, and return the error messages of those that fail."""
     client = PeerClient(None, timeout_seconds=1.0)
     calls: list[Callable[[], Awaitable[object]]] = [
         lambda: client.members(url),
@@ -104,7 +104,7 @@ async def test_an_unknown_path_raises_a_peer_error(end: End) -> None:
 
 @asynccontextmanager
 async def saying(answer: bytes) -> AsyncIterator[str]:
-    """The URL of somebody who answers everything with this."""
+    """Run a server that responds to every request with `answer`, and yield its URL."""
 
     async def say(stream: trio.SocketStream) -> None:
         try:
@@ -146,7 +146,7 @@ async def test_malformed_responses_raise_errors_that_name_the_peer(answer: bytes
 
 
 async def test_a_learner_is_promoted_through_a_client_url() -> None:
-    """As etcd's JSON gateway answers."""
+    """The server responds as etcd's JSON gateway does."""
     said = b'{"header":{},"members":[{"ID":"7","name":"l","peerURLs":["http://l"]},{"ID":"8","isLearner":true}]}'
     async with saying(answered(said)) as url:
         promoted, learner = await PeerClient(None).promote_as_client(url, 7, "token")
@@ -166,7 +166,7 @@ async def test_an_unresponsive_peer_times_out() -> None:
 
 
 async def test_peers_are_verified_against_system_cas_by_default() -> None:
-    """By the system's authorities, which do not know this one."""
+    """The test's CA is not among the system's."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     trustme.CA().issue_cert("127.0.0.1").configure_cert(context)
 
@@ -192,7 +192,7 @@ async def test_an_endless_response_is_aborted_at_the_size_limit() -> None:
 
 
 class Certificates:
-    """What a client is given for its handshakes. The files have changed when `context` is another one."""
+    """A client's TLS credentials. Replacing `context` simulates a change of the files."""
 
     def __init__(self, authority: trustme.CA) -> None:
         self.authority = authority
@@ -207,7 +207,7 @@ class Certificates:
 
 
 class Peer:
-    """Answers on connections that stay open; `/version` when it may. Knows which of them were closed."""
+    """A keep-alive server that delays `/version` until `may_answer` is set, and records closed connections."""
 
     def __init__(self) -> None:
         self.may_answer = trio.Event()
@@ -228,7 +228,7 @@ class Peer:
 
 @asynccontextmanager
 async def secure_and_plain(peer: Peer, authority: trustme.CA) -> AsyncIterator[tuple[str, str]]:
-    """Its two URLs."""
+    """Serve the peer, and yield its TLS and plaintext URLs."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     authority.issue_cert("127.0.0.1").configure_cert(context)
     async with trio.open_nursery() as nursery:

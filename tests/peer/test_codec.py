@@ -20,7 +20,7 @@ from dualmode.raft import LOCAL_MESSAGES, ConfState, Entry, EntryType, Message, 
 from dualmode.storage.raft_entries import encode_entry
 from tests.peer import captures, strategies
 
-#: A heartbeat of a stream, captured from etcd 3.4.23 (reference 4.7).
+#: A link heartbeat captured from etcd 3.4.23.
 LINK_HEARTBEAT = bytes.fromhex("08081000180020002800300040004a0a12080a0228001000180050005800")
 
 
@@ -54,7 +54,7 @@ def test_protobuf_decodes_the_same_fields(message: Message) -> None:
 @pytest.mark.slow
 @given(strategies.messages())
 def test_messages_encoded_by_protobuf_are_decoded(message: Message) -> None:
-    """Later releases of etcd leave zeros out."""
+    """Later etcd releases omit zero fields."""
     again = raftpb.Message.FromString(encode_message(message)).SerializeToString()
     assert decode_message(again) == message
 
@@ -108,7 +108,7 @@ def test_an_unknown_entry_type_is_rejected() -> None:
 
 @pytest.mark.parametrize("kind", sorted(LOCAL_MESSAGES))
 def test_local_message_types_are_rejected_from_peers(kind: MessageType) -> None:
-    """Raft takes such messages from the threads of its owner, whose ids anybody could claim."""
+    """Raft accepts these messages from its local threads, whose IDs any peer could claim."""
     with pytest.raises(UnknownMessageError, match="from another member"):
         decode_message(encode_message(Message(kind, sender=2**64 - 1)))
 

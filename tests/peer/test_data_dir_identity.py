@@ -8,7 +8,7 @@ from dualmode.peer.data_dir_identity import Conflict, DataDir, KnownDataDirs
 
 
 class Member:
-    """One member's side of the story."""
+    """One member's view of the data directories."""
 
     def __init__(self, number: int, data_dir: DataDir, run: str = "r") -> None:
         self.number = number
@@ -19,7 +19,7 @@ class Member:
 
 
 def meet(one: Member, other: Member) -> tuple[Conflict | None, Conflict | None]:
-    """What each finds wrong with the other; nothing: they know each other from now on."""
+    """Return the conflict that each member detects. Without one, they learn each other's IDs."""
     said = one.says_to(other), other.says_to(one)
     found = one.data_dirs.conflict(other.number, said[1]), other.data_dirs.conflict(one.number, said[0])
     if found == (None, None):
@@ -52,7 +52,7 @@ def test_members_restored_from_different_backups_conflict() -> None:
 
 
 def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
-    """Nobody is to delete anything for it."""
+    """The diagnosis must not lead an operator to delete data."""
     first, second, third = members = [
         Member(number, DataDir(name, 0)) for number, name in ((1, "a"), (2, "b"), (3, "c"))
     ]
@@ -60,12 +60,12 @@ def test_swapped_data_dirs_are_not_mistaken_for_restored_ones() -> None:
         for other in members:
             if one is not other:
                 assert meet(one, other) == (None, None)
-    # The second one runs at the address of the first, where the third looks for the latter, and so does it itself.
+    # The second member runs at the first one's address, where both the third member and it expect the first.
     assert third.data_dirs.conflict(1, second.says_to(third)) is Conflict.MIXED_UP
     assert second.data_dirs.conflict(3, third.says_to(first)) is Conflict.MIXED_UP
     assert second.data_dirs.conflict(1, second.says_to(first)) is Conflict.MIXED_UP
     assert meet(second, third) == (None, None)
-    # A member that was really restored is still found out.
+    # A member that was really restored is still detected.
     assert meet(Member(1, DataDir("d", 7)), third) == (Conflict.SELF_REPLACED, Conflict.PEER_REPLACED)
 
 

@@ -12,7 +12,7 @@ IDENTITY = PeerIdentity(0x10, 0xABC, ("http://a:1", "http://b:2"), "3.6.0")
 
 
 def head(**fields: str) -> RequestHead:
-    """As a peer of ours sends it, with these fields in place of its own (underscores for dashes); "" leaves one out."""
+    """Return a dualmode peer's request head with these fields replaced (underscores for dashes); "" omits one."""
     named = {name.lower(): value for name, value in request_fields(IDENTITY)}
     named |= {name.replace("_", "-"): value for name, value in fields.items()}
     pairs = tuple((name.encode(), value.encode("latin-1")) for name, value in named.items() if value)

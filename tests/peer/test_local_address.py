@@ -29,7 +29,7 @@ def test_the_first_routable_advertised_address_is_chosen(advertised: list[str], 
 
 
 async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> None:
-    """127.0.0.2 is this machine as well."""
+    """127.0.0.2 is also a loopback address."""
     callers: dict[bytes, str] = {}
 
     async def answer(stream: trio.SocketStream) -> None:
@@ -46,7 +46,7 @@ async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> 
             await PeerClient(None, local_address="127.0.0.2").version(url)
         wanted = {b"/raft/stream/message/a", b"/raft/stream/msgapp/a", b"/raft", b"/version"}
         with trio.fail_after(15):
-            while not wanted <= set(callers):  # noqa: ASYNC110 - what is waited for is the code under test
+            while not wanted <= set(callers):  # noqa: ASYNC110  # the code under test sets no event
                 await trio.sleep(0.005)
         assert set(callers.values()) == {"127.0.0.2"}
         nursery.cancel_scope.cancel()

@@ -46,7 +46,7 @@ def test_an_oversized_message_is_rejected_before_its_body_arrives() -> None:
 
 
 def test_a_snapshot_without_its_database_is_refused() -> None:
-    """Raft would take it, and there would be nothing to put in the store's place."""
+    """Raft would accept it, but there would be no database to replace the store with."""
     with pytest.raises(PeerError, match="MsgSnap on a stream"):
         MessageDecoder().feed(MessageEncoder().encode(Message(MessageType.SNAPSHOT, snapshot=Snapshot())))
 

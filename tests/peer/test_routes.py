@@ -95,7 +95,7 @@ LONE_SNAPSHOT = encode_message(Message(MessageType.SNAPSHOT, to=A, sender=B, ter
 async def test_invalid_requests_get_the_same_errors_as_from_etcd(
     end: End, method: str, path: str, content: bytes, fields: dict[str, str], status: int, text: str
 ) -> None:
-    for _ in range(2):  # having asked once changes nothing
+    for _ in range(2):  # the first request does not affect the second
         answer = await call(end, method, path, content, **as_peer(**fields))
         assert (answer.status_code, answer.text) == (status, text)
     if status == 405:
@@ -118,7 +118,7 @@ async def test_a_removed_member_is_notified_of_its_removal(end: End) -> None:
 
 
 async def test_a_request_for_another_member_gets_no_removal_notice(end: End) -> None:
-    """It may be of a cluster that was restored with the ids of before, when this member was added later."""
+    """The sender may belong to a restored cluster that reuses old IDs, from before this member was added."""
     end.heard.removed.add(B)
     other = encode_message(Message(MessageType.HEARTBEAT, to=0xC, sender=B, term=3))
     assert (await call(end, "POST", "/raft", other, **as_peer())).status_code == 204
@@ -145,7 +145,7 @@ async def test_a_newer_stream_replaces_an_older_one(end: End) -> None:
         async with httpx.AsyncClient(trust_env=False) as client, client.stream("GET", url, headers=headers) as older:
             assert older.status_code == 200
             async with client.stream("GET", url, headers=headers) as newer:
-                assert await older.aread() == b""  # it ends
+                assert await older.aread() == b""  # the older stream is closed
                 end.transport.send([Message(MessageType.HEARTBEAT, to=B, sender=A)])
                 async for data in newer.aiter_bytes():
                     assert len(data) > 8
@@ -201,7 +201,7 @@ async def test_a_snapshot_fails_if_its_directory_is_missing(end: End) -> None:
 
 @pytest.mark.parametrize(("method", "path"), [("POST", "/members"), ("GET", "/leases"), ("GET", "/raft")])
 async def test_unsupported_methods_return_405(end: End, method: str, path: str) -> None:
-    answer = await call(end, method, path)  # who asks is not looked at before that
+    answer = await call(end, method, path)  # the method is checked before the sender
     assert (answer.status_code, answer.text) == (405, "Method Not Allowed\n")
 
 
@@ -216,7 +216,7 @@ async def test_an_unknown_stream_type_returns_404(end: End) -> None:
     assert (answer.status_code, answer.text) == (404, "404 page not found\n")
 
 
-# --- Plain pages ------------------------------------------------------------------------------------------------
+# --- Plain HTTP endpoints ---------------------------------------------------------------------------------------
 
 
 async def test_public_endpoints(end: End) -> None:

@@ -26,9 +26,9 @@ A, B = 0xA, 0xB
 
 
 async def until(condition: Callable[[], object]) -> None:
-    """Lets the others run until something has come true."""
+    """Wait until `condition` holds."""
     with trio.fail_after(15):
-        while not condition():  # noqa: ASYNC110 - what is waited for is the code under test, it sets no event
+        while not condition():  # noqa: ASYNC110  # the code under test sets no event
             await trio.sleep(0.005)
 
 
@@ -44,7 +44,7 @@ def append(sender: int, to: int, index: int) -> Message:
 
 
 def streams(end: End, other: int) -> set[str]:
-    """Which streams `other` reads from this end."""
+    """Return the kinds of streams that `other` reads from this end."""
     peer = end.transport.peers.get(other)
     return set() if peer is None else set(peer._attached)
 
@@ -56,7 +56,7 @@ async def connected(a: End, b: End) -> None:
 
 
 async def check_talk(a: End, b: End) -> None:
-    """Everything gets there, in order, on its stream."""
+    """Check that messages arrive in both directions, in order and on the right stream."""
     for sender, receiver in ((a, b), (b, a)):
         own, to = sender.transport.identity.member_id, receiver.transport.identity.member_id
         receiver.heard.messages.clear()
@@ -132,13 +132,13 @@ async def test_sending_to_unknown_members_creates_no_peers(tmp_path: Path) -> No
 
 async def test_messages_are_posted_while_no_stream_is_connected(tmp_path: Path) -> None:
     async with speaking(A, tmp_path) as a, speaking(B, tmp_path) as b:
-        a.transport.add_peer(B, (b.url,))  # b does not know a: its streams are not asked for
+        a.transport.add_peer(B, (b.url,))  # b does not know a, so it opens no streams to a
         a.transport.send([heartbeat(A, B)])
         await until(lambda: b.heard.messages)
         assert b.heard.messages == [Message(MessageType.HEARTBEAT, to=B, sender=A, term=1, entries=[])]
         await until(lambda: A in b.transport.peers)
         assert b.transport.peers[A].is_remote
-        b.transport.send([heartbeat(B, A)])  # it can be answered
+        b.transport.send([heartbeat(B, A)])  # b can still reply
         await until(lambda: a.heard.messages)
         assert streams(b, A) == set(), "no member that b knows of: it gets no streams"
         b.transport.add_peer(A, (a.url,))
@@ -163,7 +163,7 @@ async def test_an_undeliverable_proposal_is_returned(tmp_path: Path) -> None:
 
 
 async def test_a_possibly_delivered_message_is_not_posted_to_another_url(tmp_path: Path) -> None:
-    # A forwarded proposal that is taken twice is done twice.
+    # A forwarded proposal that is delivered twice would be applied twice.
     async def take_and_hang_up(stream: trio.SocketStream) -> None:
         with suppress(trio.BrokenResourceError):
             await stream.receive_some()
@@ -217,7 +217,7 @@ async def test_a_proposal_that_would_be_queued_is_returned(tmp_path: Path) -> No
 
 
 async def test_a_message_for_a_peer_that_is_down_fails_immediately(tmp_path: Path) -> None:
-    """Its streams are dialled all the time, so nobody dials for a message."""
+    """The peer's streams are redialed continuously, so a message does not trigger a dial of its own."""
     async with speaking(A, tmp_path) as a:
         a.transport.add_peer(B, ("http://127.0.0.1:1",))
         told: list[int] = a.heard.unreachable
@@ -358,7 +358,7 @@ def snapshot(sender: int, to: int, index: int = 9) -> Message:
 
 
 class Database:
-    """A SnapshotSource of pieces; an exception among them is raised in its place."""
+    """A SnapshotSource that yields the given chunks, and raises any exception among them."""
 
     def __init__(self, *pieces: bytes | Exception) -> None:
         self.pieces = pieces
@@ -398,7 +398,7 @@ async def test_a_snapshot_is_sent(tmp_path: Path, pieces: tuple[bytes, ...]) -> 
 
 
 async def test_a_snapshot_fails_over_to_a_working_address(tmp_path: Path) -> None:
-    """At once where the first one is dead; where somebody else answers there, at the next try."""
+    """Failover is immediate if the first address is dead, and on the next attempt if another server responds there."""
 
     async def refuse(stream: trio.SocketStream) -> None:
         with suppress(trio.BrokenResourceError):
@@ -431,7 +431,7 @@ async def test_an_interrupted_snapshot_leaves_nothing_behind(tmp_path: Path) -> 
         assert source.is_closed
         await until(lambda: list(b.snapshot_dir.iterdir()) == [])
         assert not b.heard.received
-        a.transport.send_snapshot(snapshot(A, B), Database(b"whole"))  # and the next one gets there
+        a.transport.send_snapshot(snapshot(A, B), Database(b"whole"))  # the next snapshot succeeds
         await until(lambda: b.heard.received)
 
 
@@ -457,7 +457,7 @@ async def test_a_snapshot_fails_if_the_receiver_dies(tmp_path: Path) -> None:
         assert a.heard.snapshots == [(B, False)]
         assert source.is_closed
         assert list(b.snapshot_dir.iterdir()) == []
-    gc.collect()  # nothing was left to the collector, which would warn
+    gc.collect()  # a leaked resource would cause a warning here
 
 
 @pytest.mark.parametrize("fault", [StorageError("damaged"), DualmodeError("of no use")])
@@ -575,7 +575,7 @@ async def test_members_with_self_signed_certificates_communicate(tmp_path: Path)
         await check_talk(a, b)
 
 
-# --- Rubbish --------------------------------------------------------------------------------------------------
+# --- Invalid responses ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -593,7 +593,7 @@ async def test_members_with_self_signed_certificates_communicate(tmp_path: Path)
     ],
 )
 async def test_a_peer_is_redialed_after_any_response(tmp_path: Path, answer: bytes) -> None:
-    """Nothing that somebody at a peer's address says ends the transport."""
+    """No response from a peer's address may stop the transport."""
     dialled = 0
 
     async def say(stream: trio.SocketStream) -> None:

@@ -16,13 +16,13 @@ from tests.peer.test_transport import A, B, connected, until
 
 
 async def first_trouble(end: End, lines: list[Any]) -> str:
-    """What is said of the first peer that something is wrong with."""
+    """Wait for the first warning about a peer, and return its error text."""
     await until(lambda: any(line["event"] == "problem with a peer" for line in lines))
     return str(next(line["error"] for line in lines if line["event"] == "problem with a peer"))
 
 
 async def test_a_peer_that_accepts_connections_but_does_not_respond_is_logged(tmp_path: Path) -> None:
-    """A frozen process, or something else on its port."""
+    """The peer may be frozen, or another program may be using its port."""
     with socket.create_server(("127.0.0.1", 0)) as silent, capture_logs() as lines:
         async with speaking(A, tmp_path, read_seconds=0.1) as a:
             a.transport.add_peer(B, (f"http://127.0.0.1:{silent.getsockname()[1]}",))

@@ -34,7 +34,7 @@ _NEW = st.builds(
 
 
 def _messages() -> tuple[Any, Any]:
-    """The two messages, made by protobuf from the field numbers of raftpb."""
+    """Build the two protobuf message classes from raftpb's field numbers."""
     file = descriptor_pb2.FileDescriptorProto(name="changes.proto", package="t", syntax="proto2")
     uint64, octets, enum, nested = 4, 12, 13, 11
     layouts = {

@@ -37,7 +37,7 @@ def _walk(steps: list[tuple[str, list[ConfChangeSingle], bool]]) -> Tracker:
 
 
 def _check_step(kind: str, before: Configuration, after: Configuration) -> None:
-    """The safety of a step: old and new decisions always share a voter."""
+    """Check that a step is safe: the old and new quorums always share a voter."""
     if kind == "simple":
         assert len(before.incoming ^ after.incoming) <= 1
         assert not after.joint

@@ -21,7 +21,7 @@ from tests.raft.recording import RecordingLogger, entry, snapshot_of
 
 
 class LogMachine(RuleBasedStateMachine):
-    """A follower's log: appends that conflict, writes that end, commits, compaction; beside it a dict of terms."""
+    """A follower's log under conflicting appends, writes, commits and compaction, compared with a dict of terms."""
 
     @initialize(start=st.integers(0, 3))
     def create(self, start: int) -> None:
@@ -37,7 +37,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(back=st.integers(0, 4), steps=st.lists(st.integers(0, 1), min_size=1, max_size=4), lead=st.integers(0, 2))
     def append(self, back: int, steps: list[int], lead: int) -> None:
-        """Entries that follow an entry we have, of terms that only grow."""
+        """Append entries with non-decreasing terms after an existing entry."""
         previous = max(self.log.commit, self.last() - back)
         term = self.terms[previous]
         entries = []
@@ -56,7 +56,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule()
     def write(self) -> None:
-        """Everything unstable reaches the disk."""
+        """Persist all unstable entries."""
         self.log.unstable.accept_in_progress()
         tail = self.log.unstable.entries
         if tail:
@@ -104,7 +104,7 @@ class LogMachine(RuleBasedStateMachine):
     @precondition(lambda self: self.last() >= self.first)
     @rule(data=st.data(), size=st.integers(0, 80))
     def slice(self, data: st.DataObject, size: int) -> None:
-        """Any slice within any size is the longest prefix that fits, and at least one entry."""
+        """Check that a size-limited slice is the longest prefix that fits, with at least one entry."""
         low = data.draw(st.integers(self.first, self.last()))
         entries = self.log.slice(low, self.last() + 1, size)
         everything = self.log.slice(low, self.last() + 1, NO_LIMIT)
@@ -115,7 +115,7 @@ class LogMachine(RuleBasedStateMachine):
 
     @rule(index=st.integers(0, 12), term=st.integers(0, 9))
     def search(self, index: int, term: int) -> None:
-        """The conflict search against a walk over the dict."""
+        """Compare the conflict search with a scan of the dict."""
         expected = (0, 0)
         for candidate in range(index, 0, -1):
             if candidate not in self.terms or candidate < self.first - 1:
@@ -216,7 +216,7 @@ def test_a_snapshot_stays_until_it_is_itself_acknowledged() -> None:
     assert tail.term(9) is None
 
 
-# --- what must never happen ---------------------------------------------------------------------------------------
+# --- invariants ---------------------------------------------------------------------------------------------------
 
 
 def _log() -> Log:

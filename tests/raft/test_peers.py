@@ -72,7 +72,7 @@ def test_bytes_in_flight_are_limited() -> None:
 
 
 def _needs_snapshot() -> Harness:
-    """Peer 3 has lost everything, and the log is gone up to 12."""
+    """Return a leader whose log is compacted up to 12, and whose peer 3 has lost its log."""
     harness = leader()
     harness.node.propose(b"x")
     harness.settle()
@@ -295,7 +295,7 @@ def test_entries_of_former_terms_are_not_committed_by_counting() -> None:
 
 
 def test_a_follower_commits_only_what_the_leader_has_confirmed() -> None:
-    """Behind the entries of a message the log may hold others, which the leader's commit index does not mean."""
+    """The log may have other entries after those of the message, to which the leader's commit index does not apply."""
     harness = Harness((1, 2, 3))
     stale = [entry(11, 1, b"a"), entry(12, 1, b"never committed")]
     harness.node.step(Message(M.APPEND, to=1, sender=3, term=1, index=10, log_term=1, entries=stale))
@@ -339,7 +339,7 @@ def test_leaving_a_joint_configuration_is_proposed_once() -> None:
     assert leaving == [Entry(EntryType.CONF_CHANGE_V2, 1, 14, b"")]
 
 
-# --- what is refused at the door ------------------------------------------------------------------------------------
+# --- rejected input -------------------------------------------------------------------------------------------------
 
 
 def test_step_rejects_local_messages_and_unknown_peers() -> None:

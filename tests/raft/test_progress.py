@@ -10,7 +10,7 @@ from dualmode.raft.progress import Inflights, Progress, ProgressState
 
 
 class WindowMachine(RuleBasedStateMachine):
-    """The window against a plain list."""
+    """The in-flight window, compared with a plain list."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -47,7 +47,7 @@ TestWindow.settings = settings(max_examples=40, stateful_step_count=25, deadline
 
 
 class ProgressMachine(RuleBasedStateMachine):
-    """Whatever happens to a progress, what it says stays possible."""
+    """A progress record, which must stay consistent under any sequence of events."""
 
     def __init__(self) -> None:
         super().__init__()

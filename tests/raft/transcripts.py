@@ -41,14 +41,14 @@ _NOT_TRANSCRIPTS = ("README", "NOTICE", "LICENSE", "LICENCE", ".")
 
 
 def transcript_files(folder: Path) -> list[Path]:
-    """Every transcript in a folder and its sub-folders, in order; a file stands for itself."""
+    """Return the transcripts in a directory tree in order, or the path itself if it is a file."""
     if folder.is_file():
         return [folder]
     return [path for path in sorted(folder.rglob("*")) if path.is_file() and not path.name.startswith(_NOT_TRANSCRIPTS)]
 
 
 def kind_of(path: Path, cases: Sequence[Case]) -> str:
-    """By the commands, which differ between the kinds; a folder name decides where there are none that tell."""
+    """Return a transcript's kind from its commands, or from its directory name if they are ambiguous."""
     for case in cases:
         if case.command in _COMMANDS_OF_KIND:
             return _COMMANDS_OF_KIND[case.command]
@@ -56,7 +56,7 @@ def kind_of(path: Path, cases: Sequence[Case]) -> str:
 
 
 def replay(path: Path, cases: Sequence[Case]) -> Iterator[str]:
-    """The output of each case in turn."""
+    """Yield the output of each case."""
     session = _KINDS[kind_of(path, cases)]()
     for case in cases:
         output = session.run(case)
@@ -91,7 +91,7 @@ def _describe(expected: str, output: str) -> str:
 
 
 def read_text(path: Path) -> str:
-    """The file as it is: what ends its lines matters."""
+    """Read a file without translating its line endings."""
     return path.read_bytes().decode("utf-8")
 
 

@@ -12,7 +12,7 @@ from collections import Counter
 from dualmode.runtime import log
 from tests.sim.run import Outcome, run_seed
 
-#: What a run counts, and how it is told in the end.
+#: The counters of a run, with their labels in the summary.
 _TOLD = {
     "accident": "accidents",
     "kill": "kills",
@@ -73,7 +73,7 @@ def _run_many(seeds: range, jobs: int) -> int:
 
 
 def told(outcome: Outcome) -> str:
-    """What went wrong, and how to see it again."""
+    """Describe a failed run and how to reproduce it."""
     return "\n".join(
         (
             f"seed {outcome.seed} failed after {outcome.simulated_seconds:.3f} s:",
@@ -85,7 +85,7 @@ def told(outcome: Outcome) -> str:
 
 
 def replay_command(seed: int) -> str:
-    """What a person types."""
+    """Return the command that replays a seed."""
     return f"python -m tests.sim --seed {seed}"
 
 

@@ -17,7 +17,7 @@ from tests.sim import system_calls
 from tests.sim.disk import Disk
 from tests.sim.rows import in_place_of_rocksdb
 
-#: The simulation puts methods of its own into what the members are made of.
+#: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = pytest.mark.plain
 
 BOOTSTRAP = Bootstrap("m0", {"m0": ("http://m0:2380",)}, "token")
@@ -67,7 +67,7 @@ def test_a_kill_preserves_all_writes_and_a_power_cut_preserves_synced_ones() -> 
         assert left.get("synced", left.get("renamed")) == b"old" * 1000
         found.add(tuple(sorted(left)))
         assert left.get("not synced", b"") in (b"", b"\0\0\0", b"new")
-    # The names in the order in which they changed.
+    # Directory changes survive in the order in which they were made.
     assert found == {("synced",), ("not synced", "synced"), ("not synced", "renamed")}
 
 

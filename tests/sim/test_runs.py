@@ -22,7 +22,7 @@ from tests.sim.plan import ACCIDENTS, Plan, make_plan
 from tests.sim.run import run_plan, run_seed
 from tests.sim.world import World
 
-#: The simulation puts methods of its own into what the members are made of.
+#: The simulation replaces methods of the members' classes, which compiled code does not allow.
 pytestmark = pytest.mark.plain
 
 
@@ -73,11 +73,11 @@ def test_a_flapping_link_does_not_depose_the_leader(seed: int) -> None:
     assert len(terms) == 1
 
 
-# --- Broken on purpose ------------------------------------------------------------------------------------------------
+# --- Injected bugs ----------------------------------------------------------------------------------------------------
 
 
 def stormy(seed: int, **changes: Any) -> Plan:
-    """Three members with much going on."""
+    """Return a plan with three members and frequent faults."""
     names = ("crash", "crash several", "isolate the leader", "split", "transfer")
     plan = replace(
         make_plan(seed),
@@ -97,7 +97,7 @@ def stormy(seed: int, **changes: Any) -> Plan:
 
 
 def in_every_life(spoil: Callable[[Life], None]) -> Callable[[World], None]:
-    """Breaks every member that starts."""
+    """Return a hook that applies `spoil` to every member that starts."""
 
     def prepare(world: World) -> None:
         on_opened = world.ledger.on_opened
@@ -112,13 +112,13 @@ def in_every_life(spoil: Callable[[Life], None]) -> Callable[[World], None]:
 
 
 def disks_lie(world: World) -> None:
-    """Syncs are over before anything is durable."""
+    """Make syncs succeed without persisting anything."""
     for node in world.nodes.values():
         node.disk.files.lies = True
 
 
 def votes_are_given_twice(life: Life) -> None:
-    """Whoever asks for a vote gets it, whom else it was given to in this term."""
+    """Grant every vote request, even after voting for another candidate in the same term."""
     messages: Any = life.member.replica.peer_messages
     take_in, core = messages.take_in, life.member.replica.node.core
 
@@ -131,13 +131,13 @@ def votes_are_given_twice(life: Life) -> None:
 
 
 def reads_ask_nobody(life: Life) -> None:
-    """Whoever is asked answers from what it has."""
+    """Serve linearizable reads from local state, without a read index."""
     replica: Any = life.member.replica
     replica.pending.when_readable = lambda answer, reply: answer()
 
 
 def one_member_applies_otherwise(life: Life) -> None:
-    """As a release with another idea of a request would."""
+    """Make one member apply requests differently, as an incompatible release would."""
     if life.node.name != "m1":
         return
     applier: Any = life.member.replica.applier
@@ -155,14 +155,14 @@ def one_member_applies_otherwise(life: Life) -> None:
 
 
 def leases_are_short(life: Life) -> None:
-    """The clock that leases are counted on runs twice as fast as it should."""
+    """Run the lease clock at twice the correct rate."""
     member: Any = life.member
     now = member.lease_expiry._now
     member.lease_expiry._now = member.lease._now = member.replica.applier._now = lambda: now() * 2
 
 
 def watches_miss_something(life: Life) -> None:
-    """One commit in a while is told to nobody."""
+    """Occasionally omit a commit from the watch events."""
     passes: Any = life.member.replica._batches
 
     def publish(commits: list[Any]) -> None:
@@ -173,7 +173,7 @@ def watches_miss_something(life: Life) -> None:
 
 
 def proposals_are_sent_twice(life: Life) -> None:
-    """A client that thinks its request was lost, and says nothing of that."""
+    """Silently propose requests twice, like a client that retries a request it believes was lost."""
     incoming: Any = life.member.replica.pending.incoming
     take = incoming.take_batch
 
@@ -184,7 +184,7 @@ def proposals_are_sent_twice(life: Life) -> None:
     incoming.take_batch = twice
 
 
-#: A new leader gives every lease its whole time again.
+#: Faults that avoid elections, because a new leader resets every lease's TTL.
 QUIET: dict[str, Any] = {"accidents": {"slow disk": 1}, "delay_seconds": 0.002}
 
 
@@ -212,7 +212,7 @@ def test_injected_bugs_are_detected(prepare: Callable[[World], None], fault: str
 
 
 def stores_do_not_wait_for_the_log(life: Life) -> None:
-    """Flush the store after every pass, and never sync the log."""
+    """Flush the store after every apply batch, and never sync the log."""
     store: Any = life.opened.store
     wal: Any = life.opened.wal
     end_pass = store.end_pass
@@ -257,7 +257,7 @@ def test_a_start_that_relies_on_unsynced_data_is_detected(monkeypatch: pytest.Mo
 
 
 def what_was_dropped_counts_as_written(end: SegmentEnd) -> None:
-    """A sync that comes after one which has met a full disk."""
+    """Sync without rewriting the data that an earlier sync dropped on a full disk."""
     end._disk.sync(end.descriptor)
 
 
@@ -272,7 +272,7 @@ def what_was_dropped_counts_as_written(end: SegmentEnd) -> None:
 def test_data_loss_on_a_full_disk_is_detected(
     monkeypatch: pytest.MonkeyPatch, owner: type, name: str, spoilt: Callable[..., None], first_seed: int
 ) -> None:
-    """Half of these disks do not say that they are full before they refuse something. The first seed shows it soon."""
+    """Half of these disks report free space until a write fails. `first_seed` is chosen to expose the bug early."""
     accidents = {"full disk": 3, "crash": 1}
     plan = stormy(1, members=1, writers=3, slow_syncs=0.5, delay_seconds=0.0005, accidents=accidents)
     outcome = run_plan(plan)

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import trio
 
 
-class Violation(Exception):  # noqa: N818 - it is no error of the program that raises it
+class Violation(Exception):  # noqa: N818  # it is not an error of the program that raises it
     """A run has violated a guarantee."""
 
 

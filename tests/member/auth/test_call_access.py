@@ -36,7 +36,7 @@ def access(town: Town, *, trusts_certificates: bool = True) -> Access:
 
 
 def call(name: str | None = None, **fields: str) -> LocalCall:
-    """A call with metadata, from a peer with a certificate of this name."""
+    """Return a call with this metadata, from a peer whose certificate has the common name `name`."""
     pairs = tuple((key.replace("_", "-").encode(), value.encode()) for key, value in fields.items())
     return LocalCall(CallMetadata(pairs), PeerIdentity("peer", is_tls=True, common_name=name))
 
@@ -79,7 +79,7 @@ def test_a_gateway_certificate_does_not_identify_the_caller(town: Town) -> None:
 
 
 def test_a_client_certificate_identifies_a_json_caller(town: Town) -> None:
-    """Unlike in etcd, whose gateway calls its own server with a certificate of its own."""
+    """This differs from etcd, whose gateway calls the server with its own certificate."""
     one = call("alice")
     one.metadata.is_gateway = True
     assert access(town).caller_of(one) == town.as_user("alice")
@@ -132,7 +132,7 @@ def test_reads_are_checked_against_current_permissions(town: Town) -> None:
 
 
 class Claims:
-    """Tokens that say their own revision, as JWTs do."""
+    """Tokens that carry their own auth revision, as JWTs do."""
 
     def caller_of(self, token: str, auth_revision: int) -> Caller:
         return Caller("alice", auth_revision + int(token))

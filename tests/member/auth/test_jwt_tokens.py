@@ -33,7 +33,7 @@ METHODS = [f"{family}{bits}" for family in ("RS", "PS", "ES", "HS") for bits in 
 
 @pytest.fixture(scope="module")
 def files(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Two key pairs of each kind (the second with an x in its name), a shared secret, a certificate."""
+    """Create two key pairs of each kind (the second with an x in its name), a shared secret and a certificate."""
     directory = tmp_path_factory.mktemp("keys")
     for name, make in MAKERS.items():
         for suffix in ("", "x"):
@@ -76,7 +76,7 @@ def test_a_signed_token_is_accepted(files: Path, method: str) -> None:
     assert set(claims) == {"username", "revision", "exp"}
     assert (claims["username"], claims["revision"]) == ("alice", 7)
     assert claims["exp"] == pytest.approx(time.time() + 300, abs=5)
-    # Whatever the present revision is: it says its own, and is old or not.
+    # The token carries its own auth revision, regardless of the current one.
     assert ours.caller_of(text, 99) == Caller("alice", 7)
     assert ours.caller_of(text, 99) == Caller("alice", 7), "from memory"
     assert tokens(options(files, method)).caller_of(text, 1) == Caller("alice", 7), "on another member"
@@ -111,7 +111,7 @@ GOOD = {"username": "alice", "revision": 7, "exp": 4_000_000_000}
 
 @pytest.mark.slow
 def test_required_claims_are_validated_and_others_are_ignored(files: Path) -> None:
-    """The two etcd asks for have to be there and of their types; others are not looked at."""
+    """The two claims that etcd requires must be present and have the right types."""
     ours = tokens(options(files, "RS256"))
     for claims in (GOOD, GOOD | {"revision": 7.0}, GOOD | {"aud": "x", "iat": 4e9, "iss": "me", "sub": 5, "jti": 3}):
         assert ours.caller_of(encoded(files, claims), 7) == Caller("alice", 7)

@@ -36,14 +36,14 @@ async def test_any_password_within_the_length_limit_round_trips(passwords: Passw
 
 
 async def test_a_hash_generated_by_go_is_accepted() -> None:
-    """golang.org/x/crypto/bcrypt writes 2a."""
+    """golang.org/x/crypto/bcrypt writes hashes with the 2a prefix."""
     assert await Passwords(COST, VerifiedPasswords(KEY)).matches(
         "allmine", b"$2a$10$XajjQvNhvvRt5GSeFk1xFeyqRrsxkhBkUiQeg0dt.wU1qD4aFDcga"
     )
 
 
 async def test_an_overlong_password_cannot_be_set_but_can_be_verified(passwords: Passwords) -> None:
-    """It cannot be set, since bcrypt would not look at its end; one that another server took is checked as far."""
+    """bcrypt ignores the excess, so a password that another server accepted is compared only up to the limit."""
     with pytest.raises(RpcError) as caught:
         await passwords.hash("x" * 73)
     assert caught.value == errors.PASSWORD_TOO_LONG
@@ -102,7 +102,7 @@ async def test_hashing_does_not_block_the_loop_and_its_queue_is_bounded() -> Non
     assert right == [True] * (BCRYPT_THREADS + 3)
 
 
-# --- What is remembered ------------------------------------------------------------------------------------------
+# --- The cache of verified passwords -----------------------------------------------------------------------------
 
 
 def test_the_cache_matches_only_added_pairs() -> None:

@@ -39,7 +39,7 @@ DENIED = errors.PERMISSION_DENIED
 
 
 class Client:
-    """Calls a member's methods, guarded as they are on its listeners; `token` is sent along when it is set."""
+    """A client that calls a member's methods with the listeners' access checks, and sends `token` if it is set."""
 
     def __init__(self, member: MemberServer, token: str | None = None) -> None:
         self.member = member
@@ -53,7 +53,7 @@ class Client:
         return CallMetadata(() if self.token is None else ((b"token", self.token.encode()),))
 
     async def __call__(self, method_name: str, /, **fields: Any) -> Any:
-        """The answer; raises RpcError."""
+        """Call a method and return its response, or raise RpcError."""
         method = self._methods[method_name]
         call = LocalCall(self.metadata())
         with trio.fail_after(20):
@@ -72,7 +72,7 @@ class Client:
 
 
 async def settle(client: Client) -> Client:
-    """root, and alice who reads r, writes w, both with b. Gives root logged in."""
+    """Create root and alice (read on r, write on w, both on b), and return a client logged in as root."""
     await client("Auth.UserAdd", name="root", password="secret")
     await client("Auth.UserGrantRole", user="root", role="root")
     await client("Auth.UserAdd", name="alice", password="wonder")
@@ -140,7 +140,7 @@ async def test_login_fails_while_authentication_is_disabled(root: Client) -> Non
 
 
 async def test_a_login_is_rechecked_if_the_password_changes_during_verification(root: Client) -> None:
-    """The login goes on with the new one: bcrypt takes long, and meanwhile root has taken the password away."""
+    """bcrypt is slow, so root can change the password during a login, which must then use the new one."""
     service = root.member.auth
     ask = service._passwords.matches
     asked = []
@@ -158,14 +158,14 @@ async def test_a_login_is_rechecked_if_the_password_changes_during_verification(
 
 
 def logged_since(member: MemberServer, index: int) -> list[bytes]:
-    """The entries behind an index, as they are in the log."""
+    """Return the data of the log entries after `index`."""
     storage = member.opened.raft_storage
     return [bytes(entry.data) for entry in storage.entries(index + 1, storage.last_index() + 1)]
 
 
 @pytest.mark.parametrize("cluster_version", [None, "3.0.0", "3.6.0"])
 async def test_the_log_contains_no_plaintext_passwords(root: Client, cluster_version: str | None) -> None:
-    """Also before the version of a new cluster is settled, and while one of its members has not been heard of."""
+    """This also holds before a new cluster's version is decided, and while a member's version is unknown."""
     membership = root.member.replica.applier.membership
     for other in (1, 2):
         membership._members[other] = Member(other, (f"http://127.0.0.1:{other}",))
@@ -190,7 +190,7 @@ async def test_the_plaintext_password_is_proposed_for_members_before_3_5(root: C
     proposed = [requests.decode(data).request for data in logged_since(root.member, before)]
     assert [request.password for request in proposed] == ["plaintext", "other"]
     assert all(request.hashedPassword for request in proposed)
-    # Whoever sees both takes the hash: it is the same on all members.
+    # A member that sees both fields uses the hash, which is the same on all members.
     hashed = replica.applier.accounts.user("bob").password
     assert base64.b64decode(proposed[1].hashedPassword) == hashed
     assert bcrypt.checkpw(b"other", hashed)
@@ -213,7 +213,7 @@ async def test_an_overlong_password_is_rejected(root: Client) -> None:
 
 
 async def test_an_empty_password_works_at_creation_but_not_after_a_change(root: Client) -> None:
-    """etcd: a user may be made with it and log in; changed to it, nobody can."""
+    """As in etcd, a user created with an empty password can log in, but not one whose password was emptied."""
     await root("Auth.UserAdd", name="bob", password="")
     assert (await root.log_in("bob", "")).token
     await root("Auth.UserChangePassword", name="alice", password="")
@@ -263,7 +263,7 @@ async def test_jwt_login(tmp_path: Path) -> None:
         assert await Client(member, root.token).error("KV.Range", key=b"r1") == errors.AUTH_OLD_REVISION
 
 
-# --- Questions ---------------------------------------------------------------------------------------------------
+# --- Queries -----------------------------------------------------------------------------------------------------
 
 
 async def test_users_and_roles_are_listed(root: Client) -> None:
@@ -310,7 +310,7 @@ async def test_a_name_too_long_for_etcd_is_rejected(root: Client, method: str) -
 
 
 async def test_unknown_fields_never_reach_the_log(root: Client) -> None:
-    """Some releases of etcd would keep it with the user, others not."""
+    """Some etcd releases would store them with the user and others would not."""
     before = root.member.store.applied_index
     options = authpb.UserAddOptions.FromString(b"\x8a\x01\x07unknown")
     await root("Auth.UserAdd", name="bob", password="pw", options=options)
@@ -331,7 +331,7 @@ async def every_method(client: Client, check: Callable[[Method], Awaitable[None]
             await check(method)
 
 
-#: Requests that get past the checks of their form.
+#: Requests that pass validation.
 FORMS: dict[str, dict[str, Any]] = {
     "Range": {"key": b"s1"},
     "RangeStream": {"key": b"s1"},
@@ -351,7 +351,7 @@ FORMS: dict[str, dict[str, Any]] = {
 
 
 async def outcome_of(client: Client, method: Method) -> Any:
-    """The error of a call whatever it streams; of a watch the reason it was cancelled for; else None."""
+    """Return the error of a call of any kind, the cancel reason of a watch, or None."""
     message = method.request(**FORMS.get(method.name, {})).SerializeToString()
     handler: Any = method.handler
     if method.kind is Kind.UNARY:
@@ -367,7 +367,7 @@ async def outcome_of(client: Client, method: Method) -> Any:
 
 
 class OneMessageStream(FakeStream):
-    """The stream of a client that has said one thing."""
+    """The stream of a client that has sent one message."""
 
     def __init__(self, metadata: CallMetadata, message: bytes) -> None:
         super().__init__()
@@ -403,7 +403,7 @@ async def stream_outcome(client: Client, method: Method, message: bytes) -> Any:
 
 
 async def test_methods_reject_unauthenticated_callers(root: Client) -> None:
-    """CVE-2026-33413: also the methods that somebody will add after this was written."""
+    """CVE-2026-33413. This also covers methods that are added later."""
     stranger = root.as_(None)
     before = root.member.opened.store.applied_index
 
@@ -411,7 +411,7 @@ async def test_methods_reject_unauthenticated_callers(root: Client) -> None:
         outcome = await outcome_of(stranger, method)
         if method.service.startswith("v3"):
             assert isinstance(outcome, RpcError), method.path
-            assert outcome.code is Code.UNKNOWN  # etcd's way with those two services
+            assert outcome.code is Code.UNKNOWN  # as etcd does for these two services
             assert outcome.message in (errors.USER_EMPTY.message, '"leader" field must be provided'), method.path
         else:
             assert outcome in (errors.USER_EMPTY, str(errors.USER_EMPTY)), method.path
@@ -433,7 +433,7 @@ async def test_methods_reject_an_invalid_token(root: Client) -> None:
     await every_method(wrong, check)
 
 
-#: What alice may, of what is not about keys.
+#: The methods that alice may call, apart from those on keys.
 ALICES = {
     "PrefixUsage",
     "MemberList",
@@ -538,12 +538,12 @@ async def test_lease_responses_are_filtered_by_read_permission(root: Client) -> 
 
 @pytest.mark.slow
 async def test_an_expired_lease_is_revoked_while_authentication_is_enabled(root: Client) -> None:
-    """The member's own proposal is root's, also when users changed since the lease was granted."""
+    """The member proposes the revocation as root, even if users have changed since the grant."""
     await root("Lease.LeaseGrant", ID=7, TTL=2)
     await root("KV.Put", key=b"s1", lease=7)
     await root("Auth.RoleAdd", name="another")
     with trio.fail_after(20):
-        while (await root("KV.Range", key=b"s1")).kvs:  # noqa: ASYNC110 - expiry tells nobody
+        while (await root("KV.Range", key=b"s1")).kvs:  # noqa: ASYNC110  # expiry sets no event
             await trio.sleep(0.1)
 
 

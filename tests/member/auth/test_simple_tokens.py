@@ -97,7 +97,7 @@ def test_the_least_recently_used_token_is_evicted_at_the_limit() -> None:
 
 
 class TokensBesideAModel(RuleBasedStateMachine):
-    """The model keeps every token for ever and looks at the time."""
+    """A comparison with a model that never evicts tokens and only checks their expiry time."""
 
     def __init__(self) -> None:
         super().__init__()

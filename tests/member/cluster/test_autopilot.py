@@ -13,7 +13,7 @@ RULES = AutopilotSettings(promote_after_seconds=10.0, remove_after_seconds=100.0
 
 
 def members(kinds: str) -> list[Member]:
-    """One for each letter: V a voter, L a learner, n a learner that has not started."""
+    """Return one member per letter: V is a voter, L a learner, and n a learner that has not started."""
     return [
         Member(number, (f"http://{number}:2380",), "" if kind == "n" else "x", is_learner=kind in "Ln")
         for number, kind in enumerate(kinds, 1)
@@ -85,7 +85,7 @@ def test_a_dead_learner_is_removed() -> None:
 
 
 def test_a_learner_that_has_not_started_is_not_removed() -> None:
-    """It was added and takes its time to start: removed meanwhile, it could not join any more."""
+    """A new learner may be slow to start, and could no longer join if it were removed."""
     assert run(Autopilot(RULES), "VVVn", {4}, [0.0, 1000.0]) == [None, None]
 
 

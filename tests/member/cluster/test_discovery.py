@@ -110,7 +110,7 @@ async def test_three_members_discover_each_other_through_etcd(start: object, tmp
                 for number in (1, 2, 3):
                     nursery.start_soon(join, number)
         assert found[0] == found[1] == found[2] == {f"m{n}": (f"http://10.0.0.{n}:2380",) for n in (1, 2, 3)}
-        # Again is the same; a fourth is too many.
+        # Repeating the discovery returns the same result, and a fourth member is rejected.
         assert await members_by_service("m2", 2, ["http://10.0.0.2:2380"], told) == found[0]
         with pytest.raises(StartError, match="cluster is full"):
             await members_by_service("m4", 4, ["http://10.0.0.4:2380"], told)

@@ -72,7 +72,7 @@ class Rows:
 
 
 class Scene:
-    """Member 1 is ours and looks at the others: `versions` is what they say on streams, `pages` what on /version."""
+    """Member 1 (dualmode) and its peers, which report `versions` on streams and `pages` at /version."""
 
     def __init__(self) -> None:
         self.versions: dict[int, str] = {}
@@ -136,9 +136,9 @@ async def test_checks_are_restored_once_all_members_report_them() -> None:
     scene.looker._known.clear()
     scene.is_there(2, "3.6.14")
     await scene.looker.check()
-    assert scene.said == [NESTED_SPACE | RANGES]  # nobody knows what 3 has become
+    assert scene.said == [NESTED_SPACE | RANGES]  # the new version of member 3 is unknown
     scene.is_there(3, "3.7.1")
-    assert not await scene.looker.check()  # others may see it a moment later
+    assert not await scene.looker.check()  # other members may see the change slightly later
     assert await scene.looker.check()
     assert scene.said == [NESTED_SPACE | RANGES, RANGES]
     scene.members.pop(1)

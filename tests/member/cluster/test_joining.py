@@ -67,7 +67,7 @@ async def test_an_unlisted_name_is_rejected_before_peers_are_contacted() -> None
 
 
 async def test_a_duplicate_member_name_is_reported() -> None:
-    """`member add` prints both under it, and --initial-cluster takes them for one with two URLs."""
+    """`member add` prints both under one name, which --initial-cluster reads as one member with two URLs."""
     initial = {"m": ("http://a:1", "http://b:1"), "other": ("http://c:1",)}
     with pytest.raises(StartError, match="another member is named m, give this one a unique --name"):
         await check_own_urls("m", initial, ["http://b:1"], resolve_nobody)

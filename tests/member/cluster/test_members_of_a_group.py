@@ -49,7 +49,7 @@ async def test_members_announce_themselves_in_a_format_that_all_support(tmp_path
 
 
 def hearing(member: MemberServer, others: str | None) -> Announcer:
-    """Of a member that hears the release of the others a moment later, or never."""
+    """Return an announcer that learns the peers' release after a short delay, or never."""
     asked = count()
     return Announcer(member.replica, member.request_ids.next, lambda member_id: others if next(asked) >= 2 else None)
 
@@ -60,10 +60,10 @@ def hearing(member: MemberServer, others: str | None) -> Announcer:
 async def test_a_new_cluster_checks_peer_versions_before_announcing(
     tmp_path: Path, others: str, is_old: bool, version: str | None
 ) -> None:
-    """etcd 3.4 ends itself at requests of the new form, 3.7 at those of the old one."""
+    """etcd 3.4 exits on requests in the new format, and 3.7 on requests in the old one."""
     async with running(tmp_path) as group:
         leader = await group.leader()
-        leader.replica.applier.membership.cluster_version = version  # 3.0: not all were heard when it was decided
+        leader.replica.applier.membership.cluster_version = version  # 3.0 means that some member versions were unknown
         announcer = hearing(leader, others)
         with trio.fail_after(20):
             await announcer.publish("one", [])
@@ -97,7 +97,7 @@ async def test_peers_are_queried_while_the_cluster_version_is_undecided(
 
 
 async def test_a_joining_member_waits_for_the_membership_before_announcing_itself(tmp_path: Path) -> None:
-    """It does not know yet that the cluster is one of 3.4, nor who is in it."""
+    """A joining member knows neither that the cluster version is 3.4 nor who the members are."""
     async with running(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
@@ -113,7 +113,7 @@ async def test_a_joining_member_waits_for_the_membership_before_announcing_itsel
 
 @pytest.mark.slow
 async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tmp_path: Path) -> None:
-    """Who joins gets a snapshot, and nothing of before."""
+    """A joining member gets a snapshot and none of the earlier entries."""
     async with running(tmp_path) as group:
         leader = await group.leader()
         await leader.announcer.announce_version("3.4.0")
@@ -140,7 +140,7 @@ async def test_the_log_is_compacted_past_entries_that_the_newest_etcd_rejects(tm
 
 @pytest.mark.slow
 async def test_the_log_is_compacted_past_versions_from_before_a_downgrade(tmp_path: Path) -> None:
-    """A member of etcd ends itself when it reads of a version above its own, though that is over."""
+    """An etcd member exits when it reads a cluster version above its own, even a superseded one."""
     async with running(tmp_path) as group:
         leader = await group.leader()
         away = group.name_of(await group.follower())
@@ -196,7 +196,7 @@ async def test_leadership_confirmation_requires_a_quorum_and_expires(tmp_path: P
         assert not at_leader.is_confirmed
 
 
-# --- Going on alone -----------------------------------------------------------------------------------------------
+# --- Forcing a new cluster ----------------------------------------------------------------------------------------
 
 
 @pytest.mark.slow
@@ -207,7 +207,7 @@ async def test_force_new_cluster_recovers_a_member_that_lost_its_quorum(tmp_path
         await group.check_equal()
     member_dir = tmp_path / "two" / "member"
     nobody = Bootstrap("", {}, "")
-    for urls in (("http://two:2380",), None):  # the second time it is started as usual
+    for urls in (("http://two:2380",), None):  # the second start is a normal one
         opened = open_member(member_dir, member_dir / "wal", nobody, urls)
         try:
             options = CoreSettings(tmp_path / "two", free_space_bytes=0, heartbeat_seconds=0.05, election_seconds=0.5)

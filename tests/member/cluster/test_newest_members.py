@@ -16,7 +16,7 @@ from tests.member.cluster.group import running
 
 
 class Played:
-    """`PeerClient`, as far as a leader asks for versions. `releases` are those of the others, by URL; None: silent."""
+    """A `PeerClient` stub for version requests. `releases` maps peer URLs to releases, or None for no response."""
 
     def __init__(self, releases: dict[str, str | None]) -> None:
         self.releases = releases
@@ -29,7 +29,7 @@ class Played:
 
 
 async def decided(leader: MemberServer, highest: str, *others: str | None) -> str | None:
-    """The cluster's version after this leader has looked at members of these releases."""
+    """Return the cluster version after the leader has checked members of these releases."""
     own_id = leader.replica.node.id
     urls = [url for one in leader.membership.members() if one.id != own_id for url in one.peer_urls]
     client: Any = Played(dict(zip(urls, others, strict=True)))

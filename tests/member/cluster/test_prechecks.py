@@ -31,7 +31,7 @@ NESTED_PUT = in_txn(request_txn=in_txn(request_put=pb.PutRequest(key=b"x")))
 
 @pytest.fixture
 async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
-    """With an etcd 3.5.1 beside it, as far as the log says."""
+    """A member whose log records the missing checks of an etcd 3.5.1 peer."""
     async with running_member(tmp_path) as running:
         missing, reply = sum((1, 2, 4, 8, 16)), AwaitableReply()
         data = missing_checks.encode(missing, 5)
@@ -46,7 +46,7 @@ async def txn(member: MemberServer, request: Any, token: str = "") -> Any:
 
 
 async def refusal(member: MemberServer, request: Any, token: str = "") -> RpcError:
-    """Of a transaction that does not reach the log."""
+    """Return the error of a transaction, and assert that it did not reach the log."""
     before = member.opened.store.applied_index
     with pytest.raises(RpcError) as caught:
         await txn(member, request, token)
@@ -90,7 +90,6 @@ async def test_a_nested_put_without_permission_is_rejected(member: MemberServer)
 
 
 async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member: MemberServer) -> None:
-    """They end it at every member, or at none."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"x"))
 
     def with_range(revision: int) -> Any:
@@ -111,7 +110,7 @@ async def test_ranges_in_a_write_transaction_fail_on_all_members_or_none(member:
 
 @pytest.mark.plain
 async def test_a_lagging_member_rechecks_before_rejecting(member: MemberServer) -> None:
-    """It may not know yet that the alarm is disarmed."""
+    """The member may not have applied the entry that disarms the alarm yet."""
     alarms, pending = member.replica.applier.alarms, member.replica.pending
     await ask(member, requests.ALARM, pb.AlarmRequest(action=1, memberID=7, alarm=NOSPACE))
     pending.can_read_now = False

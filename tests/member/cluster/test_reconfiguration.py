@@ -9,7 +9,7 @@ from dualmode.peer.member import Member
 
 
 def members(started: str) -> list[Member]:
-    """One for each letter: S a started voter, n one that never started, l a learner."""
+    """Return one member per letter: S is a started voter, n a voter that never started, and l a learner."""
     return [
         Member(number, (f"http://{number}:2380",), "x" if kind in "Sl" else "", is_learner=kind == "l")
         for number, kind in enumerate(started, 1)
@@ -49,13 +49,13 @@ def test_adding_a_voter(started: str, connected: dict[int, float], expected: Rpc
     [
         ("SSS", 3, {2: 0.0, 3: 0.0}, None),
         ("SSS", 1, {2: 0.0, 3: 0.0}, None),
-        ("SSS", 3, {2: 0.0}, None),  # it is down: it holds nothing up
-        ("SSS", 2, {2: 0.0}, errors.UNHEALTHY),  # the third is down, and without the second one is left
+        ("SSS", 3, {2: 0.0}, None),  # removing a member that is down is safe
+        ("SSS", 2, {2: 0.0}, errors.UNHEALTHY),  # the third is down, so only one live member would remain
         ("SSl", 3, {}, None),
         ("S", 1, {}, errors.NOT_ENOUGH_STARTED),
         ("Sn", 1, {}, errors.NOT_ENOUGH_STARTED),
         ("Sn", 2, {}, None),
-        ("SSS", 9, {}, None),  # whether it exists is told when it is applied
+        ("SSS", 9, {}, None),  # existence is checked when the change is applied
     ],
 )
 def test_removing_a_member(started: str, removed: int, connected: dict[int, float], expected: RpcError | None) -> None:

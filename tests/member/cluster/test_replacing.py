@@ -43,7 +43,7 @@ def test_replacement_requires_a_quorum_without_the_lost_member(
 
 
 def test_a_learner_must_be_replaced_manually() -> None:
-    """The new one would promote itself."""
+    """The replacement would promote itself to a voter."""
     learner = Member(5, ("http://five:1",), "five", (), is_learner=True)
     with pytest.raises(StartError, match="member add five --learner --peer-urls=http://five:1"):
         check_is_safe(learner, [*members(3), learner], {1, 2, 3})

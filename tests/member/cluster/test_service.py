@@ -46,7 +46,7 @@ async def test_rejected_promotions_are_counted_by_reason(tmp_path: Path) -> None
 async def test_disconnected_members_that_block_a_change_are_logged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Clients hear "unhealthy cluster" and no more."""
+    """Clients only receive "unhealthy cluster", so the details must be in the log."""
     async with running_member(tmp_path) as member:
         own_id = member.headers.member_id
         voters = [Member(own_id, ("http://127.0.0.1:1",), "m1"), Member(7, ("http://127.0.0.1:2",), "m2")]

@@ -40,7 +40,7 @@ def test_the_cluster_version_is_derived_from_member_versions(
 def test_the_reported_release_follows_the_option_and_the_cluster_version(
     highest: str, cluster_version: str | None, expected: str
 ) -> None:
-    """The option says so, and a cluster that is above that already: etcd lowers none below its members."""
+    """A cluster version above the option takes precedence, because etcd never lowers it below its members."""
     assert reported_release(highest, cluster_version) == expected
 
 
@@ -62,8 +62,8 @@ def test_a_downgrade_completes_when_all_members_run_the_target_version() -> None
         ("3.6.0", "3.6.0", "3.5.0", "3.5.0"),
         ("3.5.0", "3.6.0", "3.5.0", None),
         ("3.5.0", "3.5.0", "3.5.0", None),
-        ("3.6.0", None, "3.5.0", "3.5.0"),  # one that is added, and can join only then
-        ("3.6.0", "3.5.0", "3.5.0", "3.5.0"),  # one that has joined already
+        ("3.6.0", None, "3.5.0", "3.5.0"),  # a newly added member can join only after this
+        ("3.6.0", "3.5.0", "3.5.0", "3.5.0"),  # a member that has already joined
         ("3.5.0", None, "3.5.0", None),
     ],
 )

@@ -118,7 +118,7 @@ async def test_a_partitioned_leader_serves_no_reads_and_loses_uncommitted_writes
         told = [await outcome(reply) for reply in lost]
         assert all(isinstance(one, RpcError) for one in told), told
         assert told[0] == errors.LEADER_CHANGED, "another entry stands in its place"
-        assert await outcome(read) == b"stale"  # answered after it was in touch again, with what is true then
+        assert await outcome(read) == b"stale"  # served after the partition healed, from the current state
         await group.check_equal()
         assert former.store.get(b"lost0") is None
         assert former.store.get(b"new4") is not None
@@ -131,7 +131,7 @@ async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp
         heard: list[int] = []
         leadership.on_leader.append(heard.append)
         before = follower.counters.leader_changes
-        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # nobody is elected
+        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
         group.cut(former)
         await until(lambda: not leadership.leader)
         assert follower.counters.leader_changes == before
@@ -141,7 +141,7 @@ async def test_a_new_leader_counts_as_one_change_after_any_leaderless_period(tmp
 
 
 async def test_a_leader_transfer_during_batches_loses_no_acknowledged_write(tmp_path: Path) -> None:
-    """Whatever was acknowledged is there; what was refused for good is not."""
+    """Every acknowledged write is stored, and no definitely rejected write is."""
     async with running(tmp_path) as group:
         acknowledged: list[bytes] = []
         refused: list[bytes] = []
@@ -187,7 +187,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
             (ConfChange(ConfChangeType.ADD_NODE, 77, b'{"peerURLs":[]}', 7), errors.BAD_MEMBER_URLS),
             (ConfChange(ConfChangeType.ADD_NODE, 77, b'{"id":78,"peerURLs":[]}', 8), errors.BAD_MEMBER_URLS),
         ]
-        change_ids = count(100)  # as members give them: no two are the same
+        change_ids = count(100)  # unique, like the IDs that members generate
         for wanted, refusal in refusals:
             for asked in (leader, follower):
                 with pytest.raises(RpcError) as caught:
@@ -209,7 +209,7 @@ async def test_invalid_membership_changes_have_no_effect_and_block_nothing(tmp_p
 
 
 async def test_concurrent_membership_changes_are_serialized(tmp_path: Path) -> None:
-    """Also where a follower does not know that another one is under way; nobody waits for the request timeout."""
+    """No change waits for the request timeout, even on a follower that is unaware of another in flight."""
     async with running(tmp_path, max_learners=9) as group:
         leader, follower = await group.leader(), await group.follower()
         with trio.fail_after(5):
@@ -284,7 +284,7 @@ async def test_a_member_that_restarts_far_behind_gets_a_snapshot(tmp_path: Path)
 
 
 async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_path: Path) -> None:
-    """With the shortest log there can be: it is kept for whoever catches up, and for whoever follows."""
+    """Even with minimal log retention, entries are kept for members that are catching up or following."""
     async with running(tmp_path, snapshot_count=2, snapshot_catch_up_entries=1) as group:
         name = group.name_of(await group.follower())
         await group.stop(name)
@@ -313,8 +313,8 @@ async def test_a_returning_member_needs_only_one_snapshot_under_write_load(tmp_p
 async def test_writes_abandoned_without_a_leader_are_not_applied_later(tmp_path: Path) -> None:
     async with running(tmp_path) as group:
         leader, follower = await group.leader(), await group.follower()
-        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # nobody is elected
-        group.cut(leader)  # it is still known: what is proposed goes to it, and comes back
+        group.passes = lambda message: message.type is not MessageType.PRE_VOTE  # prevent an election
+        group.cut(leader)  # it is still the known leader, so proposals are sent to it and returned
         keys = [b"given up %d" % number for number in range(20)]
         given_up = [propose(follower, key) for key in keys[:10]]
         await until(lambda: not follower.replica.has_leader)

@@ -51,7 +51,7 @@ async def test_errors_keep_their_message_and_get_code_unknown(is_later: bool) ->
     with pytest.raises(RpcError) as caught:
         await client(handler).txn(pb.TxnRequest())
     assert caught.value == RpcError(Code.UNKNOWN, "etcdserver: permission denied")
-    client(handler).start_txn(pb.TxnRequest())  # nobody hears of it
+    client(handler).start_txn(pb.TxnRequest())  # the result is discarded
 
 
 async def test_a_session_uses_the_given_lease_or_grants_one() -> None:

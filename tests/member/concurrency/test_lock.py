@@ -63,7 +63,7 @@ async def test_a_canceled_waiter_does_not_unblock_later_waiters(caller: Caller) 
 
 @pytest.mark.parametrize(("method", "leave"), [("Lock", "Unlock"), ("Campaign", "DeleteRange")])
 async def test_the_lock_is_not_granted_to_a_departed_caller(caller: Caller, method: str, leave: str) -> None:
-    """A connection of HTTP/1.1 may still be half open then, and the call goes on."""
+    """An HTTP/1.1 connection may still be half open after the client has left, so the call keeps running."""
     await caller.call(method, name=b"m")
     (first,) = await caller.keys()
     second = caller.begin(method, name=b"m")

@@ -23,7 +23,7 @@ KEYS = 100
 
 
 def write(store: Store, dice: Random) -> None:
-    """Some keys come, some go, and most are written again."""
+    """Create some keys, delete some, and overwrite most."""
     store.begin_pass()
     for number in range(KEYS):
         if dice.randrange(4) == 0:
@@ -54,7 +54,7 @@ def long_range(store: Store, request: Any, **options: Any) -> IncrementalRange:
 
 
 def read_whole(answer: IncrementalRange) -> bytes:
-    """And it is as long as was said before, in pieces that are short."""
+    """Read the whole response, and check that it has the announced size and that its chunks are small."""
     while not answer.measure():
         pass
     pieces = list(answer.chunks())
@@ -90,7 +90,7 @@ KINDS = [
 def test_an_incremental_read_equals_an_immediate_read(
     store: Store, kind: dict[str, Any], kept_bytes: int, age: int
 ) -> None:
-    for seed in range(3):  # behind what the last test has compacted
+    for seed in range(3):  # move past the revision that the previous test compacted
         write(store, Random(seed))
     revision = store.revision - age if age else 0
     request = pb.RangeRequest(key=b"k0", range_end=b"l", revision=revision, **kind)
@@ -107,7 +107,7 @@ def test_an_incremental_read_equals_an_immediate_read(
 
 
 def test_a_sparse_historical_revision_is_read_incrementally(store: Store) -> None:
-    """Thousands of keys that came later are between those that are wanted."""
+    """Many keys that were created later lie between the requested ones."""
     store.begin_pass()
     store.put(b"n0000", b"")
     store.end_pass(store.applied_index + 1, 1)

@@ -29,12 +29,12 @@ pytestmark = pytest.mark.slow
 
 KEYS = 60
 VALUE_BYTES = 100_000
-#: A step, and the record that has made it full.
+#: The size of one step plus the record that fills it.
 TURN_BYTES = 256 * 1024 + VALUE_BYTES + 100
 
 
 class CountingLink(FakeLink):
-    """Knows how much was sent in each turn of the loop."""
+    """A link that records how much was sent in each event-loop iteration."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         super().__init__(nursery)
@@ -92,7 +92,7 @@ async def test_a_large_response_is_consistent_and_does_not_block_writes(
 
 EVERYTHING = pb.RangeRequest(key=b"a", range_end=b"b")
 SORTED = pb.RangeRequest(key=b"a", range_end=b"b", sort_target="MOD", sort_order="DESCEND")
-#: By path: what is asked for, as often as it is in the answer.
+#: For each path, a request and how often each value appears in its response.
 LONG = {
     b"/etcdserverpb.KV/Range": (SORTED, 1),
     b"/etcdserverpb.KV/Txn": (
@@ -107,7 +107,7 @@ LONG = {
     ),
     b"/etcdserverpb.KV/RangeStream": (EVERYTHING, 1),
 }
-#: A transaction of nothing but keys goes a short way of its own.
+#: A transaction of single-key reads takes its own fast path.
 KEY_BY_KEY = pb.TxnRequest(
     success=[pb.RequestOp(request_range=pb.RangeRequest(key=b"a%02d" % number)) for number in range(KEYS)]
 )

@@ -88,7 +88,7 @@ async def test_pinned_views_are_bounded_and_expire_when_idle(
 
 
 async def test_a_member_releases_its_store_after_paginated_reads(tmp_path: Path) -> None:
-    """Its views would keep the store's folder locked."""
+    """Pinned views would keep the store's directory locked."""
     for number in range(2):
         async with running_member(tmp_path) as member:
             await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number))

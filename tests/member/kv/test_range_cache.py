@@ -31,7 +31,7 @@ BOUNDS = {"response_bytes": LARGE, "response_read_bytes": LARGE, "response_read_
 
 
 class Twin:
-    """A store that is a dictionary, and tells all segments of its changes."""
+    """A store backed by a dictionary, which notifies all segments of its changes."""
 
     def __init__(self) -> None:
         self.kvs: dict[bytes, bytes] = {}
@@ -39,11 +39,11 @@ class Twin:
         self.revision = 1
         self.compacted = -1
         self.past = UndoLog(1, 4000)
-        #: What there was at each revision.
+        #: The contents at each revision.
         self.then: dict[int, dict[bytes, bytes]] = {}
-        #: When each key was written or deleted last.
+        #: The revision at which each key was last written or deleted.
         self.changed: dict[bytes, int] = {}
-        #: Keys that were read from it, and how often its history was.
+        #: The number of keys read, and the number of history reads.
         self.read = self.read_past = 0
 
     def segments(self, keys_only: bool = False, budget_bytes: int = LARGE, **bounds: int) -> RangeCache:
@@ -73,7 +73,7 @@ class Twin:
         return [kvs[key] for key in sorted(kvs) if contains(low, high, key)]
 
     def write(self, *changes: tuple[bytes, bytes | None]) -> None:
-        """(key, value), None to delete it: one revision."""
+        """Write (key, value) pairs at one revision. A value of None deletes the key."""
         self.then[self.revision] = self.kvs.copy()
         self.revision += 1
         made = []
@@ -111,7 +111,7 @@ def check(
     limit: int = 0,
     revision: int = 0,
 ) -> None:
-    """The segments say what the twin has, and their books are right."""
+    """Assert that the segments return the twin's contents and that their accounting is correct."""
     pieces, count, rest = segments.read(low, high, limit, revision)
     expected = twin.between(low, high, revision)
     if 0 < limit < len(expected):
@@ -227,7 +227,7 @@ def test_changes_count_toward_the_memory_limit(twin: Twin) -> None:
 
 
 def test_an_oversized_read_is_abandoned_and_resumes_on_retry(twin: Twin) -> None:
-    """Counted in records: a thousand in two hundred at a time."""
+    """The limit counts records: 1,000 are read, 200 at a time."""
     segments = twin.segments(response_read_keys=200, keys=20, read_keys=50)
     for asked in (
         lambda: segments.read(b"", None),
@@ -250,7 +250,7 @@ def test_an_oversized_read_is_abandoned_and_resumes_on_retry(twin: Twin) -> None
 
 
 def test_a_queue_workload_keeps_segments_few_and_small() -> None:
-    """New keys behind, and the oldest deleted: neither many empty segments nor one that grows."""
+    """Appending keys and deleting the oldest must leave neither many empty segments nor one that keeps growing."""
     twin = Twin()
     segments = twin.segments()
     for number in range(3000):
@@ -261,7 +261,7 @@ def test_a_queue_workload_keeps_segments_few_and_small() -> None:
     assert twin.read < 200
 
 
-# --- Any reads and writes -------------------------------------------------------------------------------------------
+# --- Random reads and writes ----------------------------------------------------------------------------------------
 
 KEYS = st.lists(st.sampled_from([0, 1, 255]), min_size=1, max_size=4).map(bytes)
 VALUES = st.binary(max_size=3) | st.just(b"v" * 300)
@@ -274,7 +274,7 @@ WRITES = st.lists(st.tuples(KEYS, st.none() | VALUES), min_size=1, max_size=6, u
 def test_random_reads_and_writes_match_the_model(
     steps: list[Any], keys_only: bool, budget_bytes: int, length: int
 ) -> None:
-    """With segments so short that a few keys make many."""
+    """The segments are so short that a few keys fill many."""
     twin = Twin()
     segments = twin.segments(keys_only, budget_bytes, keys=length, size_bytes=800, changes=3, read_keys=7)
     for step in steps:
@@ -311,7 +311,7 @@ PASSES = st.tuples(st.booleans(), st.lists(STORE_WRITES, min_size=1, max_size=3)
 
 
 def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> None:
-    """One pass; as one revision if it is a transaction."""
+    """Apply the writes in one batch, at one revision if `is_transaction` is set."""
     store.begin_pass()
     if is_transaction:
         store.begin_transaction()
@@ -332,7 +332,7 @@ def write(store: Store, is_transaction: bool, writes: list[tuple[Any, ...]]) -> 
 @settings(max_examples=60, deadline=None)
 @given(st.lists(st.tuples(REQUESTS, st.none() | PASSES), max_size=30))
 def test_cached_responses_equal_uncached_responses(steps: list[Any]) -> None:
-    """Byte for byte what the plain path gives, faults included; in steps where it may be long."""
+    """Responses and errors are identical byte for byte, including those of incremental reads."""
     with tempfile.TemporaryDirectory() as folder:
         backend = Backend.open(Path(folder) / "store")
         store = Store(backend)

@@ -30,7 +30,7 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
 
 
 class Stream:
-    """Takes the answers; after each it does something to the member."""
+    """A stream that collects the responses and calls `after_each` after each one."""
 
     def __init__(self, request: Any, after_each: Callable[[int], Any] | None = None) -> None:
         call = LocalCall()
@@ -49,14 +49,14 @@ class Stream:
 
 
 async def stream(member: MemberServer, request: Any, after_each: Any = None) -> list[Any]:
-    """The RangeResponses of all chunks."""
+    """Return the RangeResponses of all chunks."""
     taken: Any = Stream(request, after_each)
     await member.range_stream.range_stream(taken)
     return [pb.RangeStreamResponse.FromString(chunk).range_response for chunk in taken.chunks]
 
 
 def together(chunks: list[Any]) -> Any:
-    """Concatenation is how protobuf merges."""
+    """Merge the chunks by concatenating their encodings, as protobuf defines."""
     return pb.RangeResponse.FromString(b"".join(chunk.SerializeToString() for chunk in chunks))
 
 
@@ -99,7 +99,7 @@ async def test_chunks_add_up_to_the_range_response(member: MemberServer, fields:
 @pytest.mark.slow
 @pytest.mark.parametrize("fields", [{}, {"limit": 200}, {"keys_only": True}])
 async def test_keys_count_and_header_share_one_revision(member: MemberServer, fields: dict[str, Any]) -> None:
-    """Who has listed watches from the revision behind the one in the header: every change must be in one of them."""
+    """A client watches from the revision after the header's, so every change must be in the list or the watch."""
     request = pb.RangeRequest(key=b"\0", range_end=b"\0", **fields)
     expected = together(await stream(member, request))
 
@@ -115,7 +115,7 @@ async def test_keys_count_and_header_share_one_revision(member: MemberServer, fi
 @pytest.mark.slow
 @pytest.mark.plain
 async def test_a_count_and_its_header_share_one_revision(member: MemberServer, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Counted in steps, between which others write."""
+    """The count is incremental, and other clients write between its steps."""
     counts = member.kv.counts
     counts.bounds = CountBounds(step_seconds=0)
     counts._blocks = KeyBlocks(member.opened.store, 2)

@@ -64,7 +64,7 @@ async def test_a_linearizable_read_waits_even_if_its_records_are_cached(
             request = pb.RangeRequest(serializable=is_serializable, **FIELDS)
             member.kv.range(_Call(answers), request.SerializeToString())  # type: ignore[arg-type]
         assert (len(got), len(at_once)) == (0, 1)
-        # What is written while it waits is in its answer.
+        # The response includes writes made while the read waits.
         disk.faults.clear()
         with trio.fail_after(20):
             while not got:
@@ -152,7 +152,7 @@ async def test_a_learner_rejects_linearizable_reads(tmp_path: Path, start_member
 async def test_an_empty_range_end_is_omitted_from_the_log(
     method: str, sent: str, logged: str, tmp_path: Path, start_member: StartMember
 ) -> None:
-    """To a member of etcd that reads it there it means everything from the key on."""
+    """An etcd member would interpret it as all keys from `key` on."""
     async with start_member(tmp_path) as member:
         await call_unary(getattr(member.kv, method), bytes.fromhex(sent))
         storage = member.opened.raft_storage

@@ -15,7 +15,7 @@ from tests.rpc.calling import call_unary
 
 
 async def read(member: MemberServer) -> list[Any]:
-    """What is logged while a range, a transaction that only reads, and a get of one key are answered."""
+    """Return the lines logged while serving a range, a read-only transaction and a single-key read."""
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0", serializable=True)
     with structlog.testing.capture_logs() as logged:
         await call_unary(member.kv.range, everything.SerializeToString())

@@ -19,7 +19,7 @@ NEVER = float("inf")
 
 
 def outcome_of(action: Callable[..., Any], *arguments: Any) -> Any:
-    """What it returns, or the error it raises."""
+    """Return the action's result, or the error that it raises."""
     try:
         return action(*arguments)
     except RpcError as error:
@@ -27,8 +27,7 @@ def outcome_of(action: Callable[..., Any], *arguments: Any) -> Any:
 
 
 class LessorMachine(RuleBasedStateMachine):
-    """The model knows for each lease its TTL, its note of what remains, when it expires, and since when the lessor owes
-    (again) to say so."""
+    """A model that tracks each lease's TTL, checkpoint, expiry time, and when its expiry is next due to be reported."""
 
     def __init__(self) -> None:
         super().__init__()

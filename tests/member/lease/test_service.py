@@ -40,7 +40,7 @@ async def keep_alive(scene: Scene, *lease_ids: int) -> list[tuple[int, int]]:
 
 @pytest.fixture(autouse=True, params=[True, False], ids=["offered", "received"])
 def offers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep-alives come to the same whether they are answered at once or by the task."""
+    """Run each test with keep-alives served both immediately and by the task, which must be equivalent."""
     monkeypatch.setattr(FakeStream, "offers", request.param)
 
 
@@ -86,7 +86,7 @@ async def test_keep_alive_on_the_leader(autojump_clock: Any) -> None:
 
 
 async def test_keep_alive_uses_the_new_ttl_of_a_regranted_lease(autojump_clock: Any) -> None:
-    """What is remembered of a request is not believed beyond the lease."""
+    """A cached request must not outlive its lease."""
     scene = Scene()
     grant(scene, 9, 60)
     assert await keep_alive(scene, 9, 9) == [(9, 60), (9, 60)]
@@ -214,7 +214,7 @@ async def test_keep_alive_clears_a_checkpoint_before_responding(autojump_clock: 
 
 
 async def test_keep_alive_clears_an_in_flight_checkpoint(autojump_clock: Any) -> None:
-    """It says what was left before, and is applied behind the keep-alive: the next leader would go by it."""
+    """The checkpoint has the old remaining TTL and is applied after the keep-alive, so the next leader would use it."""
     scene = Scene(applies_at_once=False)
     lease = scene.lessor.grant(9, 1000, trio.current_time())
     lease.is_checkpoint_pending = True
@@ -292,13 +292,13 @@ async def test_time_to_live_on_a_follower_is_forwarded_to_the_leader(
 async def test_keys_from_the_leader_are_not_reported_at_a_later_revision(
     autojump_clock: Any, leaders_revision: int, told: int
 ) -> None:
-    """Who watches those keys from the next revision on hears of every change. etcd's leaders do not say theirs."""
+    """A client that watches the keys from the next revision must see every change. etcd leaders omit their revision."""
     scene = Scene(is_primary=False)
     request = pb.LeaseTimeToLiveRequest(ID=9, keys=True)
 
     async def answer(lease_id: int, with_keys: bool) -> Any:
         await trio.lowlevel.checkpoint()
-        scene.revision = 8  # applied here while the answer was under way
+        scene.revision = 8  # applied locally while the response was in flight
         found = pb.LeaseTimeToLiveResponse(ID=9, TTL=3, keys=[b"a"])
         found.header.revision = leaders_revision
         return found
@@ -333,7 +333,7 @@ async def test_leases_are_listed_in_expiry_order(autojump_clock: Any) -> None:
 
 
 class Reader:
-    """Authentication is on; the caller may read keys that begin with "a"."""
+    """Access checks with authentication enabled, for a caller that may read keys that begin with "a"."""
 
     def check_user(self, call: Any) -> None: ...
 

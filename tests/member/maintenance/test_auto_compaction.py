@@ -17,8 +17,10 @@ HOUR = 3600.0
 
 
 def follow(plan: Plan, hours: float) -> list[tuple[float, int]]:
-    """Runs a plan from time 0 on a store that begins at revision 1 and gets one more every minute; gives what it
-    compacted as (hour, revision)."""
+    """Run a plan from time 0 and return its compactions as (hour, revision).
+
+    The store starts at revision 1 and gains one revision per minute.
+    """
     step, compacted = 0, []
     while (step + 1) * plan.interval_seconds <= hours * HOUR:
         plan.sample(1 + int(step * plan.interval_seconds / 60))
@@ -53,7 +55,7 @@ def test_a_short_retention_compacts_once_per_period() -> None:
 
 
 def test_a_retention_is_rounded_to_whole_intervals() -> None:
-    # 100 minutes have 16 whole intervals of 6, so 17 samples are kept: what is compacted is 102 minutes old.
+    # 100 minutes contain 16 whole 6-minute intervals, so 17 samples are kept and the oldest is 102 minutes old.
     assert follow(PeriodicPlan(100 * 60, 0.0), 3) == [(1.7, 1), (2.7, 61)]
 
 
@@ -99,7 +101,7 @@ def test_options_select_the_plan() -> None:
 
 
 class Store:
-    """Takes compactions; `error` is what it answers them with."""
+    """A fake store that records compactions and responds with `error`."""
 
     def __init__(self) -> None:
         self.revision = 1500
@@ -119,7 +121,7 @@ class Store:
 async def run_compactor(
     plan: Plan, store: Store, seconds: float, halfway: Callable[[], None] = lambda: None
 ) -> list[int]:
-    """What is proposed in this time."""
+    """Run the compactor for the given time, and return the revisions that it proposes."""
     compactor = AutoCompactor(plan, store.propose, revision=lambda: store.revision, is_leader=lambda: store.is_leader)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(compactor.run)

@@ -54,7 +54,7 @@ def test_the_hash_is_independent_of_the_step_size(store: Store, budget_rows: int
 
 
 async def test_a_hash_reports_the_revision_that_it_covers(store: Store) -> None:
-    """Whatever is written between its steps."""
+    """Writes between the steps must not affect the result."""
     hashes = {store.revision: everything(store, 1000)}
     found: list[tuple[int, int]] = []
 
@@ -136,5 +136,5 @@ async def test_concurrent_hashes_are_limited(store: Store) -> None:
     async with trio.open_nursery() as nursery:
         for _ in range(6):
             nursery.start_soon(compute)
-    # One that has ended may be counted a moment longer than it holds its turn.
+    # A finished hash may still be counted briefly after it has released its slot.
     assert MAX_CONCURRENT_HASHES <= most <= 2 * MAX_CONCURRENT_HASHES

@@ -29,7 +29,7 @@ async def member(tmp_path: Path) -> AsyncIterator[MemberServer]:
 
 
 async def call(member: MemberServer, name: str, **fields: Any) -> Any:
-    """Calls a method of the service by its name, as a client would."""
+    """Call a method of the service by name, as a client would."""
     method = next(one for one in member.methods() if one.name == name)
     with trio.fail_after(20):
         answer = await call_unary(method.handler, method.request(**fields).SerializeToString())  # type: ignore[arg-type]
@@ -56,8 +56,8 @@ async def test_status(member: MemberServer) -> None:
 
 async def test_status_lists_alarms(member: MemberServer) -> None:
     await call(member, "Alarm", action=ACTIVATE, memberID=5, alarm=NOSPACE)
-    await call(member, "Alarm", action=ACTIVATE, alarm=2)  # of no member: a text format leaves a zero out
-    await call(member, "Alarm", action=ACTIVATE, memberID=7, alarm=9)  # a kind that nobody knows is raised like others
+    await call(member, "Alarm", action=ACTIVATE, alarm=2)  # member ID 0, which the text format omits
+    await call(member, "Alarm", action=ACTIVATE, memberID=7, alarm=9)  # an unknown type is raised like any other
     assert set((await call(member, "Status")).errors) == {
         "memberID:5 alarm:NOSPACE ",
         "alarm:CORRUPT ",
@@ -78,7 +78,7 @@ async def test_exceeding_the_quota_raises_an_alarm_and_disarming_restores_writes
         assert error == errors.NO_SPACE
         alarms = (await call(member, "Alarm", action=GET)).alarms
         assert [one.alarm for one in alarms] == [NOSPACE]
-        # Even what would fit is refused now, by the alarm; room can be made.
+        # The alarm now rejects even writes that would fit, but space can still be freed.
         assert await refused(member, "Put", key=b"a") == errors.NO_SPACE
         assert await refused(member, "LeaseGrant", TTL=5) == errors.NO_SPACE
         await call(member, "DeleteRange", key=b"a")
@@ -97,7 +97,7 @@ async def test_a_batch_that_exceeds_the_quota_is_applied_but_returns_no_space(tm
             member.replica.pending.propose(requests.PUT, put.SerializeToString(), put, reply)
         for reply in replies[:2]:
             await reply.result()
-        # All were admitted while the store was empty; those past the quota are in it and were told of no space.
+        # All were admitted while the store was empty. Those past the quota were applied but returned NO_SPACE.
         for reply in replies[2:]:
             with pytest.raises(RpcError) as caught:
                 await reply.result()
@@ -139,7 +139,7 @@ async def test_hash_covers_both_keys_and_leases(member: MemberServer) -> None:
 
 
 async def test_hash_and_its_header_share_one_revision(member: MemberServer) -> None:
-    """Others write while it is computed."""
+    """Other clients write while the hash is computed."""
 
     class SlowHasher:
         async def everything(self) -> tuple[int, int]:
@@ -178,7 +178,7 @@ async def test_downgrade(member: MemberServer) -> None:
     info = (await call(member, "Status")).downgradeInfo
     assert (info.enabled, info.targetVersion) == (True, "3.5.0")
     assert await refused(member, "Downgrade", action=ENABLE, version="3.5.0") == errors.DOWNGRADE_IN_PROCESS
-    for _ in range(2):  # canceling what does not run is answered well too
+    for _ in range(2):  # canceling also succeeds if no downgrade is in progress
         assert (await call(member, "Downgrade", action=CANCEL)).version == "3.6"
         assert not (await call(member, "Status")).downgradeInfo.enabled
     assert "unknown method" in (await refused(member, "Downgrade", action=9)).message

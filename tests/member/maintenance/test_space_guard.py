@@ -22,7 +22,7 @@ PUT = pb.PutRequest(key=b"k", value=b"v" * 1000)
 
 
 class Log:
-    """Takes alarms, and keeps who proposed them waiting."""
+    """A fake log that records proposed alarms and leaves their proposers waiting."""
 
     def __init__(self) -> None:
         self.alarms: list[Any] = []

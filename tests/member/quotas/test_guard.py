@@ -26,7 +26,7 @@ Model = dict[bytes, bytes]
 
 
 def sums(model: Model) -> list[tuple[int, int]]:
-    """Keys and bytes under each prefix."""
+    """Return the model's key count and size for each prefix."""
     found = []
     for limit in LIMITS:
         under = [(key, value) for key, value in model.items() if key.startswith(limit.prefix)]
@@ -35,7 +35,7 @@ def sums(model: Model) -> list[tuple[int, int]]:
 
 
 def known(member: MemberServer) -> list[tuple[int, int]]:
-    """What the member says."""
+    """Return the member's key count and size for each prefix."""
     assert member.prefix_quotas is not None
     usages = member.prefix_quotas.usages
     assert all(one.reserved_keys == one.reserved_bytes == 0 for one in usages), "nothing is under way"
@@ -172,7 +172,7 @@ async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path, start_mem
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_member: StartMember, seed: int) -> None:
-    """Puts, deletions, transactions, leases, compactions, restarts."""
+    """The operations are puts, deletions, transactions, leases, compactions and restarts."""
     dice, model = random.Random(seed), Model()
     leases: dict[int, set[bytes]] = {}
 
@@ -182,7 +182,7 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_m
         return put(key, b"x" * dice.randrange(40), lease=lease)
 
     def done(request: Any) -> None:
-        """The same in the model."""
+        """Apply a request to the model."""
         if isinstance(request, pb.PutRequest):
             model[request.key] = request.value
             for lease, keys in leases.items():
@@ -230,7 +230,8 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_m
                     for key in leases.pop(lease):
                         del model[key]
                 assert known(member) == sums(model)
-            await call(member, put(b"c/last", b"%d" % member.store.revision))  # else there may be nothing to compact
+            # ensure that there is something to compact
+            await call(member, put(b"c/last", b"%d" % member.store.revision))
             model[b"c/last"] = b"%d" % (member.store.revision - 1)
             compaction = pb.CompactionRequest(revision=member.store.revision, physical=True)
             await call_unary(member.kv.compact, compaction.SerializeToString())
@@ -238,7 +239,7 @@ async def test_usage_stays_exact_under_random_operations(tmp_path: Path, start_m
 
 
 async def test_usage_is_recounted_after_a_large_deletion(tmp_path: Path, start_member: StartMember) -> None:
-    """Whoever deletes them does not say which they were."""
+    """A large deletion does not report the individual keys."""
     many = (PrefixLimit(A, max_keys=3000), PrefixLimit(B, max_keys=3000))
     async with start_member(tmp_path, prefix_limits=many) as member:
         await until_counted(member)

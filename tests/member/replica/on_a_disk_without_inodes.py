@@ -22,7 +22,7 @@ from dualmode.errors import NoSpaceError
 from dualmode.member.state import requests
 from tests.member.conftest import ask, running_member
 
-#: RocksDB looks every five seconds whether it can go on.
+#: RocksDB tries to recover every 5 seconds.
 RECOVERY_SECONDS = 30.0
 
 
@@ -38,16 +38,16 @@ async def main(disk: Path) -> None:
         with contextlib.suppress(OSError):
             for number in range(100):
                 (others / str(number)).touch()
-        member.replica._space_checked_at = math.inf  # it would be seen there, a little later
+        member.replica._space_checked_at = math.inf  # disable the check that would detect the condition later
         with pytest.raises(NoSpaceError):
-            member.store.backend.flush()  # as the log compactor has it done, and others
+            member.store.backend.flush()  # as the log compactor and others do
         await ask(member, requests.PUT, put(b"then"))
         assert member.store.get(b"then") is not None
         assert len(member.store.select(b"a", b"z", 3)) == 2
         for other in others.iterdir():
             other.unlink()
         with trio.fail_after(RECOVERY_SECONDS):
-            while not member.store.backend.has_recovered:  # noqa: ASYNC110 - a disk tells nobody
+            while not member.store.backend.has_recovered:  # noqa: ASYNC110  # recovery sets no event
                 await trio.sleep(0.05)
         await ask(member, requests.PUT, put(b"after"))
     async with running_member(disk / "data", segment_bytes=1 << 20) as member:

@@ -24,7 +24,7 @@ async def test_let_finish_waits_for_the_sync_thread() -> None:
         order.append("others")
 
     with trio.fail_after(20):
-        await sync.let_finish()  # it is at nothing
+        await sync.let_finish()  # no sync is in progress
         async with trio.open_nursery() as nursery:
             nursery.start_soon(work)
             await trio.testing.wait_all_tasks_blocked()

@@ -67,7 +67,6 @@ async def test_a_large_deletion_is_atomic_and_does_not_block_reads(tmp_path: Pat
 async def test_a_large_delete_transaction_responds_like_a_small_one(
     tmp_path: Path, start_member: StartMember, exists: bool
 ) -> None:
-    """It answers as one that deletes few does."""
     deletion = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True))
     other = pb.RequestOp(request_range=pb.RangeRequest(key=b"k"))
     condition = pb.Compare(key=b"k00000", target=pb.Compare.VERSION, result=pb.Compare.GREATER, version=0)
@@ -110,7 +109,7 @@ async def test_an_interrupted_deletion_completes_after_a_restart(
     async with start_member(tmp_path) as member:
         await fill(member, lease)
         before, long = member.store.revision, member.replica.applying.large_deletions
-        long.step = lambda: False  # it never comes to an end
+        long.step = lambda: False  # the deletion never completes
         if lease:
             propose(member, requests.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=lease))
         else:
@@ -151,13 +150,13 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
 
 @pytest.mark.slow
 async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Path) -> None:
-    """It has the deletion already; the log goes on behind it."""
+    """The snapshot already includes the deletion, and the log continues after it."""
     async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
         leader, follower = await group.leader(), await group.follower()
         await fill(leader)
         await group.check_equal()
         long = follower.replica.applying.large_deletions
-        step, long.step = long.step, lambda: False  # it never comes to an end
+        step, long.step = long.step, lambda: False  # the deletion never completes
         await ask(leader, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
         await until(lambda: long.is_preparing)
         group.cut(follower)

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.plain
 
 @dataclass
 class Node:
-    """As much of a RawNode as is looked at."""
+    """The part of a RawNode that the code under test reads."""
 
     id: int = 1
     leader: int = 0
@@ -74,8 +74,8 @@ def test_a_dropped_proposal_blocks_proposals_until_the_next_tick_or_leader() -> 
         ([(1.0, 2)], False, errors.TIMEOUT_CONNECTION_LOST),
         ([(1.0, 2), (6.0, 0), (7.0, 3)], True, errors.TIMEOUT_LEADER_FAIL),
         ([(1.0, 2), (6.0, 3)], False, errors.TIMEOUT_LEADER_FAIL),
-        ([(1.0, 2), (3.0, 0), (4.0, 2)], True, errors.TIMEOUT),  # lost and found before the request came
-        ([(1.0, 2), (6.0, 0)], True, errors.TIMEOUT),  # nobody leads: no word for that
+        ([(1.0, 2), (3.0, 0), (4.0, 2)], True, errors.TIMEOUT),  # recovered before the request arrived
+        ([(1.0, 2), (6.0, 0)], True, errors.TIMEOUT),  # there is no specific error for a missing leader
         ([], True, errors.TIMEOUT),
         ([], False, errors.TIMEOUT),
     ],
@@ -100,4 +100,4 @@ async def test_waiting_blocks_until_the_first_leader_is_known() -> None:
         leadership.look(0.0)
     node.leader = 0
     leadership.look(1.0)
-    await leadership.wait_for_leader()  # there was one
+    await leadership.wait_for_leader()  # returns because there has been a leader

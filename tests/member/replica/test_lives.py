@@ -36,7 +36,7 @@ def put(key: bytes, value: bytes = b"v") -> pb.PutRequest:
 
 
 async def put_many(member: MemberServer, count: int) -> None:
-    """All at once: few batches."""
+    """Propose all puts concurrently, so that they form few batches."""
     replies = [AwaitableReply() for _ in range(count)]
     for number, reply in enumerate(replies):
         request = put(b"%d" % number)
@@ -46,7 +46,7 @@ async def put_many(member: MemberServer, count: int) -> None:
 
 
 class FullDatabase:
-    """RocksDB on a disk without room, as its `flush` and `close` tell."""
+    """A RocksDB whose `flush` and `close` fail as on a full disk."""
 
     def __init__(self, itself: Any) -> None:
         self._itself = itself
@@ -63,13 +63,12 @@ class FullDatabase:
 
 
 def killed(directory: Path) -> Path:
-    """What `kill -9` would leave of a member that runs: the kernel has all that it has written."""
+    """Copy a running member's files as `kill -9` would leave them, including unsynced writes."""
     return Path(shutil.copytree(directory, directory.with_name(directory.name + "-killed")))
 
 
 async def test_membership_survives_restarts_after_a_kill_following_a_log_snapshot(tmp_path: Path) -> None:
-    """The log is replayed in passes: a log snapshot that is due in the first of them is of what the store has applied,
-    not of where the pass is."""
+    """The log is replayed in batches, and a log snapshot due in the first must reflect what the store has applied."""
     first = tmp_path / "first"
     async with running_member(first, segment_bytes=SMALL_SEGMENTS, snapshot_count=1000) as member:
         await put_many(member, 700)
@@ -90,7 +89,7 @@ async def test_membership_survives_restarts_after_a_kill_following_a_log_snapsho
 
 
 async def test_a_second_process_leaves_the_data_dir_untouched(tmp_path: Path) -> None:
-    """It is refused before it looks around: a snapshot that the first one waits to take is no rubbish."""
+    """The second process must fail before its cleanup can remove a snapshot that the first is about to install."""
     running = open_member(tmp_path, tmp_path / "wal", BOOTSTRAP)
     waiting = store_directories.incoming(tmp_path, 500)
     Backend.open(waiting).close()
@@ -132,7 +131,7 @@ async def test_a_log_snapshot_is_retried_until_there_is_disk_space(tmp_path: Pat
         refused = 0
 
         def refuse() -> OSError | None:
-            """There is room for entries, and at first none for the record of a snapshot."""
+            """Accept entries, but fail the first attempts to write a snapshot record."""
             nonlocal refused
             if disk.record_type != SNAPSHOT or refused == 3:
                 return None
@@ -175,7 +174,7 @@ def entries(first: int, count: int) -> list[Entry]:
 
 
 async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entries(tmp_path: Path) -> None:
-    """The test is the leader: it sends what fits, then what does not."""
+    """The test acts as the leader: it sends entries that fit on the disk, then entries that do not."""
     urls = {f"m{number}": (f"http://127.0.0.1:{number}",) for number in range(1, 4)}
     bootstrap, disk = Bootstrap("m1", urls, "t"), TestedDisk()
     (tmp_path / "member").mkdir()
@@ -198,11 +197,11 @@ async def test_a_follower_stopped_on_a_full_disk_acknowledges_no_unwritten_entri
         opened.close()
 
 
-# --- One thing at a time ---------------------------------------------------------------------------------------
+# --- Concurrency -----------------------------------------------------------------------------------------------
 
 
 async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
-    """Two syncs of one file at a time share one error: who does not get it takes its entries for durable."""
+    """Concurrent syncs of a file share one error, so the sync that misses it would treat its entries as durable."""
     in_flight = most = 0
 
     def enter() -> None:
@@ -211,7 +210,7 @@ async def test_no_other_log_operation_overlaps_a_sync(tmp_path: Path) -> None:
         most = max(most, in_flight)
 
     class Slow:
-        """A disk whose syncs take their time, in a thread."""
+        """A disk whose syncs are slow and run in a thread."""
 
         is_quick = is_bearable = False
 

@@ -15,8 +15,10 @@ from tests.member.conftest import Room, ask, running_member
 
 
 async def put(member: MemberServer, count: int, value_bytes: int) -> None:
-    """One put more than `count`, when what they made due is done: where the disk is slow they all come while a snapshot
-    is taken, and it is the next entry that finds the log long."""
+    """Put `count` keys, wait for the compaction that they trigger, and put one more.
+
+    On a slow disk all puts may arrive during a log snapshot, so only the next entry finds the log too long.
+    """
     for number in range(count):
         await ask(member, requests.PUT, pb.PutRequest(key=b"%d" % number, value=b"v" * value_bytes))
     with trio.fail_after(20):

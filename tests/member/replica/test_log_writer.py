@@ -33,7 +33,7 @@ async def test_a_writer_stopped_early_does_not_commit_unwritten_entries(tmp_path
 
 
 async def test_a_membership_change_is_committed_in_the_log_before_it_is_applied(tmp_path: Path) -> None:
-    """Other commit indexes go with the next batch."""
+    """Other commit indexes are written with the next batch."""
     wal = WriteAheadLog.create(tmp_path / "wal", b"metadata", 10_000)
     disk_sync = DiskSync(lambda _: None)
     writer = LogWriter(wal, MemoryStorage(), disk_sync, fsync=True)
@@ -51,7 +51,7 @@ async def test_a_membership_change_is_committed_in_the_log_before_it_is_applied(
 
 
 def committed(directory: Path) -> int:
-    """As a start would read it."""
+    """Return the commit index that a restart would read."""
     replay = Replay()
     for segment in sorted(directory.glob("*.wal")):
         with contextlib.suppress(Damage):  # zeros follow

@@ -42,10 +42,10 @@ def test_messages_are_merged_per_recipient() -> None:
 @pytest.mark.parametrize(
     ("first", "second"),
     [
-        (append(5, entries(6, 6), 5), append(5, entries(6, 6), 5)),  # said again
+        (append(5, entries(6, 6), 5), append(5, entries(6, 6), 5)),  # a duplicate
         (append(5, entries(6, 6), 5), append(7, entries(8, 8), 5)),  # a gap
         (append(5, [], 5, term=2), append(5, [], 5, term=3)),
-        (append(5, entries(6, 6, term=1), 5), append(6, entries(7, 7), 5)),  # the log terms do not follow
+        (append(5, entries(6, 6, term=1), 5), append(6, entries(7, 7), 5)),  # the log terms do not match
         (append(5, [], 5, log_term=1), append(5, [], 5, log_term=2)),
         (append(5, [], 5), append(5, [], 4)),
         (acknowledgement(6), acknowledgement(5)),
@@ -77,7 +77,7 @@ def test_input_messages_are_not_mutated() -> None:
 
 
 class Follower:
-    """What an append does to a log that has everything up to where it begins."""
+    """A model of a follower's log, which has all entries before each append."""
 
     def __init__(self) -> None:
         self.log: dict[int, int] = {}

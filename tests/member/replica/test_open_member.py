@@ -36,7 +36,7 @@ def test_closing_after_a_snapshot_install_closes_the_new_store(tmp_path: Path) -
 
 
 def test_a_member_with_a_missing_log_does_not_bootstrap_again(tmp_path: Path) -> None:
-    """Its disk is not mounted, say; and it was killed, so its store has nothing of what the log has."""
+    """For example, the log's disk is not mounted, and after a kill the store lacks the log's entries."""
     (tmp_path / "member").mkdir()
     open_member(tmp_path / "member", tmp_path / "wal", BOOTSTRAP).close()
     (tmp_path / "wal").rename(tmp_path / "elsewhere")

@@ -16,7 +16,7 @@ pytestmark = pytest.mark.plain
 
 
 class Node:
-    """A RawNode that notes what it is told."""
+    """A fake RawNode that records its input."""
 
     def __init__(self) -> None:
         self.told: list[object] = []
@@ -96,7 +96,7 @@ def test_a_rejected_message_does_not_block_later_messages() -> None:
 
 @pytest.mark.parametrize(("leader", "said"), [(8, REPLACE), (1, "start 8 once with --force-new-cluster")])
 def test_the_data_loss_error_depends_on_which_member_leads(leader: int, said: str) -> None:
-    """Where the leader lacks it, the only copy may be that of who is ahead: nobody is told to delete that."""
+    """If the leader lacks the data, the member that is ahead may have the only copy, which must not be deleted."""
     peers, node, _ = exchange()
     node.leader = leader
     peers.receive(message(sender=8))
@@ -128,7 +128,7 @@ def test_a_proposal_of_another_member_waits_until_there_is_a_leader() -> None:
     peers.return_proposal(proposal(b"c", sender=1))
     peers.tick()
     assert not peers.has_arrived
-    node.leader = 2  # and hands over: it refuses once more
+    node.leader = 2  # the leader is transferring leadership, so the node refuses again
     assert peers.has_arrived
     peers.take_in()
     assert (node.told, peers.has_arrived) == ([], False)
@@ -216,7 +216,7 @@ def test_a_commit_only_append_gets_no_duplicate_acknowledgement() -> None:
 
 
 def test_a_repeated_append_is_acknowledged_again() -> None:
-    """Without a new commit index it has not heard the answer; and after a tick one is given in any case."""
+    """An unchanged commit index means that the leader missed the response. After a tick, one is always sent."""
     wire = Wire()
     peers, _, _ = exchange(wire)
     peers.send([acknowledgement(5)])

@@ -41,7 +41,7 @@ def test_only_overdue_proposals_expire_oldest_first() -> None:
 
 
 def test_a_batch_displaces_older_proposals_at_the_same_indexes() -> None:
-    """This member led, lost entries to another leader's, and leads again: its log is shorter than it was."""
+    """This member led, had entries overwritten by another leader, and now leads again with a shorter log."""
     waiting, lost = WaitingProposals(), [proposal() for _ in range(3)]
     kept, fresh = proposal(), [proposal(), proposal()]
     assert waiting.enter(6, 2, [kept]) == []

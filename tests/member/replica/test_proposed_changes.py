@@ -75,7 +75,7 @@ def test_a_change_is_proposed_again_if_its_entry_does_not_arrive() -> None:
 
 
 def test_a_peer_url_update_is_not_retried() -> None:
-    """Done again they could undo a later change."""
+    """A repeated update could undo a later change."""
     changes = ProposedChanges(retry_seconds=1)
     changes.add(ConfChange(ConfChangeType.UPDATE_NODE, 1, id=1), Nobody(), 9.0)
     changes.enter(lambda one: None, 0.0)

@@ -9,7 +9,7 @@ from dualmode.member.replica.reads import READ_INDEX_RETRY_SECONDS, Linearizable
 
 
 class Client:
-    """Reads and keeps what it is told."""
+    """A reading client that records its results."""
 
     def __init__(self, fault: RpcError | None = None) -> None:
         self.told: list[object] = []
@@ -67,17 +67,19 @@ def test_an_unanswered_round_is_retried_with_a_new_context() -> None:
     rounds.retry()
     assert rounds.begin(READ_INDEX_RETRY_SECONDS) == context(3)
     assert rounds.slow_rounds == 1
-    rounds.on_index(context(2), 5)  # late, and as good as the others
+    rounds.on_index(context(2), 5)  # a late response is equally valid
     assert rounds.applied(5) == [one]
     rounds.add(read(Client()))
     assert rounds.begin(READ_INDEX_RETRY_SECONDS) == context(4)
-    rounds.on_index(context(3), 5)  # of the round before
+    rounds.on_index(context(3), 5)  # belongs to the previous round
     assert rounds.applied(5) == []
 
 
 class OldLeader:
-    """The read index of a leader up to etcd 3.6, of three voters: an answer to a heartbeat confirms its context and all
-    that were asked before it."""
+    """The read index of a leader of three voters, as in etcd up to 3.6.
+
+    A heartbeat response confirms its context and all earlier ones.
+    """
 
     def __init__(self) -> None:
         self.confirmed_by: dict[bytes, set[int]] = {}
@@ -102,7 +104,7 @@ def test_a_late_response_to_the_first_attempt_confirms_no_other_members_read() -
     first = rounds.begin(0.0)
     assert first is not None
     leader.ask(first)
-    assert leader.heartbeat_answer(2, first) == [first]  # and the word of it is lost on the way to us
+    assert leader.heartbeat_answer(2, first) == [first]  # this confirmation is lost in transit
     leader.ask(b"another member's")  # another leader may have been elected by now
     second = rounds.begin(READ_INDEX_RETRY_SECONDS)
     assert second is not None
@@ -161,7 +163,7 @@ def test_reads_that_expire_without_a_leader_count_as_slow_and_failed() -> None:
 def test_every_read_is_served_once_and_never_before_its_round(steps: list[str]) -> None:
     rounds = reads()
     index = applied = begun = 0
-    waiting: dict[int, int] = {}  # read -> the applied index it may be served from, at least
+    waiting: dict[int, int] = {}  # read -> the lowest applied index at which it may be served
     for step in steps:
         if step == "add":
             one = read(Client())

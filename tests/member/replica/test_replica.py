@@ -75,8 +75,10 @@ async def test_a_restart_reads_the_log_from_its_last_snapshot_only(tmp_path: Pat
 async def test_a_change_that_was_refused_stays_refused(
     tmp_path: Path, start_member: StartMember, snapshot_count: int
 ) -> None:
-    """Each has the id of a member, or the URL of one that is gone by the time of the restart. Carried out after all, it
-    would make a voter of somebody who does not exist."""
+    """Each change has a member's ID, or the URL of a member that is removed before the restart.
+
+    Applying it during replay would add a voter that does not exist.
+    """
     learner = Member(7, ("http://other:2380",), is_learner=True)
     passing = Member(8, ("http://passing:2380",), is_learner=True)
     changes = [
@@ -163,7 +165,7 @@ async def test_an_uncommitted_proposal_times_out(
 
 
 class Answers:
-    """A Reply that keeps what it is told."""
+    """A Reply that records its results."""
 
     def __init__(self) -> None:
         self.messages: list[bytes] = []
@@ -201,12 +203,12 @@ def propose(member: MemberServer, kind: int, request: Any, is_from_read: bool) -
 async def test_a_batch_that_the_store_has_no_space_for_is_visible_and_written_later(
     tmp_path: Path, start_member: StartMember, is_from_read: bool
 ) -> None:
-    """A quota: nobody sees that there is no room before the store has refused something."""
+    """With a file system quota, the lack of space is unknown until a store write fails."""
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         await ask(member, requests.PUT, put(b"a"))
         store, free_space = member.store, member.replica.free_space
         with full_disk(store.backend):
-            answer = await propose(member, requests.PUT, put(b"b"), is_from_read).result()  # the log has it
+            answer = await propose(member, requests.PUT, put(b"b"), is_from_read).result()  # durable in the log
             assert pb.PutResponse.FromString(answer).header.revision == 3
             assert [len(store.select(b"a", b"c", revision)) for revision in (0, 2)] == [2, 1]
             deletion = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"a"), is_from_read)
@@ -265,7 +267,7 @@ async def test_a_write_is_not_published_while_its_log_sync_lacks_space(
 async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor(
     tmp_path: Path, start_member: StartMember
 ) -> None:
-    """The successor may have kept alive what the former leader takes for expired."""
+    """The successor may have renewed a lease that the former leader considers expired."""
     async with start_member(tmp_path) as member:
         node, pending = member.replica.node, member.replica.pending
         await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
@@ -274,7 +276,7 @@ async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor
         reply, anybody, request = AwaitableReply(), AwaitableReply(), pb.LeaseRevokeRequest(ID=7)
         pending.propose_as_leader(requests.LEASE_REVOKE, request.SerializeToString(), request, reply)
         pending.propose(requests.PUT, put(b"a").SerializeToString(), put(b"a"), anybody)
-        # Before the replica's next turn another member says that it leads.
+        # Before the replica's next iteration, another member announces its leadership.
         node.step(Message(MessageType.HEARTBEAT, node.id, 0xF00, node.term + 1))
         with pytest.raises(RpcError) as caught, trio.fail_after(5):
             await reply.result()

@@ -8,7 +8,7 @@ def test_requests_expire_never_early_and_at_most_one_tick_late() -> None:
     marks = {}
     for tick in range(1, 200):
         now = 100.0 + tick / 10
-        marks[now - 0.05] = deadlines.deadline  # somebody comes between two ticks
+        marks[now - 0.05] = deadlines.deadline  # a request arrives between two ticks
         over = deadlines.tick(now)
         for came_at, deadline in marks.items():
             waited = now - came_at
@@ -21,7 +21,7 @@ def test_requests_expire_never_early_and_at_most_one_tick_late() -> None:
 def test_a_request_that_arrives_during_a_loop_stall_gets_its_full_timeout() -> None:
     deadlines = RequestDeadlines(7.0, 100.0)
     before = deadlines.deadline
-    assert deadlines.tick(110.0) < before  # it may have come at 109.9
+    assert deadlines.tick(110.0) < before  # the request may have arrived at 109.9
     behind = deadlines.deadline
     assert deadlines.tick(116.9) < before
     assert before <= deadlines.tick(117.0) < behind

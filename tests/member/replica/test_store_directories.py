@@ -44,7 +44,7 @@ def member_dir(tmp_path: Path) -> Path:
 
 
 def record(member_dir: Path, index: int = INDEX) -> None:
-    """What the log says once the snapshot is to be taken."""
+    """Record in the log that the snapshot is to be installed."""
     wal, _ = WriteAheadLog.open(member_dir / "wal")
     wal.save_snapshot(index, 2, b"")
     wal.append([], HardState(2, 0, index))
@@ -67,7 +67,7 @@ def refuse(*_: object) -> None:
 
 
 def settled(member_dir: Path) -> tuple[Path, int]:
-    """What a start finds, which a second start finds again: (folder, applied index)."""
+    """Return the (directory, applied index) that a start selects, and check that a second start agrees."""
     found = store_directories.select(member_dir, member_dir / "wal")
     store_directories.remove_unused(member_dir)
     assert store_directories.select(member_dir, member_dir / "wal") == found
@@ -90,7 +90,7 @@ def test_a_store_that_the_log_has_not_recorded_is_dropped(member_dir: Path) -> N
 
 
 def test_a_partially_written_snapshot_record_is_ignored(member_dir: Path) -> None:
-    """The record is there, the commit of its index is not: the crash came in between."""
+    """The crash came after the snapshot record was written but before its index was committed."""
     make_store(store_directories.incoming(member_dir, INDEX), INDEX)
     wal, _ = WriteAheadLog.open(member_dir / "wal")
     wal.save_snapshot(INDEX, 2, b"")

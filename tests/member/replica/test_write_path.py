@@ -115,7 +115,7 @@ async def test_writes_survive_a_restart(tmp_path: Path, start_member: StartMembe
         revision, committed = member.store.revision, member.replica.node.committed
     async with start_member(tmp_path, environment=QUICK_DISK) as member:
         assert member.store.revision == revision
-        # Behind it stands the empty entry with which it leads again.
+        # The empty entry of the new term follows it.
         assert member.replica.node.core.log.term(committed) < member.replica.node.term
 
 
@@ -126,7 +126,7 @@ async def test_a_slow_disk_is_synced_inline_for_a_single_client(
     ways: list[str] = []
 
     class Slow:
-        """Its syncs are too slow for a loop that serves others."""
+        """A disk whose syncs are too slow to run inline while other clients are being served."""
 
         is_quick = False
         is_bearable = True
@@ -150,7 +150,7 @@ async def test_a_slow_disk_is_synced_inline_for_a_single_client(
             put_from_read(member, reply)
             await reply.result()
     assert ways[-1] == way
-    assert ways[-3 - WRITES_UNTIL_SINGLE_CLIENT // 2] == "thread"  # The client does not count as alone at first.
+    assert ways[-3 - WRITES_UNTIL_SINGLE_CLIENT // 2] == "thread"  # It is not a single client at first.
 
 
 def test_a_single_client_has_a_higher_slow_disk_threshold() -> None:

@@ -37,8 +37,10 @@ def target(tmp_path: Path) -> Iterator[Path]:
 async def test_an_imported_member_starts_with_its_identity_and_data(
     etcd: EtcdDir, target: Path, applied: int, snapshot: int, waiting: int
 ) -> None:
-    """Entry 11 is in the log and not committed; a member alone commits it when it leads again, as etcd does. A log
-    snapshot that the database has not reached (the last case) has an invalid offset the log is read from."""
+    """Entry 11 is in the log but uncommitted. As in etcd, a single member commits it once it leads again.
+
+    In the last case the database has not reached the log snapshot, so that is not a valid place to start reading.
+    """
     etcd.write(applied, 11, 10, snapshot)
     imported = import_data_dir(etcd.path, target)
     assert (imported.member_id, imported.cluster_id, imported.waiting_entries) == (MEMBER.id, 0xC0FFEE, waiting)
@@ -58,7 +60,7 @@ async def test_an_imported_member_starts_with_its_identity_and_data(
 
 
 async def test_a_data_dir_of_the_newest_etcd_is_imported(etcd: EtcdDir, target: Path) -> None:
-    """Bucket `meta` has a storage version besides, and the cluster keeps its own."""
+    """The `meta` bucket also has a storage version, and the cluster keeps its own version."""
     etcd.write(10, 11, 10, 8)
     etcd.write_database(10, version=b"3.7.0")
     import_data_dir(etcd.path, target)
@@ -117,7 +119,7 @@ def test_a_log_that_ends_before_the_database_is_refused(etcd: EtcdDir, target: P
 def test_a_compacted_log_requires_its_snapshot_file(etcd: EtcdDir, target: Path) -> None:
     etcd.write(10, 10, 10, 8)
     path = etcd.write_snap(8)
-    # Without the file the log is read from its beginning, which is there.
+    # Without the file, the log is read from its first entry, which still exists.
     path.unlink()
     import_data_dir(etcd.path, target)
 

@@ -29,7 +29,7 @@ PEER = 0xF00
 
 
 async def made(member: MemberServer, file: Path) -> Message:
-    """A snapshot of this member as it is, as if for a peer."""
+    """Create a snapshot of the member's current state, as for a peer."""
     sent: list[tuple[Message, SnapshotSource]] = []
     wanted, wake = WantedSnapshots(trio.current_time), WakeUp()
     run_blocking = member.environment.run_blocking
@@ -42,7 +42,7 @@ async def made(member: MemberServer, file: Path) -> Message:
         wanted.want(Message(MessageType.SNAPSHOT, to=PEER, sender=1, snapshot=Snapshot()))
         wake.set()
         with trio.fail_after(20):
-            while not sent:  # noqa: ASYNC110 - nobody tells
+            while not sent:  # noqa: ASYNC110  # there is no event to wait for
                 await trio.sleep(0.005)
         assert wanted.needed_index(lambda member_id: 0) == index
         wanted.end(PEER, True)
@@ -50,13 +50,14 @@ async def made(member: MemberServer, file: Path) -> Message:
         assert still_needed == index, "until the peer says that it goes on behind it"
         nursery.cancel_scope.cancel()
     [(message, source)] = sent
-    file.write_bytes(b"".join([piece async for piece in source.chunks()]))  # noqa: ASYNC240 - a test
+    # blocking is harmless in a test
+    file.write_bytes(b"".join([piece async for piece in source.chunks()]))  # noqa: ASYNC240
     source.close()
     return message
 
 
 def ahead(message: Message, index: int) -> Message:
-    """The same snapshot, said to be of a later index."""
+    """Return the same snapshot with a later index."""
     assert message.snapshot is not None
     metadata = SnapshotMetadata(message.snapshot.metadata.conf_state, index, message.snapshot.metadata.term)
     return Message(MessageType.SNAPSHOT, to=1, sender=PEER, term=2, snapshot=Snapshot(message.snapshot.data, metadata))
@@ -139,7 +140,7 @@ async def test_uninstalled_stores_do_not_accumulate(
     tmp_path: Path, start_member: StartMember, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with start_member(tmp_path) as member:
-        monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # Raft has no use for it
+        monkeypatch.setattr(member.replica.peer_messages, "receive", lambda message: None)  # keep it from Raft
         message = await made(member, tmp_path / "db")
         index = member.store.applied_index + 1
         await member.snapshot_receiver.receive(ahead(message, index), tmp_path / "db")
@@ -160,7 +161,7 @@ async def test_a_snapshot_without_its_database_is_never_installed(tmp_path: Path
 
 
 async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, start_member: StartMember) -> None:
-    """That takes minutes, and a member that waits for it answers no heartbeat."""
+    """Defragmentation takes minutes, and a member that waited for it would not respond to heartbeats."""
     async with start_member(tmp_path) as member:
         await ask(member, requests.PUT, pb.PutRequest(key=b"a", value=b"a"))
         file, former = tmp_path / "db", member.store.backend
@@ -173,7 +174,7 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, st
             assert member.store.applied_index == 1000
             assert former.get(b"none") is None, "whoever works on the former store still can"
         with trio.fail_after(20):
-            while former.directory.exists():  # noqa: ASYNC110 - nobody tells
+            while former.directory.exists():  # noqa: ASYNC110  # there is no event to wait for
                 await trio.sleep(0.005)
         assert member.store.get(b"a") is not None
 
@@ -182,7 +183,7 @@ async def test_a_snapshot_is_installed_during_defragmentation(tmp_path: Path, st
 async def test_a_learner_that_etcd_stored_as_a_voter_remains_a_learner(
     tmp_path: Path, start_member: StartMember, is_from_3_6: bool
 ) -> None:
-    """Raft knows better, and a restart goes by the members of the store."""
+    """Raft's configuration is authoritative, but a restart reads the members from the store."""
     async with start_member(tmp_path) as member:
         file, own_id = tmp_path / "db", member.headers.member_id
         message = await made(member, file)

@@ -88,7 +88,7 @@ def test_each_member_of_the_new_cluster_is_restored_separately(snapshot: Path, t
         seen.append((opened.cluster_id, members, opened.store.hash_by_revision()))
         assert next(one.name for one in members if one.id == opened.member_id) == name
         assert opened.store.applied_index == 2
-        # What came from the file is in no entry: who joins later must be sent the store.
+        # The restored data is in no log entry, so a member that joins later must be sent a snapshot.
         assert opened.raft_storage.first_index() == 3
         opened.close()
     assert seen[0] == seen[1]
@@ -136,7 +136,7 @@ def test_a_damaged_snapshot_leaves_no_files(snapshot: Path, tmp_path: Path, had_
     snapshot.write_bytes(data)
     with pytest.raises(StorageError, match=r"snapshot file integrity check failed: .*snapshot\.db: page 2: "):
         restore_snapshot(snapshot, plan(tmp_path, skip_hash_check=True))
-    # What only shows while records are read: a record at one revision that tells of another.
+    # This damage shows only when records are read: a record whose content names a different revision.
     data[2 * 4096 + 10] ^= 1
     place = data.index(b"\x0a\x01k\x10\x02\x18\x02")
     data[place + 6] = 9

@@ -27,7 +27,7 @@ from tests.member.conftest import ask, running_member
 
 
 class Stream:
-    """A client that takes everything. `before_room` runs whenever the service waits for it."""
+    """A client that accepts every message. `before_room` runs whenever the service waits for it."""
 
     def __init__(self, before_room: Callable[[], Awaitable[Any]] = trio.lowlevel.checkpoint) -> None:
         self.answers: list[Any] = []
@@ -48,7 +48,7 @@ class Stream:
         self.answers.append(pb.SnapshotResponse.FromString(message))
 
     def file(self) -> BboltFile:
-        """What was received, checked."""
+        """Verify the received data and return it as a file."""
         *blobs, last = self.answers
         data = b"".join(one.blob for one in blobs)
         assert last.blob == hashlib.sha256(data).digest()
@@ -104,7 +104,7 @@ async def test_concurrent_writes_are_not_in_the_snapshot(tmp_path: Path) -> None
 
 
 def with_views(member: MemberServer, view: Callable[[tuple[bytes, bytes]], Any]) -> Any:
-    """As much of a member's replica as the service asks for, with other views of its store."""
+    """Return the part of a member's replica that the service uses, with the store's views replaced."""
     backend = SimpleNamespace(view=view)
     replica = member.replica
     store = SimpleNamespace(backend=backend)

@@ -17,7 +17,7 @@ GET, ACTIVATE, DEACTIVATE = range(3)
 PUT_OP = pb.RequestOp(request_put=pb.PutRequest(key=b"a"))
 DELETE_OP = pb.RequestOp(request_delete_range=pb.DeleteRangeRequest(key=b"a"))
 
-#: (kind, request, class of the answer, refused under NOSPACE, refused under CORRUPT)
+#: (kind, request, response class, refused under NOSPACE, refused under CORRUPT)
 REQUESTS = [
     (requests.PUT, pb.PutRequest(key=b"a"), pb.PutResponse, True, True),
     (requests.TXN, pb.TxnRequest(failure=[PUT_OP]), pb.TxnResponse, True, True),
@@ -44,7 +44,7 @@ def alarm(bench: Bench, action: int, kind: int, member_id: int = 2) -> list[tupl
 
 @pytest.fixture
 def leased(bench: Bench) -> Bench:
-    """Has lease 7."""
+    """A bench with lease 7."""
     bench.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=5), pb.LeaseGrantResponse)
     return bench
 
@@ -87,7 +87,10 @@ def test_disarming_one_members_alarm_leaves_other_alarms_active(bench: Bench) ->
 
 @pytest.mark.parametrize("is_before_3_6", [True, False])
 def test_two_alarm_types_follow_old_semantics_with_a_pre_3_6_member(bench: Bench, is_before_3_6: bool) -> None:
-    """It goes by the one that was raised last, and by none as soon as one has ended; so do we then, also restarted."""
+    """etcd before 3.6 enforces only the latest alarm, and none once any is disarmed.
+
+    dualmode must then do the same, also after a restart.
+    """
     bench.apply(
         requests.MISSING_CHECKS_SET, PERMISSIONS_UNDER_ALARM if is_before_3_6 else 0, pb.LeaseCheckpointResponse
     )

@@ -20,7 +20,7 @@ from dualmode.storage.mvcc.store import Store
 
 
 class Scene:
-    """A store, a lessor, and passes of one request each."""
+    """A store and a lessor, with one request per apply batch."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
@@ -39,7 +39,7 @@ class Scene:
         return ResponseHeaders(1, 2).field(self.store.revision)
 
     def apply(self, request: Any) -> tuple[Any, list[Commit]]:
-        """The answer, or the error, and what changed."""
+        """Apply a request, and return its response or error together with the commits."""
         outcome: Any
         self.store.begin_pass()
         try:

@@ -13,7 +13,7 @@ from dualmode.member.state.legacy_requests import is_legacy
 
 
 def legacy(**fields: Any) -> bytes:
-    """As gogo writes proto2: every field, be it zero."""
+    """Encode a v2 request as gogo/protobuf does for proto2, including zero fields."""
     request = etcdserverpb.Request()
     for field in request.DESCRIPTOR.fields:
         if field.name not in ("PrevExist", "Refresh"):

@@ -13,7 +13,7 @@ from tests.member.state.conftest import Bench
 
 
 def nested(depth: int) -> bytes:
-    """Transactions in each other, of which the innermost puts a key and reads it."""
+    """Return nested transactions, the innermost of which puts a key and reads it."""
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"a", value=b"deep"))
     data = pb.TxnRequest(success=[put, pb.RequestOp(request_range=pb.RangeRequest(key=b"a"))]).SerializeToString()
     for _ in range(depth - 1):
@@ -37,7 +37,7 @@ LATIN = "m\xfcller".encode("latin-1")
 
 
 def test_non_utf8_names_are_preserved(bench: Bench) -> None:
-    """They are kept as they came, and found again."""
+    """The names are stored byte for byte and can be looked up again."""
     name = pb.AuthUserAddRequest(name="123456").SerializeToString().replace(b"123456", LATIN)
     for kind, data in (
         (requests.AUTH_USER_ADD, name),
@@ -76,7 +76,7 @@ def test_utf8_names_are_encoded_as_by_protobuf(name: str) -> None:
     )
 
 
-#: Unknown: a group that ends as another one, and one within it.
+#: Unknown fields: a group with a mismatched end tag, which contains another group.
 NONSENSE = bytes.fromhex("9301 7001 9b06 9c06 9c06")
 
 

@@ -49,7 +49,7 @@ NESTED_PUT = in_txn(request_txn=in_txn(request_put=PUT))
 
 @pytest.fixture
 def town(bench: Bench) -> Town:
-    """alice writes w, and nothing else. The key of somebody else hangs on lease 7."""
+    """alice may read r and write only w. A key that she may not write is attached to lease 7."""
     town = Town(bench)
     town.settle(permission(READ, b"r"), permission(WRITE, b"w"))
     town.enable()
@@ -115,7 +115,7 @@ def test_permission_checks_under_an_alarm_can_be_disabled(town: Town) -> None:
 
 
 def test_a_permission_for_an_empty_range_is_stored_but_grants_nothing(town: Town) -> None:
-    """It is kept, as by releases that do not refuse it, and permits nothing."""
+    """This matches the etcd releases that do not reject such a permission."""
     grant, upside_down = requests.AUTH_ROLE_GRANT_PERMISSION, permission(READ, b"t", b"s")
     revision = town.accounts.revision
     say(town.bench, sum(ALL) - PERMITTED_KEYS)

@@ -50,7 +50,7 @@ def test_a_txn_round_trips(request_: Any, request_id: int) -> None:
     ),
 )
 def test_ids_with_the_same_high_bytes_are_decoded_independently(parts: list[tuple[int, int]]) -> None:
-    """Each is read by itself, whatever was read before; bits above the sixty-fourth are no part of it."""
+    """Earlier IDs must not affect the result, and bits above the 64th are ignored."""
     for high, low in parts:
         request_id = high + low
         assert requests.decode(requests.encode(requests.PUT, PUT, request_id)).request_id == request_id
@@ -102,7 +102,7 @@ def test_entries_of_a_user_take_the_fast_path() -> None:
 
 @given(st.integers(0, 40), st.binary(max_size=3))
 def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> None:
-    """Cut anywhere, with anything behind: the same request, or the same refusal, but for what etcd would read."""
+    """A truncated entry with any suffix gives the same request or error, unless only etcd could decode it."""
     whole = requests.encode(requests.PUT, PUT, 300)
     data = whole[:cut] + tail
     try:
@@ -121,7 +121,7 @@ def test_malformed_entries_are_decoded_as_by_protobuf(cut: int, tail: bytes) -> 
 
 
 def test_a_logged_txn_with_duplicate_puts_is_applied_unchanged(bench: Bench) -> None:
-    """No member proposes one, but what is in a log is applied."""
+    """No member proposes such a transaction, but every entry in the log must be applied."""
     puts = [
         etcdserverpb.RequestOp(request_put=etcdserverpb.PutRequest(key=b"a", value=value)) for value in (b"1", b"2")
     ]

@@ -13,7 +13,7 @@ from tests.member.watch.fakes import FakeStream, Scene
 
 
 def heard(responses: list[Any]) -> list[tuple[int, int, bytes, int]]:
-    """(watch id, type, key, revision) of all events."""
+    """Return (watch ID, type, key, revision) for every event."""
     return [
         (one.watch_id, event.type, event.kv.key, event.kv.mod_revision) for one in responses for event in one.events
     ]
@@ -317,7 +317,7 @@ def test_a_watch_can_start_at_the_compacted_revision() -> None:
 
 
 def test_watchers_catch_up_or_are_canceled_after_a_snapshot_install() -> None:
-    """A snapshot from the leader moves the store ahead: what it brought is caught up with, or has been compacted."""
+    """A snapshot from the leader advances the store, and the skipped revisions are either replayed or compacted."""
     scene = Scene()
     scene.put(b"a")
     fake, stream = scene.open()
@@ -371,7 +371,7 @@ def test_a_stalled_stream_is_bounded_and_gets_everything_when_it_drains() -> Non
 
 
 def test_excess_output_is_deferred_to_the_next_iteration() -> None:
-    """What a turn sends is not unsent yet, so a client that reads could otherwise be sent any amount at once."""
+    """Data sent in the current iteration does not count as unsent yet, so it needs a limit of its own."""
     scene = Scene(bounds=WatchBounds(turn_bytes=4 * limits.WATCH_STREAM_UNSENT_BYTES))
     fake, stream = scene.open()
     for _ in range(20):

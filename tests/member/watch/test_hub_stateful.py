@@ -24,7 +24,7 @@ Heard = tuple[int, int, bytes]
 
 
 class Model:
-    """One watcher, and what it has been told."""
+    """One watcher and the events that it has received."""
 
     def __init__(self, request: dict[str, Any], start: int) -> None:
         self.interval = interval_of(request["key"], request["range_end"])
@@ -57,7 +57,7 @@ class WatchMachine(RuleBasedStateMachine):
         is_long=st.booleans(),
     )
     def begin(self, unsent: int, turn: int, changes: int, watchers: int, is_long: bool) -> None:
-        #: Whether a revision with two changes counts as one with very many.
+        #: Whether a revision with two changes is treated as a large one.
         self.is_long = is_long
         bounds = WatchBounds(
             unsent_bytes=unsent,
@@ -78,7 +78,7 @@ class WatchMachine(RuleBasedStateMachine):
             self.finish()
 
     def finish(self) -> None:
-        """Lets everything settle: each watcher must have heard all there was for it."""
+        """Drain all streams, and check that every watcher has received all its events."""
         for fake, _ in self.streams:
             fake.is_stalled = False
         while any(stream.lagging for _, stream in self.streams):
@@ -192,7 +192,7 @@ class WatchMachine(RuleBasedStateMachine):
             return
         if response.canceled:
             assert response.compact_revision == self.scene.history.compacted
-            # It is ended only if its next revision was gone.
+            # A watcher is canceled only if its next revision was compacted.
             assert model.heard == model.expected(self.scene, self.scene.hub.revision)[: len(model.heard)]
             assert max(model.start, model.promised + 1) < response.compact_revision
             model.is_compacted = True
@@ -210,7 +210,7 @@ class WatchMachine(RuleBasedStateMachine):
             assert model.heard == model.expected(self.scene, revision)
 
     def check_previous(self, model: Model, event: Any) -> None:
-        """The record before a change, unless it has been compacted by the time of sending."""
+        """Check that an event has the previous record, unless that was compacted before it was sent."""
         before = [
             change.kv
             for commit in self.scene.history.commits

@@ -10,13 +10,13 @@ from hypothesis import strategies as st
 
 from dualmode.member.watch.interval_tree import IntervalTree, Node
 
-#: Few enough that ends meet keys.
+#: The key space is small, so that interval ends often coincide with keys.
 KEYS = st.lists(st.sampled_from([0, 1, 255]), max_size=3).map(bytes)
 INTERVALS = st.tuples(KEYS, st.none() | KEYS)
 
 
 def check_tree(node: Node | None) -> list[Node]:
-    """The nodes in order, each subtree having been found right."""
+    """Check the invariants of every subtree, and return the nodes in order."""
     if node is None:
         return []
     left, right = check_tree(node.left), check_tree(node.right)

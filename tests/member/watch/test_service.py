@@ -22,7 +22,7 @@ from tests.member.watch.fakes import FakeStream, Scene
 
 
 class LiveStream(FakeStream):
-    """A stream whose client can be played: `request` sends, `half_close` says that it has no more to say."""
+    """A stream with a simulated client, which sends with `request` and ends its input with `half_close`."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -45,7 +45,7 @@ class LiveStream(FakeStream):
 
 
 class Stage:
-    """A service that runs, and one call of it."""
+    """A running watch service with one call."""
 
     def __init__(self, nursery: trio.Nursery, authorize: Any = None, has_leader: bool = False) -> None:
         self.scene = Scene()
@@ -66,7 +66,7 @@ class Stage:
             self.outcome = error
 
     async def settle(self) -> list[Any]:
-        """Waits until nothing moves; gives what the client was sent."""
+        """Wait until all tasks are blocked, and return the responses sent to the client."""
         await trio.testing.wait_all_tasks_blocked(0.01)
         return self.stream.take()
 
@@ -162,7 +162,7 @@ async def test_a_refused_watch_leaves_the_stream_open(autojump_clock: Any) -> No
             raise errors.PERMISSION_DENIED
 
     async with stage(authorize=authorize) as one:
-        # From-key watches must be asked about as what they are (GHSA-xg4h-6gfc-h4m8).
+        # A from-key watch must be authorized as an open-ended range (GHSA-xg4h-6gfc-h4m8).
         one.stream.request(create_request={"key": b"a", "range_end": b"\0"})
         one.stream.request(create_request={"key": b"", "range_end": b""})
         refused, created = await one.settle()

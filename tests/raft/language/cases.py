@@ -12,12 +12,15 @@ _FALSE = frozenset({"0", "f", "F", "false", "False", "FALSE"})
 
 
 class TranscriptError(Exception):
-    """The file itself is wrong: there is no output to compare."""
+    """The transcript is malformed, so there is no output to compare."""
 
 
 @dataclass(frozen=True, slots=True)
 class Argument:
-    """`key`, `key=value` or `key=(value, value)`. No values differs from one empty value."""
+    """A directive argument: `key`, `key=value` or `key=(value, value)`.
+
+    Having no values differs from an empty value.
+    """
 
     key: str
     values: tuple[str, ...]
@@ -25,9 +28,10 @@ class Argument:
 
 @dataclass(frozen=True, slots=True)
 class Case:
-    """One command, its input, and the text it must produce. `line` is where the directive stands, from 1.
+    """A command, its input and its expected output.
 
-    The lines `start` <= number < `end` (from 0) of the file hold the separator and the output.
+    `line` is the directive's line number, counted from 1. The lines `start` <= number < `end`, counted from 0, hold the
+    separator and the output.
     """
 
     command: str
@@ -39,23 +43,23 @@ class Case:
     end: int
 
     def bare(self) -> list[str]:
-        """Keys of the arguments without values."""
+        """Return the keys of the arguments that have no values."""
         return [argument.key for argument in self.arguments if not argument.values]
 
     def first(self) -> str:
-        """The first argument, which must have no values."""
+        """Return the first argument, which must have no values."""
         if not self.arguments or self.arguments[0].values:
             raise TranscriptError(f"{self.command} needs a plain first argument")
         return self.arguments[0].key
 
     def values(self) -> Iterator[tuple[str, str]]:
-        """(key, value) for each value of each argument, in order."""
+        """Yield (key, value) for each value of each argument, in order."""
         for argument in self.arguments:
             for value in argument.values:
                 yield argument.key, value
 
     def lookup(self, key: str) -> str:
-        """The one value of the first argument of that name."""
+        """Return the single value of the first argument named `key`."""
         for argument in self.arguments:
             if argument.key == key:
                 if len(argument.values) != 1:
@@ -65,7 +69,7 @@ class Case:
 
 
 def read_cases(text: str) -> list[Case]:
-    """All cases of a file. Raises `TranscriptError`."""
+    """Parse all cases of a file. Raises `TranscriptError`."""
     return list(_Reader(text).cases())
 
 
@@ -146,7 +150,7 @@ class _Reader:
 
 
 def rewrite(text: str, cases: list[Case], outputs: list[str]) -> str:
-    """The file with the expected outputs replaced; everything else stays as it is."""
+    """Return the file with only its expected outputs replaced."""
     lines = text.split("\n")
     result: list[str] = []
     position = 0
@@ -162,7 +166,7 @@ def rewrite(text: str, cases: list[Case], outputs: list[str]) -> str:
 
 
 def parse_directive(directive: str) -> tuple[str, tuple[Argument, ...]]:
-    """(command, arguments). Raises `TranscriptError`."""
+    """Parse a directive into its command and arguments. Raises `TranscriptError`."""
     command, _, rest = directive.partition(" ")
     arguments = []
     rest = rest.lstrip(" ")
@@ -183,7 +187,7 @@ def parse_directive(directive: str) -> tuple[str, tuple[Argument, ...]]:
 
 
 def _parse_list(text: str) -> tuple[tuple[str, ...], str]:
-    """(values, what follows the closing bracket)."""
+    """Return the values of a list and the text after its closing bracket."""
     values = []
     depth = start = position = 0
     while position < len(text):

@@ -14,11 +14,11 @@ _LETTERS = {
 
 
 class CommandError(RaftError):
-    """A command failed, and the text of the failure belongs to its output."""
+    """A command failed, and the error message is part of its output."""
 
 
 def parse_changes(text: str) -> tuple[ConfChangeSingle, ...]:
-    """Raises `CommandError` for a token that is no change."""
+    """Parse a list of changes. Raises `CommandError` for an invalid token."""
     changes = []
     for token in text.split(" ") if text else ():
         if len(token) < 2:

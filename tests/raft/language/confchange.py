@@ -11,7 +11,7 @@ from tests.raft.language.changes import CommandError, parse_changes
 
 
 class Session:
-    """One file works on one tracker; `last_index` counts the commands."""
+    """The tracker that one file operates on. `last_index` counts the commands."""
 
     def __init__(self) -> None:
         self._tracker = Tracker(max_inflight=10)

@@ -15,7 +15,7 @@ _LOCAL_THREADS = (APPEND_THREAD, APPLY_THREAD)
 
 
 class Environment:
-    """Nodes are numbered from 1 in order of creation."""
+    """The nodes and the network of one transcript. Nodes are numbered from 1 in order of creation."""
 
     def __init__(self) -> None:
         self.nodes: list[Node] = []
@@ -30,7 +30,7 @@ class Environment:
     # --- the network ------------------------------------------------------------------------------------------
 
     def _take(self, to: int, kind: MessageType | None, dropping: bool) -> list[Message]:
-        """Messages for one recipient leave the network; some may not get lost."""
+        """Remove a recipient's messages from the network and return them, except those that must not be dropped."""
         taken: list[Message] = []
         kept: list[Message] = []
         for message in self.network:
@@ -43,14 +43,14 @@ class Environment:
         return taken
 
     def drop(self, to: int, kind: MessageType | None = None) -> int:
-        """How many messages were lost."""
+        """Drop a recipient's messages and return their number."""
         taken = self._take(to, kind, dropping=True)
         for message in taken:
             self.output.write(f"dropped: {printed.message(message)}\n")
         return len(taken)
 
     def deliver(self, to: int, kind: MessageType | None = None) -> int:
-        """How many messages were delivered."""
+        """Deliver a recipient's messages and return their number."""
         taken = self._take(to, kind, dropping=False)
         for message in taken:
             self.output.write(f"{printed.message(message)}\n")
@@ -109,7 +109,7 @@ class Environment:
             self.output.write(f"{printed.message(response)}\n")
         self.network += responses
 
-    # --- until nothing moves ------------------------------------------------------------------------------------
+    # --- running until idle -------------------------------------------------------------------------------------
 
     def stabilize(self, numbers: Sequence[int]) -> None:
         while self._round(numbers):

@@ -52,7 +52,7 @@ _NUMBERS = {
 
 
 class Session:
-    """One file: an environment, and the commands that are run in it."""
+    """The environment in which one file's commands run."""
 
     def __init__(self) -> None:
         self.environment = Environment()
@@ -81,11 +81,11 @@ def _first_node(environment: Environment, case: Case) -> Node:
 
 
 def _step(node: Node, message: Message) -> None:
-    """The state machine directly, without the filter for messages from outside."""
+    """Step the state machine directly, bypassing the filter for external messages."""
     step(node.raw.core, message)
 
 
-# --- making nodes ---------------------------------------------------------------------------------------------------
+# --- creating nodes -------------------------------------------------------------------------------------------------
 
 
 def _add_nodes(environment: Environment, case: Case) -> None:
@@ -98,7 +98,7 @@ def _add_nodes(environment: Environment, case: Case) -> None:
 
 
 def _node_settings(case: Case) -> tuple[dict[str, Any], Snapshot]:
-    """Settings of the cores, and the snapshot they start from."""
+    """Return the nodes' settings and their initial snapshot."""
     settings: dict[str, Any] = {"election_ticks": ELECTION_TICKS, "max_inflight_messages": 2**31 - 1}
     members: dict[str, list[int]] = {"voters": [], "learners": []}
     content = b""
@@ -203,7 +203,7 @@ def _send_snapshot(environment: Environment, case: Case) -> None:
     environment.output.write(printed.message(message))
 
 
-# --- moving things --------------------------------------------------------------------------------------------------
+# --- delivery and processing ----------------------------------------------------------------------------------------
 
 
 def _deliver_messages(environment: Environment, case: Case) -> None:
@@ -229,7 +229,7 @@ def _deliver_messages(environment: Environment, case: Case) -> None:
 
 
 def _process(action: Callable[[Environment, int], None], header: str) -> Callable[[Environment, Case], None]:
-    """A command that acts on one node plainly, on several under a header each."""
+    """Return a command that runs `action` on each node, with a header per node if there are several."""
 
     def command(environment: Environment, case: Case) -> None:
         ids = _ids(case)
@@ -267,7 +267,7 @@ def _log_level(environment: Environment, case: Case) -> None:
     environment.output.level = _level(case.first())
 
 
-# --- looking --------------------------------------------------------------------------------------------------------
+# --- inspection -----------------------------------------------------------------------------------------------------
 
 
 def _raft_log(environment: Environment, case: Case) -> None:

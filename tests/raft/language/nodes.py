@@ -23,7 +23,7 @@ from tests.raft.language.changes import CommandError
 
 
 class HistoryStorage(MemoryStorage):
-    """Offers the newest snapshot of the application to whoever needs one, not the one the log was started from."""
+    """A storage that returns the application's newest snapshot instead of the one that the log started from."""
 
     def __init__(self, initial: Snapshot) -> None:
         super().__init__()
@@ -34,7 +34,7 @@ class HistoryStorage(MemoryStorage):
 
 
 class Node:
-    """A core and everything its owner does for it."""
+    """A Raft core with the storage and work queues that its owner provides."""
 
     def __init__(self, config: Config, initial: Snapshot, logger: Logger) -> None:
         self.config = config

@@ -10,7 +10,7 @@ _NONE = LEVELS.index("NONE")
 
 
 class Output:
-    """The text of the current command. It is the logger of all cores."""
+    """The output of the current command, which is also the logger of all cores."""
 
     def __init__(self) -> None:
         self.level = 0
@@ -25,14 +25,14 @@ class Output:
             self._parts.append(text)
 
     def take(self) -> str:
-        """What has been written so far; the output is empty again."""
+        """Return the output written so far, and clear it."""
         text = "".join(self._parts)
         self._parts = []
         return text
 
     @contextmanager
     def indented(self) -> Iterator[None]:
-        """What is written inside gets two spaces in front of each line."""
+        """Indent each line written inside the block by two spaces."""
         outer, self._parts = self._parts, []
         try:
             yield

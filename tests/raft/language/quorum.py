@@ -11,7 +11,7 @@ _VOTES = {"y": True, "n": False}
 
 
 class Session:
-    """Every case stands alone."""
+    """A session without state: each case is independent."""
 
     def run(self, case: Case) -> str:
         incoming: list[int] = []
@@ -67,7 +67,7 @@ def _committed(incoming: list[int], outgoing: list[int] | None, indexes: Mapping
 
 
 def _unequal(what: str, other: int, result: int) -> str:
-    """A line that no transcript has, where two ways to the same result differ."""
+    """Return a line that fails the transcript if two computations of a result differ."""
     return "" if other == result else f"{other} {what}, not {result}\n"
 
 
@@ -76,7 +76,7 @@ def _index(index: int) -> str:
 
 
 def commit_table(voters: Sequence[int], indexes: Mapping[int, int]) -> str:
-    """A row per voter whose bar shows how many others it is ahead of."""
+    """Return a table with a row per voter, whose bar shows how many other voters it is ahead of."""
     ids = sorted(set(voters))
     if not ids:
         return "<empty majority quorum>"

@@ -24,7 +24,7 @@ DENIED = errors.PERMISSION_DENIED
 
 @pytest.fixture
 def town(bench: Bench) -> Town:
-    """alice reads r, writes w, both with b; keys of all kinds are there, and s which is nobody's."""
+    """alice may read r, write w, and do both on b. Each prefix has a key, including s, to which she has no access."""
     town = Town(bench)
     for key in (b"r1", b"w1", b"b1", b"s1"):
         town.apply(requests.PUT, pb.PutRequest(key=key, value=b"old"))
@@ -50,7 +50,7 @@ def operation(request: Any) -> Any:
     return pb.RequestOp(**{"request_" + name[type(request).__name__]: request})
 
 
-#: What alice may not do, and what she may.
+#: The operations that alice may not perform, followed by those that she may.
 FORBIDDEN = [
     put(b"r1"),
     put(b"s1"),
@@ -81,7 +81,7 @@ def test_single_operations_require_the_expected_permissions(town: Town) -> None:
 
 
 def nestings(inner: Any) -> list[Any]:
-    """Transactions that hold an operation in each place one can stand."""
+    """Return transactions that contain the operation in every possible position."""
     one = operation(inner)
     child = operation(pb.TxnRequest(success=[one]))
     other = operation(pb.TxnRequest(failure=[one]))
@@ -111,7 +111,7 @@ def test_permitted_operations_are_allowed_at_every_depth(town: Town, inner: Any)
 
 @pytest.mark.parametrize("compare", [(b"s1", b""), (b"w1", b""), (b"r", b"\0"), (b"r", b"t")])
 def test_compares_require_read_permission(town: Town, compare: tuple[bytes, bytes]) -> None:
-    """What a compare tells is one bit of what is stored, also at depth and in the branch that is not taken."""
+    """A compare reveals one bit of the stored data, even if it is nested or in the branch that is not taken."""
     key, range_end = compare
     asking = pb.TxnRequest(compare=[pb.Compare(key=key, range_end=range_end, target=3, value=b"old")])
     for request in (asking, *nestings(asking)):
@@ -125,7 +125,7 @@ def test_compares_require_read_permission(town: Town, compare: tuple[bytes, byte
 
 @pytest.fixture
 def leased(town: Town) -> Town:
-    """Lease 7 has a key that is not alice's, lease 8 one that is, lease 9 none."""
+    """Lease 7 has a key that alice may not write, lease 8 one that she may, and lease 9 no key."""
     for lease_id in (7, 8, 9):
         town.apply(requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=lease_id, TTL=100), "root")
     town.apply(requests.PUT, put(b"s1", lease=7), "root")
@@ -155,7 +155,7 @@ def test_revoking_a_lease_requires_write_permission_on_its_keys(leased: Town) ->
     assert leased.bench.store.get(b"s1") is None
 
 
-# --- Who asks ----------------------------------------------------------------------------------------------------
+# --- Callers -----------------------------------------------------------------------------------------------------
 
 
 def test_anonymous_writes_are_rejected(town: Town) -> None:

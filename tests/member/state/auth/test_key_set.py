@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 from dualmode.member.state.auth.key_set import KeySet
 from dualmode.storage.mvcc.interval import contains, interval
 
-#: Every key of up to two letters; "" is none, but may be an end.
+#: The letters of the keys, which have up to two. "" is not a key, but is a valid range end.
 ALPHABET = (b"\x00", b"a", b"\xff")
 KEYS = [b"".join(letters) for length in (1, 2) for letters in product(ALPHABET, repeat=length)]
-#: Keys one longer than any end in the tests: between two neighbours there is always one of them.
+#: Keys up to one letter longer than any range end in the tests, so that one lies between any two adjacent ends.
 PROBES = [b"".join(letters) for length in (1, 2, 3, 4) for letters in product(ALPHABET, repeat=length)]
 
 
@@ -58,7 +58,7 @@ def test_intervals_are_merged(
         (b"zzz", b"", True),
         (b"c", b"x", False),
         (b"\0", b"\0", False),
-        # Ranges without keys: told apart by where they begin.
+        # Empty ranges are decided by their start key.
         (b"c", b"a", True),
         (b"d", b"c", False),
         (b"a", b"a", False),
@@ -80,10 +80,10 @@ def test_coverage_matches_a_per_key_check(granted: list[tuple[bytes, bytes]], as
     low, high = interval(*asked)
     wanted = [key for key in PROBES if contains(low, high, key)]
     if not wanted:
-        return  # the table above has those
+        return  # the table above covers these
     expected = all(any(contains(*one, key) for one in granted_intervals) for key in wanted)
     if high is None and not any(one_high is None for _, one_high in granted_intervals):
-        expected = False  # keys without end, of which the probes show a part
+        expected = False  # an open-ended range, which the probes cover only in part
     assert KeySet(granted_intervals).covers(low, high) is expected
 
 

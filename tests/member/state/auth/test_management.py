@@ -30,7 +30,7 @@ def town(bench: Bench) -> Town:
 
 
 def refused(town: Town, kind: int, error: RpcError, **fields: Any) -> None:
-    """The entry fails with this error and changes nothing."""
+    """Assert that the entry fails with `error` and changes nothing."""
     before = (town.accounts.revision, town.accounts.users(), town.accounts.roles())
     assert town.change(kind, **fields) == error
     assert (town.accounts.revision, town.accounts.users(), town.accounts.roles()) == before
@@ -38,7 +38,7 @@ def refused(town: Town, kind: int, error: RpcError, **fields: Any) -> None:
 
 def test_a_user_is_stored_in_the_etcd_format(town: Town) -> None:
     town.done(ADD, name="alice", password="", hashedPassword="aGFzaA==")
-    # name, password, and options that are there though they say nothing
+    # The row has the name, the password and an empty options message.
     assert town.bench.store.bucket_get(b"authUsers", b"alice") == b"\x0a\x05alice\x12\x04hash\x22\x00"
     assert town.accounts.revision == 2
     assert town.bench.store.bucket_get(b"auth", b"authRevision") == (2).to_bytes(8, "big")
@@ -76,7 +76,7 @@ def test_roles_are_granted_and_revoked(town: Town) -> None:
     town.done(ADD, name="bob")
     refused(town, GRANT, errors.USER_NOT_FOUND, user="eve", role="root")
     refused(town, GRANT, errors.ROLE_NOT_FOUND, user="bob", role="r")
-    town.done(GRANT, user="bob", role="root")  # needs no record
+    town.done(GRANT, user="bob", role="root")  # the root role needs no record
     town.done(ROLE_ADD, name="r")
     town.done(ROLE_ADD, name="\u00e9")
     town.done(ROLE_ADD, name="Z")
@@ -93,7 +93,7 @@ def test_roles_are_granted_and_revoked(town: Town) -> None:
 
 
 def test_roles_are_sorted_bytewise(town: Town) -> None:
-    """Members of etcd look for them so. One has a name that is no UTF-8, the byte 0x80."""
+    """etcd members search for roles in this order. One name is the byte 0x80, which is not valid UTF-8."""
     town.done(ADD, name="bob", hashedPassword="aGFzaA==")
     for role in ("\u00fc", "\U0010ff80", "r"):
         town.done(ROLE_ADD, name=role)
@@ -140,7 +140,7 @@ def test_unknown_permission_fields_are_not_stored(town: Town) -> None:
 
 
 def test_ranges_with_the_same_start_key_are_stored_as_in_etcd(town: Town) -> None:
-    """Only the first of a key is found; granting another one again adds it again, revoking it takes all of them."""
+    """Only the first range of a key is found, so granting another again duplicates it. Revoking removes all copies."""
     town.done(ROLE_ADD, name="r")
     granted = [permission(WRITE, b"a", b"c"), permission(READ, b"a", b"d"), permission(READWRITE, b"a", b"d")]
     for one in granted:
@@ -203,11 +203,11 @@ def log_in(town: Town, name: str, prefix: str = "x" * 16) -> Any:
     return town.bench.apply(requests.AUTHENTICATE, request, pb.AuthenticateResponse)
 
 
-def test_a_token_contains_the_index_of_its_log_entry(town: Town) -> None:
+def test_a_token_contains_the_index_before_its_log_entry(town: Town) -> None:
     assert log_in(town, "root") == errors.AUTH_NOT_ENABLED
     town.enable()
     answer = log_in(town, "root")
-    assert answer.token == "x" * 16 + f".{town.bench.index - 1}"  # as etcd has it: the entry before
+    assert answer.token == "x" * 16 + f".{town.bench.index - 1}"  # as in etcd, the index of the previous entry
     assert answer.header.revision == 1
 
 

@@ -40,7 +40,7 @@ def test_a_user_without_roles_has_no_permissions() -> None:
 
 
 def test_invalid_permissions_from_an_older_etcd_grant_nothing() -> None:
-    """An empty key, and a range that ends before it begins; a type of a later version gives nothing either."""
+    """The cases are an empty key, a range that ends before it begins, and a permission type of a later version."""
     odd = [permission(READ, b"", b"\0"), permission(READ, b"x", b"a"), permission(7, b"k")]
     assert permissions_of(authpb.User(roles=["r"]), [role(*odd)]).readable.intervals == []
 

@@ -51,7 +51,7 @@ def node(*voters: int) -> RawNode:
 
 
 class Group:
-    """A membership of two voters, and the node that hears of it."""
+    """A membership of two voters, and the Raft node that receives its changes."""
 
     def __init__(self, directory: Path) -> None:
         self.store = Store(Backend.open(directory / "store"))
@@ -124,7 +124,7 @@ def test_an_invalid_change_has_no_effect(group: Group, change: ConfChange, fault
 
 @pytest.mark.parametrize("forgets", [True, False])
 def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(group: Group, forgets: bool) -> None:
-    """After an update that says nothing of it. To Raft it stays a learner; nobody promotes it, until one says so."""
+    """If an update drops the learner flag, the member cannot be promoted until another update restores it."""
     group.membership.forgets_learners = lambda: forgets
     moved, url = (None, ((1, 2), (3,))), ("http://elsewhere:2380",)
     assert group.apply(add_change(1, LEARNER)) == moved
@@ -139,7 +139,7 @@ def test_a_learner_that_etcd_stores_as_a_voter_stays_a_raft_learner(group: Group
 
 
 def test_a_learner_stored_as_a_voter_cannot_be_promoted_with_newer_etcd(group: Group) -> None:
-    """Later releases of etcd change its URLs alone, so to them it is a voter for good."""
+    """Later etcd releases update only the URLs, so they permanently treat the member as a voter."""
     group.apply(add_change(1, LEARNER))
     group.membership.forgets_learners = lambda: True
     group.apply(update_change(2, Member(3, LEARNER.peer_urls)))
@@ -173,7 +173,7 @@ def entry(index: int, change: ConfChange) -> Entry:
 
 
 def after(own_id: int, state: ConfState, *changes: ConfChange) -> tuple[tuple[int, ...], tuple[int, ...]]:
-    """(voters, learners) of Raft once the entries of a forced new cluster are applied."""
+    """Return Raft's (voters, learners) after the entries of a forced new cluster are applied."""
     entries = [entry(index, change) for index, change in enumerate(changes, 11)]
     added = single_member_entries(own_id, ("http://me:2380",), state, entries, 4, 10 + len(entries))
     assert [one.index for one in added] == list(range(11 + len(entries), 11 + len(entries) + len(added)))

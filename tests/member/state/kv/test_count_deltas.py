@@ -31,7 +31,7 @@ def test_a_delta_equals_the_difference_of_two_counts(seed: int) -> None:
 
 
 def test_enough_history_is_retained() -> None:
-    """In long blocks and short ones; a revision within any of them is told of."""
+    """A delta is available for a revision inside any block, long or short."""
     deltas = KeyCountDeltas(1, 10_000)
     for revision in range(2, 30_000):
         deltas.add(revision, b"%d" % revision, 1)

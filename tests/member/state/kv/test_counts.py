@@ -20,7 +20,7 @@ ALL = (b"\0", b"\0")
 
 
 class CountingStore:
-    """A store in front of `itself` that knows how often it was walked."""
+    """A wrapper around the store `itself` that counts its scans."""
 
     def __init__(self, itself: Store) -> None:
         self.itself = itself
@@ -43,7 +43,7 @@ class CountingStore:
         return number, rest
 
     def counts(self, **bounds: int) -> Counts:
-        """Which hear of all changes."""
+        """Return a `Counts` that is notified of all changes."""
         store: Any = self
         counts = Counts(store, CountBounds(**bounds))
         self.itself.on_change = counts.on_change
@@ -62,7 +62,7 @@ def store(tmp_path: Path) -> Iterator[CountingStore]:
 
 
 def write(store: CountingStore, *keys: bytes, delete: bytes = b"", delete_end: bytes = b"") -> None:
-    """One transaction, in a pass of its own."""
+    """Apply one transaction in its own batch."""
     store.begin_pass()
     store.begin_transaction()
     if delete:
@@ -195,7 +195,7 @@ def test_a_compacted_page_is_refused(store: CountingStore) -> None:
 
 
 def count(counts: Counts, store: CountingStore, key: bytes, range_end: bytes) -> int:
-    """As who can wait does."""
+    """Count the keys, advancing an incremental count until it completes."""
     while True:
         try:
             return counts.total(store, key, range_end, 0)

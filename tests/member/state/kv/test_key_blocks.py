@@ -14,7 +14,7 @@ BLOCK_KEYS = 8
 
 
 class Keys:
-    """`KeyScanner`: a store that has nothing but keys, and says how often it was walked over."""
+    """A `KeyScanner` that has only keys and counts its scans."""
 
     def __init__(self) -> None:
         self.all: list[bytes] = []
@@ -63,7 +63,7 @@ def test_a_count_matches_the_store(seed: int, kept: int) -> None:
 
 @pytest.mark.parametrize("high", [None, b"z", name(299), name(95)])
 def test_a_repeated_count_needs_no_scan(high: bytes | None) -> None:
-    """Also where the interval ends before its last block does, as that of a prefix."""
+    """This also holds if the interval ends inside its last block, as that of a prefix does."""
     store = Keys()
     store.all = [name(number) for number in range(100)]
     blocks = KeyBlocks(store, BLOCK_KEYS)

@@ -46,7 +46,7 @@ def test_the_fast_path_declines_other_requests(message: bytes) -> None:
 
 @given(st.lists(st.binary(min_size=1, max_size=123), min_size=1, max_size=5), st.data())
 def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(keys: list[bytes], data: st.DataObject) -> None:
-    """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
+    """With a changed byte or a truncated end, a message is never misread as a valid or different request."""
     message = bytearray(encoded(*map(get, keys)))
     assert fast_path.parse_gets(bytes(message), 5) == keys
     place = data.draw(st.integers(0, len(message) - 1))
@@ -65,7 +65,7 @@ def test_the_response_matches_the_general_path(bench: Bench) -> None:
         bench.apply(requests.PUT, pb.PutRequest(key=key, value=b"v" * size), pb.PutResponse)
     keys = [b"b", b"missing", b"a", b"a", b"c", b"missing"]
     store, headers = bench.store, bench.applier.headers
-    for _ in range(2):  # out of the store, then as remembered
+    for _ in range(2):  # first from the store, then from the cache
         answer = fast_path.gets_response(store.get_all(keys), store.revision, headers.field(store.revision))
         assert answer == bench.applier.read_only_txn(parse_transaction(pb.TxnRequest(success=map(get, keys))))
     read = pb.TxnResponse.FromString(answer).responses

@@ -34,7 +34,7 @@ TRANSACTIONS: Any = st.builds(
 
 
 def put_together(transaction: Transaction) -> Any:
-    """The message again."""
+    """Convert a parsed transaction back to a TxnRequest."""
 
     def branch(operations: Any) -> Any:
         return [

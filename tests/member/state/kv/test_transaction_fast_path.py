@@ -56,7 +56,7 @@ TRANSACTIONS = st.builds(
 
 
 def facts(transaction: Transaction) -> Any:
-    """All there is to know of a transaction."""
+    """Return all fields of a transaction, for comparison."""
     compares = [(one.key, one.range_end, one.result, one.target, one.wanted) for one in transaction.compares]
     return compares, transaction.is_too_long, put_together(transaction)
 
@@ -72,7 +72,7 @@ def test_the_result_matches_protobuf(request_: Any, most: int) -> None:
 @pytest.mark.slow
 @given(TRANSACTIONS, st.data())
 def test_corrupted_bytes_are_declined_or_parsed_as_by_protobuf(request_: Any, data: st.DataObject) -> None:
-    """One byte changed, or the end cut off: what is no TxnRequest is never taken for one, nor for another one."""
+    """With a changed byte or a truncated end, a message is never misread as a valid or different request."""
     encoded = bytearray(request_.SerializeToString())
     if not encoded:
         return
@@ -127,7 +127,7 @@ def test_both_paths_reject_the_same_requests(request_: Any) -> None:
 
 
 def test_both_paths_have_the_same_effects(bench: Bench, other_bench: Bench) -> None:
-    """Answers, store, and what watchers hear."""
+    """The responses, the store and the watch events are compared."""
     keys = [b"%d" % number for number in range(5)]
     for step in range(40):
         names = [keys[(step * 7 + number) % 5] for number in range(step % 4 + 1)]
@@ -142,7 +142,7 @@ def test_both_paths_have_the_same_effects(bench: Bench, other_bench: Bench) -> N
         for one, transaction in ((bench, usual), (other_bench, parse_transaction(request))):
             one.index += 1
             one.store.begin_pass()
-            if step % 9 == 8:  # the lease of a key goes when it is put without one
+            if step % 9 == 8:  # a put without a lease detaches the key
                 one.store.put(names[0], b"leased", 5)
             answer = one.applier.apply(requests.TXN, transaction)
             found.append((answer, repr(one.store.end_pass(one.index, 1)), one.store.state))

@@ -51,12 +51,12 @@ COMPARES = [
     ({"key": b"a", "target": VALUE, "result": EQUAL, "value": b"1"}, True),
     ({"key": b"a", "target": VALUE, "result": GREATER, "value": b"0"}, True),
     ({"key": b"a", "target": LEASE, "result": NOT_EQUAL, "lease": 0}, False),
-    # A missing key is all zero, but has no value.
+    # A missing key has zero in every numeric field, but no value.
     ({"key": b"x", "target": VERSION, "result": EQUAL, "version": 0}, True),
     ({"key": b"x", "target": CREATE, "result": LESS, "create_revision": 1}, True),
     ({"key": b"x", "target": VALUE, "result": EQUAL, "value": b""}, False),
     ({"key": b"x", "target": VALUE, "result": NOT_EQUAL, "value": b"1"}, False),
-    # A value wanted of another target counts as zero.
+    # An operand set for another target counts as zero.
     ({"key": b"a", "target": VERSION, "result": GREATER, "mod_revision": 9}, True),
     # A range holds if every key does; an empty one is compared as a missing key.
     ({"key": b"a", "range_end": b"c", "target": CREATE, "result": GREATER, "create_revision": 1}, True),
@@ -128,7 +128,7 @@ def test_a_failed_operation_aborts_the_whole_transaction(filled: Bench, operatio
 def test_error_precedence_depends_on_the_etcd_version(
     filled: Bench, cluster_version: str | None, told: errors.RpcError
 ) -> None:
-    """Up to etcd 3.5 that of a put, wherever it stands; then the first one."""
+    """Up to etcd 3.5, a put's error wins regardless of its position. Later versions return the first error."""
     filled.applier.membership.cluster_version = cluster_version
     operations = [get(b"z", revision=99), nested(success=[put(b"z", lease=5)])]
     assert run(filled, *operations) == told
@@ -150,7 +150,7 @@ def test_a_read_only_transaction_bypasses_the_log(filled: Bench) -> None:
 
 
 def test_events_carry_the_record_from_before_the_transaction(filled: Bench) -> None:
-    """etcd looks it up at the revision before; what a transaction overwrites of its own nobody ever saw."""
+    """etcd reads the previous revision, because a transaction's intermediate values were never visible."""
     filled.store.begin_pass()
     request = pb.TxnRequest(success=[put(b"a", b"2"), delete(b"\0", range_end=b"\0"), put(b"b", b"3")])
     filled.applier.apply(requests.TXN, parse_transaction(request))
