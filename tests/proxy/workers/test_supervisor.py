@@ -84,7 +84,7 @@ def test_workers_exit_when_the_supervisor_is_killed(tmp_path: Path, etcd: Server
 
 
 def test_a_start_up_error_is_reported_once(tmp_path: Path) -> None:
-    with pytest.raises(ServerFailedError, match="ended with 1"):
+    with pytest.raises(ServerFailedError, match="exited with status 1"):
         start_proxy(tmp_path, "https://127.0.0.1:1", flags=(*TWO, f"--cacert={tmp_path}/missing.pem"))
     assert sum("missing.pem" in line for line in (tmp_path / "proxy.log").read_text().splitlines()) == 1
 

@@ -17,7 +17,7 @@ from tests.status.browser.screen import Screen, needs_browser
 def test_the_page_is_small_and_loads_no_external_resources() -> None:
     page = browser_page("member", may_write=False)
     assert len(page.body) < 150_000
-    assert b"connect-src 'self'" in dict(page.more)[b"content-security-policy"]
+    assert b"connect-src 'self'" in dict(page.extra_headers)[b"content-security-policy"]
     addresses = page.body.replace(b"http://www.w3.org/2000/svg", b"").split(b"//")
     assert not [one for one in addresses if one.endswith((b"http:", b"https:", b'"', b"'"))]
 
