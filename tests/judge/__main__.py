@@ -19,18 +19,18 @@ from tests.sim.trace import Violation
 
 
 @click.command()
-@click.option("--seconds", default=3600.0, show_default=True, help="Of accidents.")
+@click.option("--seconds", default=3600.0, show_default=True, help="Duration of the run.")
 @click.option("--members", default=3, show_default=True)
-@click.option("--seed", default=1, show_default=True, help="What clients ask and what befalls members; not when.")
+@click.option("--seed", default=1, show_default=True, help="Seed for the requests and faults, but not their timing.")
 @click.option(
     "--program",
     "programs",
     multiple=True,
     default=["dualmode"],
-    help=f"{', '.join(PROGRAMS)}, or the path of an etcd. Several: of the members in turn.",
+    help=f"{', '.join(PROGRAMS)}, or the path of an etcd. Repeat for a mixed cluster.",
 )
-@click.option("--calls-a-second", default=8.0, show_default=True, help="Of each of eight programs.")
-@click.option("--proxy", is_flag=True, help="Clients speak to a proxy in front of the members.")
+@click.option("--calls-a-second", default=8.0, show_default=True, help="Request rate of each of the eight clients.")
+@click.option("--proxy", is_flag=True, help="Put a proxy in front of the members.")
 def main(
     seconds: float, members: int, seed: int, programs: tuple[str, ...], calls_a_second: float, proxy: bool
 ) -> None:

@@ -40,11 +40,11 @@ _TOLD = {
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.sim", description=__doc__)
-    parser.add_argument("--seed", type=int, help="replay this one, with its trace on stdout")
-    parser.add_argument("--seeds", type=int, default=100, help="run so many (default 100)")
-    parser.add_argument("--first", type=int, default=0, help="the first of them (default 0)")
+    parser.add_argument("--seed", type=int, help="replay this seed and print its trace")
+    parser.add_argument("--seeds", type=int, default=100, help="number of seeds (default 100)")
+    parser.add_argument("--first", type=int, default=0, help="first seed (default 0)")
     parser.add_argument("--jobs", type=int, default=len(os.sched_getaffinity(0)), help="processes (default: all cores)")
-    parser.add_argument("--log", default="fatal", help="level of the members' own log, on stderr (default: nothing)")
+    parser.add_argument("--log", default="fatal", help="log level of the members (default: no log)")
     arguments = parser.parse_args()
     log.configure(arguments.log, "console")
     if arguments.seed is not None:
