@@ -49,10 +49,10 @@ class Histogram:
         return sum(self.counts)
 
     def cumulative(self) -> list[tuple[str, int]]:
-        """Return each upper bound as text with the number of values up to it. The last bound is "+Inf"."""
+        """Return each upper bound, formatted as etcd does, with the number of values up to it. The last is "+Inf"."""
         result = []
         sum_so_far = 0
         for bound, count in zip((*self.bounds, float("inf")), self.counts, strict=True):
             sum_so_far += count
-            result.append(("+Inf" if bound == float("inf") else repr(bound), sum_so_far))
+            result.append(("+Inf" if bound == float("inf") else repr(bound).removesuffix(".0"), sum_so_far))
         return result

@@ -11,7 +11,7 @@ def test_exponential_buckets_match_etcd() -> None:
 
 
 def test_bucket_bounds_are_inclusive() -> None:
-    histogram = Histogram([1, 2])
+    histogram = Histogram([1, 2.0])
     for value in (0.5, 1, 1.5, 2, 3):
         histogram.observe(value)
     assert histogram.cumulative() == [("1", 2), ("2", 4), ("+Inf", 5)]
