@@ -390,6 +390,28 @@ async def test_a_silent_server_times_out() -> None:
             assert (raised.value.code, raised.value.may_have_left) == (Code.DEADLINE_EXCEEDED, False)
 
 
+async def test_a_timed_out_connection_attempt_closes_its_socket(mock_clock: trio.testing.MockClock) -> None:
+    with trio.socket.socket() as listener:
+        await listener.bind(("127.0.0.1", 0))
+        listener.listen()
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        async with open_channel(url, connect_seconds=1) as channel, trio.open_nursery() as nursery:
+
+            async def call() -> None:
+                with pytest.raises(CallError, match="no response within 1 s"):
+                    await channel.unary("/s/echo", b"")
+
+            nursery.start_soon(call)
+            accepted, _ = await listener.accept()
+            with accepted:
+                assert await accepted.recv(4096)  # the client's preface
+                mock_clock.jump(1)
+                mock_clock.rate = 1
+                with trio.fail_after(5):
+                    while await accepted.recv(4096):
+                        pass
+
+
 async def test_tls_and_unix(tmp_path: Path) -> None:
     certs = certificates.make(tmp_path / "certs")
     options = ServerOptions(

@@ -76,6 +76,19 @@ def test_all_pages_are_read_at_one_revision(run, etcd: Server) -> None:
 
 
 @everywhere
+def test_put_if_missing_attaches_the_key_to_its_lease(run, etcd: Server) -> None:
+    async def program(open_client: Open) -> None:
+        async with open_client(etcd.target) as client:
+            lease = client.lease(60, keep_alive=False)
+            await lease.grant()
+            assert await client.put_if_missing("created-with-lease", "x", lease=lease)
+            await client.revoke_lease(lease.id)
+            assert await client.get("created-with-lease") is None
+
+    run(program)
+
+
+@everywhere
 def test_leases_by_their_id(run, etcd: Server) -> None:
     async def program(open_client: Open) -> None:
         async with open_client(etcd.target) as client:

@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from dualmode.api import etcdserverpb as pb
 from dualmode.api import v3electionpb, v3lockpb
 from dualmode.config.settings import PrefixLimit
-from dualmode.errors import LimitReached
+from dualmode.errors import LimitReached, RpcError
 from dualmode.member.server import MemberServer
 from dualmode.rpc.local_calls import LocalCall
 from tests.member.conftest import StartMember
@@ -167,6 +167,15 @@ async def test_in_flight_writes_count_toward_the_quota(tmp_path: Path, start_mem
         for one in calls[:6]:
             await one.result()
         assert known(member)[0] == (6, 18)
+
+
+async def test_a_failed_write_releases_its_reservation(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path, prefix_limits=(PrefixLimit(A, max_keys=1),)) as member:
+        await until_counted(member)
+        with pytest.raises(RpcError, match="lease not found"):
+            await call(member, put(b"a/0", lease=99))
+        assert await is_taken(member, put(b"a/1"))
+        assert known(member) == [(1, 3)]
 
 
 @pytest.mark.slow

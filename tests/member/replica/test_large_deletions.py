@@ -124,6 +124,20 @@ async def test_an_interrupted_deletion_completes_after_a_restart(
         assert count(member) == 1
 
 
+async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path, start_member: StartMember) -> None:
+    async with start_member(tmp_path) as member:
+        await fill(member)
+        deletions = member.replica.applying.large_deletions
+        step, deletions.step = deletions.step, lambda: False
+        reply = propose(member, requests.DELETE_RANGE, pb.DeleteRangeRequest(key=b"k", range_end=b"l"))
+        await until(lambda: deletions.is_preparing)
+        for seconds in (0, 3600):  # A timeout is counted from the first tick after the request.
+            member.replica.pending.expire(trio.current_time() + seconds)
+        deletions.step = step
+        with trio.fail_after(20):
+            assert pb.DeleteRangeResponse.FromString(await reply.result()).deleted == COUNT
+
+
 @pytest.mark.slow
 async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Path) -> None:
     async with running(tmp_path) as group:

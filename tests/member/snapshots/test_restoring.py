@@ -157,3 +157,19 @@ def test_every_flipped_byte_of_a_saved_file_is_detected(snapshot: Path, tmp_path
         with pytest.raises(StorageError):
             restore_snapshot(snapshot, plan(tmp_path))
     assert not (tmp_path / "new").exists()
+
+
+def test_a_failed_restore_removes_a_separate_wal_directory(snapshot: Path, tmp_path: Path) -> None:
+    """A leftover directory would make the next attempt fail with "wal-dir exists"."""
+    wal_dir = tmp_path / "wal"
+
+    def fail_to_claim(data_dir: Path, mode: Mode) -> None:
+        assert list(wal_dir.glob("*.wal"))
+        raise StartError("no space left on device")
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(datadir, "claim", fail_to_claim)
+        with pytest.raises(StartError, match="no space left"):
+            restore_snapshot(snapshot, plan(tmp_path, wal_dir=wal_dir))
+    assert not wal_dir.exists()
+    assert restore_snapshot(snapshot, plan(tmp_path, wal_dir=wal_dir)).records == 2

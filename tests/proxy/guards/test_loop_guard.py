@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from dualmode.edge.mux import text_route
-from dualmode.http.interface import RequestHead
-from dualmode.http.routing import PeerIdentity
+from dualmode.http.interface import Fields, RequestHead
+from dualmode.http.routing import Link, PeerIdentity
 from dualmode.proxy.endpoints.probing import MARK, marks
 from dualmode.proxy.guards.loop_guard import LOOP_ERROR, LoopGuard
 from tests.rpc.fake_link import FakeLink
@@ -30,6 +30,21 @@ def test_the_response_lists_the_proxies_that_it_passed_through() -> None:
     answer = link.answer().head
     assert answer is not None
     assert marks(answer.pairs) == {b"inner", b"outer"}
+
+
+def test_a_streamed_response_is_marked() -> None:
+    class StreamingRoute:
+        body_limit = ROUTE.body_limit
+        refuse_body = ROUTE.refuse_body
+
+        def serve(self, link: Link, stream_id: int, head: RequestHead, body: bytes) -> None:
+            link.start_response(stream_id, Fields((b":status", b"200")))
+
+    link, request = FakeLink(), head((MARK, b"other"))
+    LoopGuard(b"me")(request, PEER, StreamingRoute()).serve(link, 1, request, b"")
+    response = link.answer().head
+    assert response is not None
+    assert marks(response.pairs) == {b"me"}
 
 
 def test_a_proxy_refuses_its_own_request() -> None:

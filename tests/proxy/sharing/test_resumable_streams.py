@@ -356,3 +356,59 @@ async def test_a_stream_that_no_member_accepts_fails(fields: Pairs, seconds: flo
             await trio.sleep(0.5)
         assert answer.grpc_status == (14, "etcdserver: no leader")
         assert seconds - 1 < trio.current_time() - begun < seconds + 1
+
+
+async def test_each_outage_gets_the_full_time_to_resume(autojump_clock: MockClock) -> None:
+    async with serving() as case:
+        _, answer = case.open(OBSERVE, v3electionpb.LeaderRequest(name=b"e"))
+        await wait_all_tasks_blocked()
+        for revision in (5, 6):
+            case.member.lose(may_have_left=True)
+            await trio.sleep(1)
+            assert not answer.is_ended
+            case.member.send(leader(revision))
+            await trio.sleep(2 * PROXY_STREAM_LOST_SECONDS)
+        assert answer.messages == [leader(5), leader(6)]
+
+
+async def test_a_shared_watch_resumes_at_the_revision_of_its_oldest_subscriber() -> None:
+    """The second client joins at revision 25, before the member has sent the first client's event at 23."""
+    async with serving() as case:
+
+        def send(revision: int, **fields: Any) -> None:
+            case.member.send(pb.WatchResponse(header={"revision": revision}, **fields).SerializeToString())
+
+        answers = []
+        for watch_id, revision in ((1, 20), (2, 25)):
+            answers.append(case.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))[1])
+            await wait_all_tasks_blocked()
+            send(revision, created=True, watch_id=watch_id)
+            await wait_all_tasks_blocked()
+        await case.lose_member()
+        (again,) = [pb.WatchRequest.FromString(message).create_request for message in case.member.messages]
+        send(26, created=True, watch_id=again.watch_id)
+        for revision in (23, 26):
+            if revision >= again.start_revision:
+                send(26, watch_id=again.watch_id, events=[{"kv": {"key": b"k", "mod_revision": revision}}])
+        await wait_all_tasks_blocked()
+        received = [[pb.WatchResponse.FromString(message) for message in answer.messages] for answer in answers]
+        revisions = [[event.kv.mod_revision for one in responses for event in one.events] for responses in received]
+        assert revisions == [[23, 26], [26]]
+
+
+async def test_a_private_stream_is_closed_when_its_client_leaves() -> None:
+    async with serving() as case:
+        case.open(WATCH, pb.WatchRequest(create_request={"key": b"k"}))
+        await wait_all_tasks_blocked()
+        sink, _ = case.open(WATCH, pb.WatchRequest(create_request={"key": b"k", "start_revision": 100}))
+        await wait_all_tasks_blocked()
+        shared = case.member
+        for watch_id in (1, 2):
+            shared.send(watch_response(created=True, watch_id=watch_id))
+        await case.until_asked(WATCH, 2)  # A watch from a future revision moves to a private stream.
+        private = case.member
+        assert private.reset_code is None
+        sink.on_reset(8)
+        await wait_all_tasks_blocked()
+        assert private.reset_code is not None
+        assert shared.reset_code is None

@@ -94,6 +94,15 @@ def test_append_returns_whether_a_sync_is_needed(tmp_path: Path) -> None:
     assert reopen(tmp_path / "wal") == (entries(1, 6), (2, 9, 5))
 
 
+def test_a_vote_in_the_current_term_needs_a_sync(tmp_path: Path) -> None:
+    """A member that lost its vote in a crash could vote twice in one term."""
+    log = create(tmp_path / "wal")
+    log.append([], (2, 0, 0))
+    log.sync()
+    assert log.append([], (2, 9, 0)) is True
+    log.close()
+
+
 def test_a_conflicting_tail_is_replaced(tmp_path: Path) -> None:
     log = create(tmp_path / "wal")
     log.append(entries(1, 6, term=1), (1, 9, 0))
