@@ -94,7 +94,7 @@ def decode_message(data: bytes) -> Message:
         read = raftpb.Message.FromString(data)
         kind = _MESSAGE_TYPES.get(read.type)
         if kind is None:
-            raise UnknownMessageError(f"a Raft message of type {read.type}")
+            raise UnknownMessageError(f"unknown Raft message type {read.type}")
         if kind in LOCAL_MESSAGES:
             raise UnknownMessageError(f"{kind.printed} from another member")
         entries = [_entry(one) for one in read.entries]
