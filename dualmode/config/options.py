@@ -525,7 +525,7 @@ GROUPS: Final = (
                    ignored="logs always use zap's field names"),
             Option("debug", BOOL, "false",
                    "Log at debug level unless --log-level is set. Accepted for compatibility with etcd 3.4.", BOTH),
-            Option("log-package-levels", TEXT, "", "", BOTH, ignored="log levels are not set per package; use --log-level"),
+            Option("log-package-levels", TEXT, "", "", BOTH, ignored="all packages share one level, --log-level"),
             Option("disable-log-sampling", BOOL, "false", "", BOTH, "3.6", ignored="logs are never sampled"),
             Option("enable-log-rotation", BOOL, "false", "", BOTH, "3.5", ignored=_LOGROTATE),
             Option("log-rotation-config-json", TEXT, "", "", BOTH, "3.5", ignored=_LOGROTATE),

@@ -71,7 +71,7 @@ from dualmode.rpc.fair_queue import Party
 from dualmode.rpc.step_scheduler import StepScheduler
 from dualmode.runtime.metrics import Histogram, exponential_buckets
 from dualmode.runtime.waking import WakeUp
-from dualmode.storage.mvcc import Commit
+from dualmode.storage.mvcc.changes import Commit
 from dualmode.throttling.refusal_log import RefusalLog
 
 

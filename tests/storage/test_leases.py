@@ -9,7 +9,7 @@ from dualmode.api import leasepb
 from dualmode.errors import StorageError
 from dualmode.storage.backend import Backend
 from dualmode.storage.leases import LeaseRow, decode_lease, encode_lease
-from dualmode.storage.mvcc import Store
+from dualmode.storage.mvcc.store import Store
 
 
 @pytest.fixture

@@ -23,7 +23,8 @@ from dualmode.member.state import requests
 from dualmode.member.state.kv.transaction import DELETE_RANGE, PUT, TXN, Operation, Transaction
 from dualmode.rpc.calls import Reply
 from dualmode.runtime.waking import WakeUp
-from dualmode.storage.mvcc import Commit, Store
+from dualmode.storage.mvcc.changes import Commit
+from dualmode.storage.mvcc.store import Store
 from dualmode.throttling.refusal_log import RefusalLog
 
 #: Added keys and bytes, by prefix.

@@ -8,7 +8,7 @@ from dualmode.member.state.headers import ResponseHeaders
 from dualmode.rpc.calls import Kind, Method, UnaryCall
 from dualmode.status.prometheus_text import Labels
 from dualmode.status.rpc_metrics import Bindings
-from dualmode.storage.mvcc import Store
+from dualmode.storage.mvcc.store import Store
 
 
 class LimitsService:

@@ -27,7 +27,8 @@ from dualmode.raft import ConfState, Entry, EntryType, RawNode
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
 from dualmode.runtime.waking import Signal
-from dualmode.storage.mvcc import Commit, Store
+from dualmode.storage.mvcc.changes import Commit
+from dualmode.storage.mvcc.store import Store
 
 Responses = list[tuple[Reply, bytes | RpcError]]
 

@@ -49,7 +49,8 @@ from dualmode.raft import (
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
 from dualmode.runtime.waking import WakeUp
-from dualmode.storage.mvcc import Commit, Store
+from dualmode.storage.mvcc.changes import Commit
+from dualmode.storage.mvcc.store import Store
 
 #: The minimum interval between warnings about late heartbeats, which a slow disk causes in series.
 LATE_HEARTBEAT_LOG_SECONDS: Final = 60.0

@@ -6,7 +6,7 @@ from typing import Protocol
 
 
 class BucketRows(Protocol):
-    """Rows by bucket and key (`storage.mvcc.Store`). Writes belong to an apply batch and are atomic with it."""
+    """Rows by bucket and key (`storage.mvcc.store.Store`). Writes belong to an apply batch and are atomic with it."""
 
     def bucket_put(self, bucket: bytes, key: bytes, value: bytes) -> None: ...
 

@@ -50,7 +50,7 @@ class LeaseRows(Protocol):
 
 
 class KeyDeletion(Protocol):
-    """The part of the store (`storage.mvcc.Store`) that a revocation uses."""
+    """The part of the store (`storage.mvcc.store.Store`) that a revocation uses."""
 
     def begin_transaction(self) -> None: ...
 

@@ -41,7 +41,7 @@ _TO_THE_END: Final = b"\0"
 
 
 class History(Protocol):
-    """The part of `storage.mvcc.Store` that watches use."""
+    """The part of `storage.mvcc.store.Store` that watches use."""
 
     @property
     def revision(self) -> int: ...

@@ -16,7 +16,7 @@ from dualmode.member.watch.watcher import WATCH_LARGE_SLICE_CHANGES, Watcher
 
 
 class RevisionReader(Protocol):
-    """The part of `storage.mvcc.Store` that reads a large revision."""
+    """The part of `storage.mvcc.store.Store` that reads a large revision."""
 
     def changes_page(self, revision: int, start: int, count: int) -> Sequence[Change]:
         """Return up to `count` changes of a revision, from position `start`."""

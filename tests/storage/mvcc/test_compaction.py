@@ -10,9 +10,8 @@ import pytest
 
 from dualmode.errors import NoSpaceError
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.compaction import COMPACTION_RANGE_ROWS, CompactionBounds
-from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import Model
 

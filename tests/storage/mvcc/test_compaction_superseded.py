@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store, rows
+from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.store import Store
 
 
 @pytest.fixture

@@ -9,7 +9,8 @@ import pytest
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store, rows
+from dualmode.storage.mvcc import rows
+from dualmode.storage.mvcc.store import Store
 
 
 @pytest.fixture

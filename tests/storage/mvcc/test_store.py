@@ -8,9 +8,8 @@ import pytest
 from dualmode import errors
 from dualmode.errors import RpcError, StorageError
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.keyvalue import fields
-from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 
 
 @pytest.fixture

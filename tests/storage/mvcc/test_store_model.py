@@ -17,10 +17,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from dualmode import errors
 from dualmode.errors import RpcError
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.changes import Change
 from dualmode.storage.mvcc.keyvalue import Fields, fields
-from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES
+from dualmode.storage.mvcc.store import EMPTY_STORE_BYTES, Store
 from dualmode.storage.rocksdb import LARGE_RECORD_BYTES
 from tests.storage.full_disk import full_disk
 from tests.storage.mvcc.model import ChangeSeen, Model

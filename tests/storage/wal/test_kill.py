@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store
 from dualmode.storage.mvcc.keyvalue import fields
+from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import WriteAheadLog
 
 ROUNDS = 5
@@ -22,7 +22,7 @@ SEGMENT_BYTES = 20_000
 CHILD = """
 import random, sys
 from dualmode.storage.backend import Backend
-from dualmode.storage.mvcc import Store
+from dualmode.storage.mvcc.store import Store
 from dualmode.storage.wal import LogEntry, WriteAheadLog
 log, recovered = WriteAheadLog.open(sys.argv[1] + "/wal", segment_bytes=int(sys.argv[2]))
 store = Store(Backend.open(sys.argv[1] + "/store"))

@@ -40,7 +40,7 @@ class ReadTooLargeError(Exception):
 
 
 class ReadView(Protocol):
-    """The part of the store (`storage.mvcc.Store`) that a range uses."""
+    """The part of the store (`storage.mvcc.store.Store`) that a range uses."""
 
     revision: int
 

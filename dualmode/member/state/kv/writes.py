@@ -15,7 +15,7 @@ _NOTHING: Final = (b"", 0, 0, 0, b"", 0)
 
 
 class WriteView(ranges.ReadView, Protocol):
-    """The part of the store (`storage.mvcc.Store`) that a write uses during an apply batch."""
+    """The part of the store (`storage.mvcc.store.Store`) that a write uses during an apply batch."""
 
     @property
     def current_revision(self) -> int:
