@@ -245,6 +245,7 @@ def test_a_scan_may_be_left_early(run, etcd: Server) -> None:
                 break
             gc.collect()
 
+    gc.collect()  # Warnings about the garbage of earlier tests must not count.
     with warnings.catch_warnings():
         warnings.simplefilter("error")
         run(program)
