@@ -80,6 +80,11 @@ HTTP2_FRAME_TIMEOUT_SECONDS: Final = 30.0
 #: The payload of a ping identifies its purpose.
 KEEPALIVE_PING: Final = b"keepaliv"
 DRAIN_PING: Final = b"draining"
+#: grpc-go sends this ping after any DATA, unless one is outstanding, to find out whether its window is too small.
+BANDWIDTH_PING: Final = bytes((2, 4, 16, 16, 9, 14, 7, 7))
+#: That ping is acknowledged once this much has been sent since the previous one, or else at the next tick. Less cannot
+#: fill a window, and a prompt acknowledgement would add a read and a write to every small call.
+BANDWIDTH_PING_BYTES: Final = 32 * 1024
 
 
 @lru_cache(maxsize=16)  # a process uses only a few sets of options
@@ -155,6 +160,8 @@ class Connection:
         #: The only frame type allowed next, or _ANY. The first frame must be SETTINGS (section 3.4).
         self._expected = SETTINGS
         self._block: _OpenBlock | None = None
+        self._owes_bandwidth_ack = False
+        self._bytes_since_bandwidth_ack = 0
 
     def start(self, now: float) -> None:
         """Queue a client's preface, SETTINGS, and the WINDOW_UPDATE that opens the connection's window."""
@@ -167,7 +174,11 @@ class Connection:
 
     def take_output(self) -> bytes:
         """Remove and return the bytes that are ready to be sent."""
-        return self._outgoing.take()
+        if self._owes_bandwidth_ack and self._bytes_since_bandwidth_ack >= BANDWIDTH_PING_BYTES:
+            self._acknowledge_bandwidth_ping()
+        output = self._outgoing.take()
+        self._bytes_since_bandwidth_ack += len(output)
+        return output
 
     @property
     def open_streams(self) -> int:
@@ -353,6 +364,7 @@ class Connection:
             return self._take_events()
         self._now = now
         self._budgets.refill(now)
+        self._acknowledge_bandwidth_ping()
         try:
             self._check_timeouts(now)
         except Http2ConnectionError as error:
@@ -501,9 +513,18 @@ class Connection:
     def _on_ping(self, flags: int, payload: bytes) -> None:
         if not flags & ACK:
             self._check_ping_rate()
-            self._outgoing.parts.append(build(PING, ACK, 0, payload))
+            self._acknowledge_bandwidth_ping()  # acknowledgements stay in order
+            if payload == BANDWIDTH_PING:
+                self._owes_bandwidth_ack = True
+            else:
+                self._outgoing.parts.append(build(PING, ACK, 0, payload))
         elif payload == DRAIN_PING and self._drain_since is not None:
             self._finish_draining()
+
+    def _acknowledge_bandwidth_ping(self) -> None:
+        if self._owes_bandwidth_ack:
+            self._owes_bandwidth_ack, self._bytes_since_bandwidth_ack = False, 0
+            self._outgoing.parts.append(build(PING, ACK, 0, BANDWIDTH_PING))
 
     def _check_ping_rate(self) -> None:
         """Raise an error if the peer pings too often. Only servers enforce this."""
