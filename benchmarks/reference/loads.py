@@ -33,6 +33,7 @@ def client_context(deployment: Deployment) -> ssl.SSLContext:
     """Return the TLS settings of a client."""
     context = deployment.tls.client_context()
     context.set_alpn_protocols(["h2"])
+    context.set_ecdh_curve("X25519")  # Go's choice; OpenSSL's depends on the machine's configuration
     return context
 
 
