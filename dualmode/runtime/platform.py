@@ -79,6 +79,18 @@ def sync_data(descriptor: int) -> None:
         sync_file(descriptor)
 
 
+def processor_wait_seconds() -> float:
+    """Return how long this thread has been runnable without a processor so far, or 0 if the system does not say."""
+    try:
+        descriptor = os.open("/proc/thread-self/schedstat", os.O_RDONLY)
+        try:
+            return int(os.read(descriptor, 128).split()[1]) / 1e9
+        finally:
+            os.close(descriptor)
+    except (OSError, IndexError, ValueError):
+        return 0.0
+
+
 def allocate(descriptor: int, size_bytes: int) -> None:
     """Extend a file to `size_bytes`, reserving the disk space if the system and the file system can."""
     if hasattr(os, "posix_fallocate"):

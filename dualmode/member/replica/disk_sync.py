@@ -6,7 +6,8 @@ ms it would delay watches and reads.
 
 A score selects the method. A slow inline sync raises it sharply and a fast one lowers it slightly, so a single stall
 changes nothing but two in quick succession do. Timings from the thread include waiting for the GIL and are not used.
-Instead, an occasional sync is tried inline to see whether the disk has recovered.
+Instead, an occasional sync is tried inline to see whether the disk has recovered. Time spent waiting for a
+processor is not the disk's, and the thread would wait just as long, so it is deducted once a sync has been slow.
 
 A single writing client gains nothing from a free loop, and the hand-over adds more than 50% to the cost of its Put. For
 that case, a second score with a higher threshold applies.
@@ -25,6 +26,7 @@ from typing import Final
 import trio
 
 from dualmode.member.replica.disk_watch import DiskWatch
+from dualmode.runtime import platform
 from dualmode.runtime.waking import Signal
 
 #: A disk whose WAL syncs are usually shorter than this is synced on the event loop.
@@ -51,10 +53,10 @@ def _defer_cancellation(_: object) -> trio.lowlevel.Abort:
 class _Score:
     """Tracks whether syncs usually take less than `quick_seconds`."""
 
-    __slots__ = ("_points", "_quick_seconds", "_slow_points")
+    __slots__ = ("_points", "_slow_points", "quick_seconds")
 
     def __init__(self, quick_seconds: float, slow_points: int) -> None:
-        self._quick_seconds = quick_seconds
+        self.quick_seconds = quick_seconds
         self._slow_points = slow_points
         self._points = 0
 
@@ -62,9 +64,13 @@ class _Score:
     def is_quick(self) -> bool:
         return self._points < _TOO_SLOW
 
+    @property
+    def is_in_doubt(self) -> bool:
+        return self._points > 0
+
     def note(self, seconds: float) -> None:
         """Record the duration of an inline sync."""
-        if seconds >= self._quick_seconds:
+        if seconds >= self.quick_seconds:
             self._points = min(self._points + self._slow_points, _TOO_SLOW)
         elif self._points >= _TOO_SLOW:
             self._points = _TOO_SLOW - 1  # A successful probe returns to inline syncs, until the next slow one.
@@ -83,7 +89,9 @@ class DiskSync:
         observe: Callable[[float], None],
         quick_seconds: float = INLINE_SYNC_SECONDS,
         bearable_seconds: float = SINGLE_CLIENT_SYNC_SECONDS,
+        processor_wait_seconds: Callable[[], float] = platform.processor_wait_seconds,
     ) -> None:
+        self._processor_wait_seconds = processor_wait_seconds
         self._observe = observe
         self._quick = _Score(quick_seconds, _SLOW_FOR_MANY)
         self._bearable = _Score(bearable_seconds, _SLOW_FOR_ONE)
@@ -109,6 +117,7 @@ class DiskSync:
 
     def sync_inline(self, sync: Callable[[], None]) -> None:
         """Run `sync` on the event loop and record its duration."""
+        waited_seconds = self._processor_wait_seconds() if self._quick.is_in_doubt else None
         started = self._busy_since = time.perf_counter()
         try:
             sync()
@@ -116,6 +125,8 @@ class DiskSync:
             self._busy_since = 0.0
         seconds = time.perf_counter() - started
         self._observe(seconds)
+        if waited_seconds is not None and seconds >= self._quick.quick_seconds:
+            seconds = max(seconds - (self._processor_wait_seconds() - waited_seconds), 0.0)
         self._until_probe = SYNCS_BETWEEN_PROBES
         self._quick.note(seconds)
         self._bearable.note(seconds)

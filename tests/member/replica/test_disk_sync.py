@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import threading
 
+import pytest
 import trio
 import trio.testing
 
@@ -42,3 +44,13 @@ async def test_waiting_for_a_slow_disk_is_time_limited(autojump_clock: trio.test
     await sync.let_finish()
     assert trio.current_time() - began == disk_sync.LET_FINISH_SECONDS
     sync.close()
+
+
+@pytest.mark.parametrize(("processor_wait_seconds", "is_quick"), [(0, False), (3600, True)])
+def test_waiting_for_a_processor_does_not_make_the_disk_slow(processor_wait_seconds: int, is_quick: bool) -> None:
+    waited_seconds = itertools.count(step=processor_wait_seconds)
+    disk = DiskSync(lambda _: None, quick_seconds=1e-9, processor_wait_seconds=lambda: float(next(waited_seconds)))
+    for _ in range(3):
+        disk.sync_inline(lambda: None)
+    disk.close()
+    assert disk.is_quick == is_quick
