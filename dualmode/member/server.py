@@ -260,6 +260,7 @@ class MemberServer:
             store_guard=self.store_guard,
             needed_index=self._needed_index,
             followed_index=lambda: self.replica.slowest_follower_index,
+            replicated_index=lambda: self.replica.lowest_match_index,
         )
 
     def _needed_index(self) -> int | None:

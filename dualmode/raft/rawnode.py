@@ -137,6 +137,11 @@ class RawNode:
         return self.core.log.commit
 
     @property
+    def last_index(self) -> int:
+        """The index of the last entry in the log, whether or not it is on disk."""
+        return self.core.log.last_index()
+
+    @property
     def applied(self) -> int:
         """The index up to which entries have been reported as applied."""
         return self.core.log.applied

@@ -6,9 +6,12 @@ events itself.
 
     WakeUp     for one worker task; a notification that arrives while the task is busy is remembered
     Signal     for any number of tasks; each checks its own condition and waits again without awaiting in between
+    Alarm      for one task, at a time that callbacks can move without waking it
 """
 
 from __future__ import annotations
+
+import math
 
 import trio
 
@@ -69,3 +72,29 @@ class Signal:
         if self._event is None:
             self._event = trio.Event()
         await self._event.wait()
+
+
+class Alarm:
+    """A movable deadline for one task."""
+
+    __slots__ = ("_deadline", "_scope")
+
+    def __init__(self) -> None:
+        self._deadline = math.inf
+        self._scope: trio.CancelScope | None = None
+
+    def set(self, deadline: float) -> None:
+        """Wake the task at the trio time `deadline`, instead of at the time that was set before."""
+        if deadline != self._deadline:
+            self._deadline = deadline
+            if self._scope is not None:
+                self._scope.deadline = deadline
+
+    async def wait(self) -> None:
+        """Wait until the deadline has passed, and clear it."""
+        scope = self._scope = trio.CancelScope(deadline=self._deadline)
+        try:
+            with scope:
+                await trio.sleep_forever()
+        finally:
+            self._scope, self._deadline = None, math.inf

@@ -1,13 +1,15 @@
 """Events that can be awaited repeatedly."""
 
 import ast
+import math
 from pathlib import Path
 
+import pytest
 import trio
 import trio.testing
 
 import dualmode
-from dualmode.runtime.waking import Signal, WakeUp
+from dualmode.runtime.waking import Alarm, Signal, WakeUp
 
 
 async def test_all_waiters_are_woken_each_time(nursery: trio.Nursery) -> None:
@@ -94,3 +96,20 @@ def test_no_module_replaces_an_event_to_reset_it() -> None:
                     and "self." in ast.unparse(one).partition("=")[0]
                 ]
     assert faults == [], "use dualmode.runtime.waking.WakeUp or Signal"
+
+
+@pytest.mark.parametrize("deadlines", [(5,), (2, 5), (9, 5), (2, math.inf, 5)])
+async def test_an_alarm_rings_once_at_its_last_deadline(deadlines, nursery, autojump_clock) -> None:
+    alarm, rang_at = Alarm(), []
+
+    async def listen() -> None:
+        while True:
+            await alarm.wait()
+            rang_at.append(trio.current_time())
+
+    nursery.start_soon(listen)
+    for deadline in deadlines:
+        alarm.set(deadline)
+        await trio.sleep(0.5)
+    await trio.sleep(20)
+    assert rang_at == [5]

@@ -2,6 +2,8 @@
 
 A log snapshot is the position after an apply batch (`ApplyScheduler.mark`), recorded once a later flush has finished.
 On a full disk it waits for space, and the log grows in the meantime.
+
+Between log snapshots, entries that every member has are dropped from memory, except for the newest ones.
 """
 
 from __future__ import annotations
@@ -61,13 +63,14 @@ class LogCompactor:
         store_guard: trio.Lock,
         needed_index: Callable[[], int | None] = lambda: None,
         followed_index: Callable[[], int | None] = lambda: None,
+        replicated_index: Callable[[], int | None] = lambda: None,
     ) -> None:
         """Create the compactor from the callbacks of the replica.
 
         `mark` returns the store's position between two passes. While `has_space` returns False, only the segments that
         a start needs are kept. `needed_index` returns the index from which a follower that is receiving a snapshot will
         continue, and `followed_index` that of the slowest replicating follower; both return None if there is no such
-        follower.
+        follower. `replicated_index` returns the index up to which every member has the log, or None on a follower.
         """
         self._store = store
         self._log_writer = log_writer
@@ -88,6 +91,9 @@ class LogCompactor:
         self._store_guard = store_guard
         self._needed_index = needed_index
         self._followed_index = followed_index
+        self._replicated_index = replicated_index
+        self._trim_interval_entries = max(snapshot_catch_up_entries // 10, 1)
+        self._trimmed_at_index = newest.index
         self._due: LogSnapshot | None = None
         self._written_bytes = log_writer.written_bytes
         self._wake = WakeUp()
@@ -97,13 +103,29 @@ class LogCompactor:
 
     def note_applied(self, index: int) -> None:
         """Schedule a log snapshot if one is due now that the store has applied `index`."""
-        if self._due is None and self._needs_snapshot(index - self.newest.index):
-            self._due = self._mark()
-            self._written_bytes = self._log_writer.written_bytes
-            self._wake.set()
+        if self._due is not None:
+            return
+        if self._needs_snapshot(index - self.newest.index):
+            self.shorten()
+        elif index - self._trimmed_at_index >= self._trim_interval_entries:
+            self._trimmed_at_index = index
+            self._trim(self._mark())
+
+    def _trim(self, applied: LogSnapshot) -> None:
+        """Drop the entries from memory that no member needs. A leader keeps them for a member that is down."""
+        index, replicated = applied.index - self._snapshot_catch_up_entries, self._replicated_index()
+        self._compact_memory(applied, index if replicated is None else min(index, replicated))
+
+    def _compact_memory(self, applied: LogSnapshot, index: int) -> None:
+        """Drop the entries up to `index` from memory. A peer that needs them gets a snapshot of `applied` or later."""
+        storage = self._storage
+        if applied.index > storage.snapshot().metadata.index:
+            storage.create_snapshot(applied.index, applied.conf_state, b"")
+        if index >= storage.first_index():
+            storage.compact(index)
 
     def shorten(self) -> None:
-        """Schedule a log snapshot immediately, to free space on a nearly full disk."""
+        """Schedule a log snapshot immediately, for example to free space on a nearly full disk."""
         if self._due is None and self._store.applied_index > self.newest.index:
             self._due = self._mark()
             self._written_bytes = self._log_writer.written_bytes
@@ -153,7 +175,7 @@ class LogCompactor:
                 await trio.sleep(self._disk_full_retry_seconds)
         await self._until_writable()
         # Otherwise a newer snapshot from the leader has replaced the store, or is about to.
-        if snapshot.index > self._storage.snapshot().metadata.index:
+        if snapshot.index >= self._storage.snapshot().metadata.index:
             self._finish(snapshot)
 
     async def _flush_and_mark(self, snapshot: LogSnapshot) -> None:
@@ -166,10 +188,7 @@ class LogCompactor:
 
     def _finish(self, snapshot: LogSnapshot) -> None:
         self._in_pass(snapshot.write)
-        self._storage.create_snapshot(snapshot.index, snapshot.conf_state, b"")
-        compact_index = self._compaction_index(snapshot)
-        if compact_index >= self._storage.first_index():
-            self._storage.compact(compact_index)
+        self._compact_memory(snapshot, self._compaction_index(snapshot))
         self.newest = snapshot
         _log.info("saved snapshot", snapshot_index=snapshot.index)
 

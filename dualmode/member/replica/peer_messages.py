@@ -11,6 +11,7 @@ from dataclasses import replace
 from typing import Final
 
 from dualmode.errors import OtherHistoryError
+from dualmode.member.replica.commit_notices import CommitNotices
 from dualmode.member.replica.peers import Peers
 from dualmode.member.replica.raft_node import APPEND_BYTES
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
@@ -20,6 +21,8 @@ from dualmode.runtime import log
 
 _APPEND: Final = MessageType.APPEND
 _ACKNOWLEDGEMENT: Final = MessageType.APPEND_RESPONSE
+_PROPOSAL: Final = MessageType.PROPOSAL
+_SNAPSHOT: Final = MessageType.SNAPSHOT
 
 
 #: Maximum number of forwarded proposals that are held while no leader accepts them, as in etcd.
@@ -104,6 +107,7 @@ class PeerMessages:
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
+        self.commit_notices = CommitNotices()
 
     @property
     def has_arrived(self) -> bool:
@@ -160,6 +164,8 @@ class PeerMessages:
         for message in arrived:
             try:
                 node.step(message)
+                if message.type is _PROPOSAL:
+                    self.commit_notices.note_forwarded(message.sender, node.last_index)
             except ProposalDropped:
                 self.return_proposal(message)
             except RaftError as error:
@@ -179,19 +185,31 @@ class PeerMessages:
         self._acknowledged.clear()
         self._held.tick()
 
-    def send(self, messages: Sequence[Message], commit_moved: bool = False) -> None:
+    def send(self, messages: list[Message], commit_moved: bool = False, now: float | None = None) -> None:
         """Send the messages of a Ready, merging or omitting redundant ones.
 
-        `commit_moved` means that the Ready also has a new hard state.
+        `commit_moved` means that the Ready also has a new hard state. A leader passes the time as `now` if its commit
+        notices may be held back.
         """
         to_peers: list[Message] = []
         for message in merged(messages):
-            if message.type is MessageType.SNAPSHOT:
+            kind = message.type
+            if kind is _SNAPSHOT:
                 self._snapshots.want(message)
-            elif message.type is not MessageType.APPEND_RESPONSE or not self._is_redundant(message, commit_moved):
+            elif kind is not _ACKNOWLEDGEMENT or not self._is_redundant(message, commit_moved):
                 to_peers.append(message)
+        if now is None:
+            self.send_commit_notices()
+        else:
+            to_peers = self.commit_notices.filter(to_peers, commit_moved, now)
         if to_peers:
             self._peers.send(to_peers)
+
+    def send_commit_notices(self) -> None:
+        """Send the commit notices that are being held back, if any."""
+        due = self.commit_notices.release()
+        if due:
+            self._peers.send(due)
 
     def _is_redundant(self, message: Message, commit_moved: bool) -> bool:
         """Record an acknowledgement, and return whether it only repeats the previous one.
@@ -221,7 +239,7 @@ def _describe_data_loss(node: RawNode, sender: int) -> str:
     )
 
 
-def merged(messages: Sequence[Message]) -> Sequence[Message]:
+def merged(messages: list[Message]) -> list[Message]:
     """Return fewer messages with the same effect, in the same order for each recipient.
 
     Consecutive appends become one with the latest commit index, and only the last acknowledgement is kept.

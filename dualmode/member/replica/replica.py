@@ -48,7 +48,7 @@ from dualmode.raft import (
 )
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
-from dualmode.runtime.waking import WakeUp
+from dualmode.runtime.waking import Alarm, WakeUp
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
 
@@ -178,6 +178,7 @@ class Replica:
         self._writes_until_single_client = 0
         self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
+        self._notices_due = Alarm()
         #: The interface for the peer transport.
         self.peer_messages = PeerMessages(
             node, self._wake_up, peers, snapshots, proposal_ticks=max(1, round(request_timeout_seconds / tick_seconds))
@@ -185,6 +186,7 @@ class Replica:
         self.peer_messages.take_back = pending.take_back
         self.install = install
         self._ticks_due = 0
+        self._now: Callable[[], float] = trio.current_time
         self._ticked_at = 0.0
         self._space_checked_at = -math.inf
 
@@ -225,6 +227,11 @@ class Replica:
         followers = (one for peer, one in self.node.status().progress.items() if peer != self.node.id)
         return min((one.match for one in followers if one.state is ProgressState.REPLICATE), default=None)
 
+    @property
+    def lowest_match_index(self) -> int | None:
+        """The index up to which every member has the log, or None if this member is not the leader."""
+        return min([one.match for one in self.node.status().progress.values()], default=None)
+
     def hurry(self, ticks: int) -> None:
         """Advance Raft's clock by `ticks`, to shorten the wait for the first election."""
         self._ticks_due += ticks
@@ -255,8 +262,10 @@ class Replica:
 
     async def run(self) -> None:
         """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
+        self._now = trio.lowlevel.current_clock().current_time  # The same time, without looking up the runner.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
+            nursery.start_soon(self._send_commit_notices)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.
                 await self._work()
@@ -304,6 +313,12 @@ class Replica:
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
             self._process_inline()
+
+    async def _send_commit_notices(self) -> None:
+        while True:
+            await self._notices_due.wait()
+            with self._flusher:
+                self.peer_messages.send_commit_notices()
 
     # --- The write path ----------------------------------------------------------------------------------------
 
@@ -381,7 +396,7 @@ class Replica:
             )
         batch = _Batch(ready, stage)
         if stage == _BEFORE_WRITE:
-            self._send(ready)
+            self._send(batch)
         return batch
 
     def _complete_now(self, batch: _Batch) -> bool:
@@ -427,7 +442,7 @@ class Replica:
         if ready.must_sync or ready.snapshot is not None:
             batch.trace.step("wrote and synced the log")
         if batch.send_stage == _AFTER_WRITE:
-            self._send(ready)
+            self._send(batch)
         if ready.read_states:
             for state in ready.read_states:
                 self.pending.reads.on_index(state.context, state.index)
@@ -437,7 +452,7 @@ class Replica:
         """Report `batch` to Raft as done; with `applied`, its committed entries only up to that index."""
         ready, trace = batch.ready, batch.trace
         if batch.send_stage == _AFTER_APPLY:
-            self._send(ready)
+            self._send(batch)
         trace.step("applied and responded")
         self.node.advance(ready, applied)
         self._note_leadership()
@@ -478,11 +493,18 @@ class Replica:
                 self._wake.set()
         await trio.lowlevel.checkpoint()
 
-    def _send(self, ready: Ready) -> None:
-        if ready.messages:
-            self._flusher.is_gathering = True
-            self.peer_messages.send(ready.messages, commit_moved=ready.hard_state is not None)
-            self._flusher.flush()
+    def _send(self, batch: _Batch) -> None:
+        ready = batch.ready
+        if not ready.messages:
+            return
+        self._flusher.is_gathering = True
+        # Only a leader sends before it writes, and not if the batch commits a change of members.
+        now = self._now() if batch.send_stage == _BEFORE_WRITE else None
+        self.peer_messages.send(ready.messages, ready.hard_state is not None, now)
+        self._flusher.flush()
+        deadline = self.peer_messages.commit_notices.deadline
+        if deadline != math.inf:  # Otherwise the alarm stays set, because moving it costs more than a rare wake-up.
+            self._notices_due.set(deadline)
 
     @property
     def _may_change_members(self) -> bool:

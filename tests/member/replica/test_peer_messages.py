@@ -22,6 +22,7 @@ class Node:
         self.told: list[object] = []
         self.id = 1
         self.leader = 1
+        self.last_index = 0
         self.takes_proposals = True
 
     def step(self, message: Message) -> None:

@@ -272,7 +272,7 @@ async def test_a_former_leaders_own_proposals_are_not_forwarded_to_its_successor
         node, pending = member.replica.node, member.replica.pending
         await ask(member, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
         sent: list[Message] = []
-        member.replica.peer_messages.send = lambda messages, commit_moved=False: sent.extend(messages)  # type: ignore[method-assign]
+        member.replica.peer_messages.send = lambda messages, *_: sent.extend(messages)  # type: ignore[method-assign]
         reply, anybody, request = AwaitableReply(), AwaitableReply(), pb.LeaseRevokeRequest(ID=7)
         pending.propose_as_leader(requests.LEASE_REVOKE, request.SerializeToString(), request, reply)
         pending.propose(requests.PUT, put(b"a").SerializeToString(), put(b"a"), anybody)

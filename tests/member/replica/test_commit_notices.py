@@ -1,0 +1,104 @@
+"""A leader's commit notices are held back only while another append is likely and no follower is waiting."""
+
+import math
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+
+import pytest
+import trio
+
+from dualmode.api import etcdserverpb as pb
+from dualmode.member.replica.commit_notices import CommitNotices
+from dualmode.member.server import MemberServer
+from dualmode.member.state import requests
+from dualmode.raft import Entry, Message, MessageType
+from dualmode.rpc.local_calls import AwaitableReply
+from tests.member.cluster.group import NAMES, Group, ask, outcome, until
+
+PUT = pb.PutRequest(key=b"a")
+
+
+def append(to: int, commit: int, entries: int = 0) -> Message:
+    return Message(MessageType.APPEND, to=to, commit=commit, entries=[Entry()] * entries)
+
+
+def after_two_writes(gap_seconds: float = 0.5) -> CommitNotices:
+    """Return the notices of a leader whose second write was sent at time 10, `gap_seconds` after the first commit."""
+    notices = CommitNotices(delay_seconds=1)
+    assert notices.filter([append(2, 1)], True, 10 - gap_seconds) == [append(2, 1)]
+    assert notices.filter([append(2, 1, entries=1)], False, 10) == [append(2, 1, entries=1)]
+    return notices
+
+
+def test_a_notice_is_sent_immediately_if_writes_are_sparse():
+    notices = after_two_writes(gap_seconds=1.5)
+    assert notices.filter([append(2, 2)], True, 10) == [append(2, 2)]
+    assert notices.deadline == math.inf
+
+
+def test_the_next_append_supersedes_a_notice():
+    notices = after_two_writes()
+    assert notices.filter([append(2, 2)], True, 10) == []
+    assert notices.filter([append(2, 2, entries=1)], False, 10.5) == [append(2, 2, entries=1)]
+    assert (notices.deadline, notices.release()) == (math.inf, [])
+
+
+def test_a_later_notice_does_not_extend_the_deadline():
+    notices = after_two_writes()
+    assert notices.filter([append(2, 2)], True, 10) + notices.filter([append(2, 3)], True, 10.9) == []
+    assert (notices.deadline, notices.release()) == (11, [append(2, 3)])
+    assert notices.filter([append(2, 4)], True, 11) == [append(2, 4)]  # The expected append did not come.
+
+
+@pytest.mark.parametrize("kind", [MessageType.READ_INDEX_RESPONSE, MessageType.HEARTBEAT, MessageType.TIMEOUT_NOW])
+def test_any_other_message_takes_the_notice_along(kind):
+    notices = after_two_writes()
+    notices.filter([append(2, 2), append(3, 2)], True, 10)
+    assert notices.filter([Message(kind, to=2)], False, 10) == [append(2, 2), Message(kind, to=2)]
+    assert notices.release() == [append(3, 2)]
+
+
+def test_a_follower_is_told_immediately_until_its_write_is_committed():
+    notices = after_two_writes()
+    notices.note_forwarded(2, 3)
+    sent = [notices.filter([append(2, commit), append(3, commit)], True, 10) for commit in (2, 3, 4)]
+    assert sent == [[append(2, 2)], [append(2, 3)], []]
+
+
+def test_a_probe_is_not_held():
+    assert after_two_writes().filter([append(2, 1)], False, 10) == [append(2, 1)]
+
+
+@asynccontextmanager
+async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIterator[tuple[Group, MemberServer]]:
+    """Yield a cluster and its leader after a few writes. No heartbeat delivers the commit index."""
+    async with trio.open_nursery() as nursery:
+        group = Group(directory, nursery, heartbeat_seconds=1000, election_seconds=10_000)
+        members = [await group.start(name) for name in NAMES]
+        await until(lambda: all(len(member.replica.conf_state.voters) == 3 for member in members))
+        members[0].replica.node.campaign()
+        members[0].replica.hurry(0)
+        leader = await group.leader()
+        leader.replica.peer_messages.commit_notices = CommitNotices(delay_seconds)
+        for _ in range(3):
+            await ask(leader, requests.PUT, PUT)
+        yield group, leader
+        for name in NAMES:
+            await group.stop(name)
+        nursery.cancel_scope.cancel()
+
+
+async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
+    async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
+        reader, writer = (member for member in group.members.values() if member is not leader)
+        assert reader.store.revision < leader.store.revision == 4
+        read = AwaitableReply()
+        reader.replica.pending.when_readable(lambda: read.reply(b"%d" % reader.store.revision), read)
+        assert await outcome(read) == b"4"
+        assert pb.PutResponse.FromString(await ask(writer, requests.PUT, PUT)).header.revision == 5
+
+
+async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
+    async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
+        await group.check_equal()
