@@ -22,10 +22,9 @@ from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-#: -O2 takes 50% longer to compile, and its gain of about 10% on Puts is within the noise between runs.
-OPTIMISATION = "1"
-#: The library's functions are called only from within it, so calls need no indirection.
-FLAGS = ("-fPIC", "-fvisibility=hidden", "-w")
+OPTIMISATION = "2"
+#: The library's functions are called only from within it, and Python's need no lazy binding.
+FLAGS = ("-fPIC", "-fvisibility=hidden", "-fno-plt", "-w")
 UNITS_FOR_EACH_CORE = 4
 #: The oldest glibc that a portable wheel supports, and the corresponding platform tag.
 GLIBC = "2.17"

@@ -12,13 +12,13 @@ from __future__ import annotations
 
 import math
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any, Protocol
 
 import trio
 
 from dualmode import limits
-from dualmode.edge.flusher import Flusher
+from dualmode.edge.flusher import Flusher, FlusherMember
 from dualmode.edge.polling import Polling
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.errors import PeerError
@@ -37,6 +37,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
+from dualmode.http.native.client import ClientConnection
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -91,12 +92,12 @@ class SharedRounds:
                 connection.flush()
 
 
-class UpstreamConnection:
+class UpstreamConnection(FlusherMember):
     """An established connection, created by `connect`. It takes new streams while `is_open` is true."""
 
     def __init__(self, socket_stream: SocketStream, http: HttpClientConnection, target: Url, flusher: Flusher) -> None:
+        super().__init__()
         self.target = target
-        self.is_dirty = False
         #: Set when no new stream can be opened, because the server is going away or the connection has closed.
         self.leaving = trio.Event()
         #: Set when the connection has closed.
@@ -104,7 +105,7 @@ class UpstreamConnection:
         #: Set when the first bytes arrive from the server.
         self.greeted = trio.Event()
         self._socket_stream = socket_stream
-        self._http = http
+        self._http: ClientConnection | HttpClientConnection = http
         self._flusher = flusher
         self._sinks: dict[int, ResponseSink] = {}
         self._is_over = False
@@ -250,7 +251,7 @@ class UpstreamConnection:
 
     async def _receive(self, first: bytes) -> None:
         data: bytes | None = first
-        while self._process(data):
+        while self._process(data, trio.current_time()):
             if self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
                 await self._socket_stream.wait_for_capacity()
             rounds = self.rounds
@@ -261,14 +262,17 @@ class UpstreamConnection:
             else:
                 return
 
-    def _process(self, data: bytes | None) -> bool:
+    def _process(self, data: bytes | None, now: float) -> bool:
         """Handle one read, which is None at the end of the stream. Return whether to keep reading."""
         if data == b"":  # TLS has no complete record yet
             return True
-        with self._flusher:
-            now = self.received_at = trio.current_time()
+        self.received_at = now
+        self._flusher.is_gathering = True
+        try:
             self._handle(self._http.receive(data or b"", now))
             self._flusher.mark(self)
+        finally:
+            self._flusher.flush()
         if data is None or self._socket_stream.is_finishing:
             return False
         if not self._is_greeted:
@@ -294,8 +298,9 @@ class UpstreamConnection:
         return result
 
     def _on_readable(self) -> None:
+        assert self.rounds is not None
         try:
-            if not self._process(self._socket_stream.receive_now()):
+            if not self._process(self._socket_stream.receive_now(), self.rounds.polling.now):
                 self._stop_polling(False)
             elif self._socket_stream.unsent_bytes > limits.CONNECTION_UNSENT_BYTES:
                 self._stop_polling(True)
@@ -310,7 +315,7 @@ class UpstreamConnection:
             rounds.polling.forget(self._socket_stream.sock)
             handover.set()
 
-    def _handle(self, events: Sequence[Event]) -> None:
+    def _handle(self, events: list[Event]) -> None:
         if events and isinstance(events[-1], ConnectionEnded):
             # Recorded first, so that the resets before it are reported as a lost connection.
             self._is_over = True
@@ -391,7 +396,7 @@ class UpstreamConnection:
                 call()
 
     def flush(self) -> None:
-        """Sends what the engine has; called by the flusher."""
+        """Write the engine's output. The flusher calls this."""
         if self.rounds is not None and self.rounds.defer_flush(self):
             return
         if self._at_flush:
@@ -411,9 +416,6 @@ class UpstreamConnection:
                 "connection to a server failed; this is a bug in dualmode, please report it", server=str(self.target)
             )
             self.abort()
-
-    def send_now(self) -> None:
-        """Do nothing. `flusher.Flushable` requires this method, but requests can wait for `flush`."""
 
     async def look_at_timers(self) -> None:
         """Enforce the keepalive, SETTINGS and close timeouts. Runs as a task alongside `run`."""

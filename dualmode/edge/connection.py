@@ -84,6 +84,7 @@ class Connection(FlusherMember):
         "_http1",
         "_is_past_max_age",
         "_left_at_deadline",
+        "_polling",
         "_server",
         "_socket_stream",
         "_streams",
@@ -99,12 +100,13 @@ class Connection(FlusherMember):
         super().__init__()
         self._server = server
         self._flusher = server.flusher
+        self._polling = server.polling
         self._socket_stream = SocketStream(sock, server.start_task, self._sent_all)
         self._handshake: Handshake | None = Handshake(
             self._socket_stream, address, server.options.tls, server.now, allows_plain, allows_tls
         )
-        #: Naming the usual engine lets compiled code call its methods directly.
-        self._http: Http2ServerConnection | HttpServerConnection | None = None
+        #: Naming the usual engines lets compiled code call their methods directly.
+        self._http: Http2ServerConnection | Http1ServerConnection | HttpServerConnection | None = None
         #: The same engine if it is HTTP/1.1, which needs extra handling in `_pause` and `flush`.
         self._http1: Http1ServerConnection | None = None
         self._wanted = Signal()
@@ -201,7 +203,7 @@ class Connection(FlusherMember):
     def begin(self) -> bool:
         """Start watching the socket for input. If that fails, close the connection and return False."""
         try:
-            self._server.polling.watch(self._socket_stream.sock, self._on_readable)
+            self._polling.watch(self._socket_stream.sock, self._on_readable)
         except (OSError, trio.ClosedResourceError):
             self.abort()  # the kernel's limit on watched descriptors is reached, or the server has stopped
             return False
@@ -222,7 +224,7 @@ class Connection(FlusherMember):
         assert self._deadline is not None
         step = partial(self._resume_handshake, self._deadline - self._server.now())
         self._deadline = None
-        self._server.polling.forget(self._socket_stream.sock)
+        self._polling.forget(self._socket_stream.sock)
         self._server.handshakes.defer(step, is_started=self._socket_stream.tls is not None)
 
     def _resume_handshake(self, remaining_seconds: float) -> None:
@@ -247,7 +249,7 @@ class Connection(FlusherMember):
                 if self._http is None:
                     self._open(data)
                 elif data != b"":  # a TLS record may be incomplete
-                    self._take_in(data)
+                    self._take_in(data, self._polling.now)
             if self.is_ending:
                 self._linger()
             elif not self._wants_input:
@@ -287,22 +289,25 @@ class Connection(FlusherMember):
             http = self._http1 = options.http1(classify, scheme)
         self._http = http
         self._deadline = None  # the engine's own timers apply from here on
-        http.start(self._server.now())
+        now = self._server.now()
+        http.start(now)
         if handshake.received:
-            self._take_in(handshake.received)
+            self._take_in(handshake.received, now)
         else:  # no plaintext yet, but the server can send its preface
-            self._flusher.mark(self)
+            self.send_now()
 
-    def _take_in(self, data: bytes | None) -> None:
+    def _take_in(self, data: bytes | None, now: float) -> None:
         """Handle every event in `data` and write the responses together. None means that the peer has half-closed."""
         http, flusher = self._http, self._flusher
         assert http is not None
-        with flusher:
-            events = http.receive(data or b"", self._server.now())
-            self._streams.handle(self, events)
-            if self._http1 is not None and self._server.polling.has_peer_ended:
+        flusher.is_gathering = True
+        try:
+            self._streams.handle(self, http.receive(data or b"", now))
+            if self._http1 is not None and self._polling.has_peer_ended:
                 self._server.options.on_reset()  # the client may be gone, so queued work should check first
             flusher.mark(self)
+        finally:
+            flusher.flush()
         if data is None and (self._http1 is None or self._http1.is_finished):
             self._end()
 
@@ -315,7 +320,7 @@ class Connection(FlusherMember):
 
     def _wait_in_task(self, wait: Callable[[], Awaitable[None]]) -> None:
         """Stop reading and run `wait` in a task, which resumes reading or closes the connection."""
-        self._server.polling.forget(self._socket_stream.sock)
+        self._polling.forget(self._socket_stream.sock)
         self._server.start_task(wait)
 
     async def _check_names(self) -> None:
@@ -468,7 +473,7 @@ class Connection(FlusherMember):
             return
         self.is_ending = self.is_dirty = True  # staying dirty keeps it out of the flusher
         self._wanted.set()
-        self._server.polling.forget(self._socket_stream.sock, is_closing=True)
+        self._polling.forget(self._socket_stream.sock, is_closing=True)
         self._socket_stream.abort()
         if self._http is not None and not self._streams.are_over:
             try:

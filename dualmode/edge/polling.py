@@ -39,6 +39,8 @@ class Polling:
         self._dispatcher = trio.Lock()
         #: Whether the peer of the socket that is being dispatched has closed its half of the connection.
         self.has_peer_ended = False
+        #: The trio time at which the current round began.
+        self.now = 0.0
 
     async def run(self) -> None:
         """Dispatch until cancelled.
@@ -60,14 +62,16 @@ class Polling:
     async def _dispatch_forever(self) -> None:
         if self._epoll.closed:
             await trio.sleep_forever()  # The other users have shut down, and `watch` refuses new sockets.
+        now = trio.lowlevel.current_clock().current_time
         with IdleWait(self._epoll.fileno()) as idle:
             while True:
                 await trio.lowlevel.wait_readable(self._epoll.fileno())
-                self._dispatch_round()
+                self._dispatch_round(now())
                 while idle.wait():
-                    self._dispatch_round()
+                    self._dispatch_round(now())
 
-    def _dispatch_round(self) -> None:
+    def _dispatch_round(self, now: float) -> None:
+        self.now = now
         flusher, watchers = self._flusher, self._watchers
         ready: list[tuple[int, int]] = self._epoll.poll(0, self._reads_per_round)
         if len(ready) == self._reads_per_round:

@@ -1,8 +1,8 @@
 """The server that accepts connections, owns their tasks, drives their timers and shuts them down gracefully.
 
-One nursery holds all tasks of a server: the accept loops, the poller, stream handlers, writers for slow connections and
-the ticker. An error in a connection or route closes only that connection or stream. Only a failed listener stops the
-server.
+One nursery holds all tasks of a server: the poller, one for each listener, stream handlers, writers for slow
+connections and the ticker. An error in a connection or route closes only that connection or stream. Only a failed
+listener stops the server.
 """
 
 from __future__ import annotations
@@ -148,11 +148,35 @@ class Server:
         try:
             while True:
                 await self._until_capacity()
-                await trio.lowlevel.wait_readable(listener.sock)
-                if not self._accept_some(listener):
+                if not await self._accept_while_possible(listener):
                     await trio.sleep(self.options.accept_pause_seconds)
         finally:
-            listener.close()  # not earlier: a socket must not be closed while a task waits for it
+            listener.close()  # not earlier: a socket must not be closed while it is watched
+
+    async def _accept_while_possible(self, listener: Listener) -> bool:
+        """Let the poller accept until the connection limit (return True) or descriptors (False) are exhausted."""
+        stopped = trio.Event()
+        has_resources = True
+        failure: Exception | None = None
+
+        def on_readable() -> None:
+            nonlocal has_resources, failure
+            try:
+                has_resources = self._accepting.cancel_called or self._accept_some(listener)
+            except Exception as error:  # A polling callback must not raise.
+                failure = error
+            if failure is not None or not has_resources or len(self.connections) >= self.options.connections:
+                self.polling.forget(listener.sock)
+                stopped.set()
+
+        self.polling.watch(listener.sock, on_readable)
+        try:
+            await stopped.wait()
+        finally:
+            self.polling.forget(listener.sock)
+        if failure is not None:
+            raise failure
+        return has_resources
 
     def _accept_some(self, listener: Listener) -> bool:
         """Accept waiting connections, up to the limits. Return False if descriptors or memory have run out."""

@@ -33,10 +33,11 @@ class ChunkedBody:
         """Return the body bytes contained in `data`. Raises `PeerError` for invalid framing."""
         if self._rest:
             data, self._rest = self._rest + data, b""
-        if not self._is_in_chunk and not self.is_over and (whole := _HEAD.match(data)) is not None:
-            start, end_of_content = whole.end(), len(data) - 2
-            if 0 < int(whole[1], 16) == end_of_content - start and data.endswith(_END):
-                return data[start:end_of_content]  # The usual case: exactly one chunk.
+        if not self._is_in_chunk and not self.is_over:
+            start = data.find(_END) + 2
+            content = data[start:-2]
+            if content and data[:start] == b"%x\r\n" % len(content) and data.endswith(_END):
+                return content  # The usual case: exactly one chunk.
         chunks: list[bytes] = []
         position = 0
         while not self.is_over:

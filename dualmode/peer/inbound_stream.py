@@ -62,7 +62,7 @@ class InboundStream:
                 with trio.move_on_at(received_at + timeout_seconds):
                     await self._ended.wait()
                 if not self._ended.is_set():
-                    self._on_readable()  # If this process was stalled, the peer's data is waiting in the socket.
+                    self._read(trio.current_time())  # If this process was stalled, data is waiting in the socket.
                 if self._received_at == received_at and not self._ended.is_set():
                     raise trio.TooSlowError
         finally:
@@ -71,12 +71,15 @@ class InboundStream:
             raise self._error
 
     def _on_readable(self) -> None:
+        self._read(self._polling.now)
+
+    def _read(self, now: float) -> None:
         try:
             data = self._socket_stream.receive_now()
             if data is None:
                 raise PeerError("the peer closed the connection")
             if data:
-                self._received_at = trio.current_time()
+                self._received_at = now
                 self._deliver(data)
         except Exception as error:  # A polling callback must not raise, so `run` raises it.
             self._error = error

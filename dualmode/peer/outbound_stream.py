@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from dualmode.edge.connection import Connection
 from dualmode.http.routing import Link
 from dualmode.peer.append_stream import AppendEncoder, EntryBlocks
 from dualmode.peer.message_stream import MessageEncoder
@@ -24,7 +25,7 @@ class OutboundStream:
 
     def __init__(self, link: Link, stream_id: int, kind: str, blocks: EntryBlocks, unsent_bytes: int) -> None:
         self._unsent_bytes = unsent_bytes
-        self.link = link
+        self.link: Connection | Link = link
         self.stream_id = stream_id
         self.encoder: AppendEncoder | MessageEncoder = AppendEncoder(blocks) if kind == APPEND else MessageEncoder()
 
@@ -32,8 +33,8 @@ class OutboundStream:
         """Send `messages` and return their encoded size, or 0 if they were dropped because the peer is not reading."""
         if self.link.unsent_bytes(self.stream_id) > self._unsent_bytes:
             return 0
-        encode = self.encoder.encode
-        data = b"".join([encode(message) for message in messages])
+        encoder = self.encoder
+        data = b"".join([encoder.encode(message) for message in messages])
         self.link.send_data(self.stream_id, data)
         return len(data)
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from dualmode.raft.errors import Compacted, StorageUnready, Unavailable, fatal
-from dualmode.raft.storage import Storage
+from dualmode.raft.storage import MemoryStorage, Storage
 from dualmode.raft.types import NO_LIMIT, Entry, Logger, Snapshot, entries_size, limit_size
 from dualmode.raft.unstable import Unstable
 
@@ -38,7 +38,7 @@ class Log:
     )
 
     def __init__(self, storage: Storage, logger: Logger, max_applying_size: int = NO_LIMIT) -> None:
-        self.storage = storage
+        self.storage: MemoryStorage | Storage = storage
         self.logger = logger
         self.unstable = Unstable(storage.last_index() + 1, logger)
         self.commit = self.applying = self.applied = storage.first_index() - 1

@@ -46,7 +46,17 @@ from tests.raft.recording import RecordingLogger
 ELECTION_TICKS = 10
 
 
-class Disk(MemoryStorage):
+class ExtensibleStorage:
+    """A `MemoryStorage` whose methods can be overridden, which a compiled class does not allow."""
+
+    def __init__(self) -> None:
+        self._memory = MemoryStorage()
+
+    def __getattr__(self, name):
+        return getattr(self._memory, name)
+
+
+class Disk(ExtensibleStorage):
     """A storage that creates a snapshot of the applied state on request, as an application does."""
 
     def __init__(self, member: Member) -> None:

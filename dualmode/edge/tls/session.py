@@ -32,12 +32,23 @@ class PeerChain:
 class TlsSession:
     """Either end of a TLS connection over memory buffers. A client begins by calling `start`."""
 
-    __slots__ = ("_incoming", "_outgoing", "_peer_chain", "_pending", "_tls", "is_closed_by_peer", "is_established")
+    __slots__ = (
+        "_incoming",
+        "_outgoing",
+        "_peer_chain",
+        "_pending",
+        "_records",
+        "_tls",
+        "is_closed_by_peer",
+        "is_established",
+    )
 
     def __init__(self, context: ssl.SSLContext, *, server_side: bool, server_hostname: str | None = None) -> None:
         self._incoming = ssl.MemoryBIO()
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side, server_hostname)
+        #: The C object behind `_tls`, whose `read` and `write` the standard library only wraps.
+        self._records: Any = getattr(self._tls, "_sslobj")  # noqa: B009
         self._pending: list[bytes] = []
         self._peer_chain: PeerChain | None = None
         self.is_established = False
@@ -62,7 +73,7 @@ class TlsSession:
             return b""
         plaintext = self._read_record()
         # OpenSSL takes one record at a time from the buffer. Checking for more is cheaper than a read that raises.
-        if not plaintext or not self._has_input():
+        if not plaintext or (data and not self._incoming.pending):
             return plaintext
         records = [plaintext]
         while plaintext and self._has_input():
@@ -78,7 +89,7 @@ class TlsSession:
             self._pending.append(plaintext)
             return
         try:
-            self._tls.write(plaintext)
+            self._records.write(plaintext)
         except ssl.SSLError as error:
             raise as_peer_error("TLS", error) from error
 
@@ -124,7 +135,7 @@ class TlsSession:
         """Return the serial numbers and the expiry time of the peer's chain, which is empty if the peer sent none."""
         if self._peer_chain is None:
             # The public methods exist only since Python 3.13, and return DER that would have to be parsed again.
-            connection: Any = getattr(self._tls, "_sslobj")  # noqa: B009
+            connection = self._records
             sent = [one.get_info() for one in connection.get_unverified_chain() or ()]
             verified = [one.get_info() for one in connection.get_verified_chain() or ()]
             if not verified and self.certificate:  # a resumed session
@@ -156,7 +167,7 @@ class TlsSession:
         if self.is_closed_by_peer:
             return b""
         try:
-            data = self._tls.read(_RECORD_BYTES)
+            data: bytes = self._records.read(_RECORD_BYTES)
         except ssl.SSLWantReadError:
             return b""
         except (ssl.SSLZeroReturnError, ssl.SSLEOFError):

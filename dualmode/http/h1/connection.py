@@ -11,7 +11,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final
+from typing import Final
+
+import h11
 
 from dualmode import limits
 from dualmode.http.h1.exchange import BODILESS, Exchange, may_be_chunked, with_length
@@ -47,12 +49,6 @@ from dualmode.http.interface import (
     StreamReset,
     streamed_at_most,
 )
-from dualmode.runtime.lazy_imports import lazily
-
-if TYPE_CHECKING:
-    import h11
-else:
-    h11 = lazily("h11")
 
 #: The maximum size of a request line and its headers.
 HTTP1_HEADER_BYTES: Final = 64 * 1024

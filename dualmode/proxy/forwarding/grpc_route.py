@@ -7,6 +7,7 @@ control or queueing. Other requests, and responses that arrive in several reads,
 from __future__ import annotations
 
 from dualmode.client.connection import UpstreamConnection
+from dualmode.edge.connection import Connection
 from dualmode.errors import Code, RpcError
 from dualmode.http.interface import WHOLE_OR_STREAMED, ErrorCode, Pairs, RequestHead
 from dualmode.http.routing import Link, Sink
@@ -67,7 +68,7 @@ class BufferedCall:
         self._deadlines = deadlines
         #: Managed by `Deadlines`; 0 if the call has no deadline.
         self.deadline_seconds = 0.0
-        self._link = link
+        self._link: Connection | Link = link
         self._stream_id = stream_id
         self._head = head
         self._body = body

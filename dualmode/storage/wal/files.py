@@ -123,11 +123,9 @@ def preallocate(descriptor: int, size: int) -> None:
 
 def write_all(descriptor: int, data: bytes, offset: int) -> None:
     """Write all of `data` at `offset`. Raises `OSError`, possibly after a partial write."""
-    view = memoryview(data)
-    while view:
-        written = os.pwrite(descriptor, view, offset)
-        view = view[written:]
-        offset += written
+    written = os.pwrite(descriptor, data, offset)
+    while written < len(data):
+        written += os.pwrite(descriptor, memoryview(data)[written:], offset + written)
 
 
 @contextmanager

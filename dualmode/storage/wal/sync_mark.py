@@ -19,7 +19,7 @@ from dualmode.storage.wal.records import extend_crc
 SYNC_MARK_NAME: Final = "synced"
 #: The segment's sequence number and the offset in it, followed by their CRC-32C.
 _POSITION: Final = struct.Struct("<QQ")
-_CRC_BYTES: Final = 4
+_CRC: Final = struct.Struct("<I")
 
 
 def read_sync_mark(directory: Path) -> tuple[int, int]:
@@ -36,7 +36,7 @@ def read_sync_mark(directory: Path) -> tuple[int, int]:
 
 
 def _with_crc(position: bytes) -> bytes:
-    return position + extend_crc(0, position).to_bytes(_CRC_BYTES, "little")
+    return position + _CRC.pack(extend_crc(0, position))
 
 
 class SyncMark:

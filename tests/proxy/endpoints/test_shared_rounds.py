@@ -65,7 +65,7 @@ async def test_the_requests_of_a_round_are_written_together_at_its_end(case: Cas
 async def test_a_request_reported_as_unsent_is_never_sent(case: Case) -> None:
     """It is retried at another member, so sending it after all could apply a write twice."""
     case.forward(b"a write")
-    case.connection._process(b"this is not an HTTP/2 frame")
+    case.connection._process(b"this is not an HTTP/2 frame", 0.0)
     case.flusher.end_round()
     assert case.may_have_left == [False]
     assert b"a write" not in case.received()

@@ -12,17 +12,17 @@ from dualmode.raft import (
     EntryType,
     HardState,
     Logger,
-    MemoryStorage,
     Message,
     RawNode,
     Snapshot,
     SnapshotMetadata,
     decode_change,
 )
+from tests.raft.group import ExtensibleStorage
 from tests.raft.language.changes import CommandError
 
 
-class HistoryStorage(MemoryStorage):
+class HistoryStorage(ExtensibleStorage):
     """A storage that returns the application's newest snapshot instead of the one that the log started from."""
 
     def __init__(self, initial: Snapshot) -> None:
