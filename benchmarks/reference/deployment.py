@@ -80,7 +80,9 @@ class Deployment:
 
 
 @contextlib.contextmanager
-def deployed(programs: Sequence[str], directory: Path, flags: Sequence[str] = ()) -> Iterator[Deployment]:
+def deployed(
+    programs: Sequence[str], directory: Path, flags: Sequence[str] = (), client_is_root: bool = False
+) -> Iterator[Deployment]:
     """Run one member for each of `programs`, which are keys of `targets.PROGRAMS` or paths of etcd binaries."""
     deployment = Deployment([], [free_port() for _ in programs], make_certificates(directory / "tls"))
     peer_urls = {f"m{number}": f"https://127.0.0.1:{free_port()}" for number in range(len(programs))}
@@ -103,7 +105,7 @@ def deployed(programs: Sequence[str], directory: Path, flags: Sequence[str] = ()
             member.launch()
         for member in deployment.members:
             member.process.wait_ready()
-        _prepare(deployment)
+        _prepare(deployment, client_is_root)
         yield deployment
 
 
@@ -129,7 +131,7 @@ def _etcd_flags(program: str) -> list[str]:
     return [f"--listen-client-http-urls=https://127.0.0.1:{free_port()}"]
 
 
-def _prepare(deployment: Deployment) -> None:
+def _prepare(deployment: Deployment, client_is_root: bool) -> None:
     """Write the initial keys, create the users and enable authentication."""
     permission = authpb.Permission(permType=authpb.Permission.READWRITE, key=PREFIX, range_end=PREFIX[:-1] + b"0")
     with connect(deployment.leader()) as client:
@@ -139,6 +141,8 @@ def _prepare(deployment: Deployment) -> None:
             ask(client, "RoleAdd", name=name)
             ask(client, "UserGrantRole", user=name, role=name)
         ask(client, "RoleGrantPermission", name=_USER, perm=permission)
+        if client_is_root:
+            ask(client, "UserGrantRole", user=_USER, role="root")
         ask(client, "AuthEnable")
     for member in deployment.members:  # a linearizable read waits until the member has enabled authentication
         with connect(member) as client:

@@ -1,0 +1,165 @@
+"""The CPU time that the reference deployment spends as the store of a real kube-apiserver.
+
+    python -m benchmarks.reference.kubernetes --apiserver path/to/kube-apiserver --program etcd --program compiled
+
+The API server starts on an empty cluster. Clients then create, update, read, list and delete ConfigMaps while one watch
+follows them. Every response is checked, and the watch must see each change exactly once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import json
+import secrets
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from statistics import median
+from typing import Any, Final
+
+import click
+import httpx
+
+from benchmarks.reference.deployment import Deployment, deployed
+from benchmarks.reference.loads import OBJECT_BYTES
+from benchmarks.targets import PROGRAMS_OPTION
+from tests.interop.processes import ServerProcess, free_port
+
+_OBJECTS: Final = "/api/v1/namespaces/kube-public/configmaps"
+_CLIENTS: Final = 8
+_PAGE_OBJECTS: Final = 500
+_TIMEOUT_SECONDS: Final = 60.0
+
+
+@contextlib.contextmanager
+def api_server(program: str, cluster: Deployment, directory: Path) -> Iterator[httpx.Client]:
+    """Run kube-apiserver on loopback, and yield an administrator's client."""
+    tls, port, token = cluster.tls, free_port(), secrets.token_hex()
+    tokens = directory / "tokens.csv"
+    tokens.write_text(f"{token},admin,admin,system:masters\n")
+    command = [
+        program,
+        "--etcd-servers=" + ",".join(member.url for member in cluster.members),
+        f"--etcd-cafile={tls.authority}",
+        f"--etcd-certfile={tls.client_certificate}",
+        f"--etcd-keyfile={tls.client_key}",
+        *("--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", f"--secure-port={port}"),
+        "--endpoint-reconciler-type=none",  # It refuses a loopback address.
+        f"--tls-cert-file={tls.server_certificate}",
+        f"--tls-private-key-file={tls.server_key}",
+        f"--token-auth-file={tokens}",
+        "--service-account-issuer=benchmark",
+        f"--service-account-key-file={tls.peer_key}",
+        f"--service-account-signing-key-file={tls.peer_key}",
+        "--service-cluster-ip-range=10.0.0.0/24",
+    ]
+    with httpx.Client(
+        base_url=f"https://127.0.0.1:{port}",
+        verify=tls.client_context(),
+        headers={"Authorization": f"Bearer {token}"},
+        timeout=_TIMEOUT_SECONDS,
+        trust_env=False,
+    ) as http:
+
+        def is_ready() -> bool:
+            with contextlib.suppress(httpx.TransportError):
+                return http.get("/readyz").is_success and http.get("/api/v1/namespaces/kube-public").is_success
+            return False
+
+        process = ServerProcess("kube-apiserver", command, directory, is_ready)
+        try:
+            process.start()
+            yield http
+        finally:
+            process.kill()
+
+
+def _ask(http: httpx.Client, method: str, path: str = "", **options: Any) -> Any:
+    return http.request(method, _OBJECTS + path, **options).raise_for_status().json()
+
+
+def _write(http: httpx.Client, method: str, letter: str, name: str) -> None:
+    body = {"metadata": {"name": name}, "data": {"value": letter * OBJECT_BYTES}}
+    _ask(http, method, "" if method == "POST" else f"/{name}", json=body)
+
+
+def _read(http: httpx.Client, name: str) -> None:
+    if _ask(http, "GET", f"/{name}")["data"]["value"] != "b" * OBJECT_BYTES:
+        raise click.ClickException(f"reading {name} returned an outdated value")
+
+
+def _listed(http: httpx.Client) -> list[str]:
+    names, token = [], ""
+    while True:
+        page = _ask(http, "GET", params={"limit": _PAGE_OBJECTS, "continue": token})
+        names += [item["metadata"]["name"] for item in page["items"]]
+        if not (token := page["metadata"].get("continue", "")):
+            return names
+
+
+def _watched(http: httpx.Client, version: str, count: int) -> Counter[tuple[str, str]]:
+    seen: Counter[tuple[str, str]] = Counter()
+    with http.stream("GET", _OBJECTS, params={"watch": "true", "resourceVersion": version}) as response:
+        for event in map(json.loads, response.raise_for_status().iter_lines()):
+            seen[event["type"], event["object"]["metadata"].get("name")] += 1
+            if seen.total() == count:
+                break
+    return seen
+
+
+def work(http: httpx.Client, objects: int) -> None:
+    """Take `objects` ConfigMaps through their life cycle. Raises `ClickException` for a wrong result."""
+    names = [f"object-{number:06}" for number in range(objects)]
+    expected = Counter((kind, name) for kind in ("ADDED", "MODIFIED", "DELETED") for name in names)
+    with ThreadPoolExecutor(_CLIENTS + 1) as pool:
+
+        def for_each(action: Callable[[str], object]) -> None:
+            list(pool.map(action, names))
+
+        watch = pool.submit(_watched, http, _ask(http, "GET")["metadata"]["resourceVersion"], expected.total())
+        for_each(functools.partial(_write, http, "POST", "a"))
+        for_each(functools.partial(_write, http, "PUT", "b"))
+        for_each(functools.partial(_read, http))
+        if _listed(http) != names:
+            raise click.ClickException("the list does not match the objects that were created")
+        for_each(lambda name: _ask(http, "DELETE", f"/{name}"))
+        if watch.result() != expected:
+            raise click.ClickException("the watch did not see each change exactly once")
+
+
+def measure(apiserver: str, program: str, objects: int) -> tuple[float, float, float]:
+    """Return the members' CPU seconds from the API server's start, the elapsed seconds and the largest member's MiB."""
+    with (
+        tempfile.TemporaryDirectory(prefix="bench-") as root,
+        deployed([program] * 3, Path(root), client_is_root=True) as cluster,
+    ):
+        before, began = cluster.cpu_seconds(), time.monotonic()
+        with api_server(apiserver, cluster, Path(root)) as http:
+            work(http, objects)
+            return cluster.cpu_seconds() - before, time.monotonic() - began, cluster.resident_mib()
+
+
+@click.command()
+@click.option("--apiserver", required=True, type=click.Path(exists=True, dir_okay=False), help="kube-apiserver.")
+@PROGRAMS_OPTION
+@click.option("--objects", default=3000, show_default=True)
+@click.option("--repetitions", default=3, show_default=True)
+def main(apiserver: str, programs: tuple[str, ...], objects: int, repetitions: int) -> None:
+    """Run the same Kubernetes workload on each program in turn, and print a Markdown table of the medians."""
+    samples: dict[str, list[tuple[float, float, float]]] = {program: [] for program in programs}
+    for number in range(1, repetitions + 1):
+        for program in programs:
+            samples[program].append(measure(apiserver, program, objects))
+            click.echo(f"{number}/{repetitions} {program}: {samples[program][-1][0]:.1f} CPU seconds", err=True)
+    click.echo("| Program | CPU of all members, s | Elapsed, s | Largest member, MiB |\n| --- | ---: | ---: | ---: |")
+    for program, found in samples.items():
+        cpu_seconds, seconds, mib = map(median, zip(*found, strict=True))
+        click.echo(f"| {program} | {cpu_seconds:.1f} | {seconds:.0f} | {mib:.0f} |")
+
+
+if __name__ == "__main__":
+    main()
