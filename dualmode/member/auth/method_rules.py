@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
@@ -13,8 +13,9 @@ from dualmode.api.methods import METHODS, Caller
 from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.simple_tokens import login_index
-from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
+from dualmode.rpc.calls import ClientCall, Kind, Method, Reply, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
+from dualmode.rpc.local_calls import AwaitableReply
 
 #: The value of `AlarmRequest.action` that only lists alarms.
 _GET: Final = 0
@@ -29,25 +30,39 @@ def caller_of(method: Method) -> Caller:
 
 
 def after_pending_login(
-    method: Method, access: Access, applied_index: Callable[[], int], catch_up: Callable[[], Awaitable[None]]
+    method: Method,
+    access: Access,
+    applied_index: Callable[[], int],
+    when_readable: Callable[[Callable[[], None], Reply], None],
 ) -> Method:
-    """Return `method` such that a stream waits for the login of a simple token that another member has just issued.
+    """Return `method` such that a call waits for the login of a simple token that another member has just issued.
 
-    etcd's client logs in before it opens a stream, possibly at another member, and gives a watch up for good if the
-    token is refused. It retries unary calls, so those are returned unchanged.
+    etcd waits too. Its client spreads calls over the members, and gives a watch up for good if the token is refused.
     """
-    if method.kind is Kind.UNARY:
-        return method
     handler: Any = method.handler
 
+    def is_pending(call: ClientCall) -> bool:
+        if not access.is_on or access.name_of(call):
+            return False
+        index = login_index(call.metadata.token or "")
+        return index is not None and index > applied_index()
+
+    def unary(call: UnaryCall, message: bytes) -> None:
+        if call.metadata.token is None or not is_pending(call):
+            handler(call, message)
+            return
+        call.on_disconnect(lambda: None)  # A task that the handler spawns later must still end when the client leaves.
+        when_readable(lambda: handler(call, message) if call.is_awaited else None, call)
+
     async def stream(server_stream: ServerStream) -> None:
-        index = login_index(server_stream.metadata.token or "")
-        if index is not None and index > applied_index() and access.is_on and not access.name_of(server_stream):
+        if is_pending(server_stream):
+            readable = AwaitableReply()
             with trio.move_on_after(_LOGIN_WAIT_SECONDS), suppress(RpcError):
-                await catch_up()
+                when_readable(lambda: readable.reply(b""), readable)
+                await readable.result()
         await handler(server_stream)
 
-    return replace(method, handler=stream)
+    return replace(method, handler=unary if method.kind is Kind.UNARY else stream)
 
 
 def guarded(method: Method, access: Access) -> Method:

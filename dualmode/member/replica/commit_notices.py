@@ -5,7 +5,7 @@ write. While writes follow each other closely, such a notice is held back, and t
 notice is only ever delayed or superseded, which Raft tolerates for any message.
 
 A follower that is waiting for the commit index gets it immediately: one that forwarded a write, or is sent any other
-message, such as a read index.
+message, such as a read index. The replica only lets notices about key-value writes be held.
 """
 
 from __future__ import annotations

@@ -34,6 +34,7 @@ from dualmode.member.replica.trace import Trace, log_slow
 from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.member.state.applier import Applier
 from dualmode.member.state.cluster.conf_changes import changes_members
+from dualmode.member.state.requests import is_key_value_request
 from dualmode.raft import (
     ConfState,
     Entry,
@@ -498,8 +499,10 @@ class Replica:
         if not ready.messages:
             return
         self._flusher.is_gathering = True
-        # Only a leader sends before it writes, and not if the batch commits a change of members.
-        now = self._now() if batch.send_stage == _BEFORE_WRITE else None
+        # Only a leader sends before it writes. Followers check calls against their own users, tokens and leases, so
+        # they learn of such changes immediately.
+        may_delay = batch.send_stage == _BEFORE_WRITE and _only_write_keys(ready.committed_entries)
+        now = self._now() if may_delay else None
         self.peer_messages.send(ready.messages, ready.hard_state is not None, now)
         self._flusher.flush()
         deadline = self.peer_messages.commit_notices.deadline
@@ -540,3 +543,7 @@ class Replica:
         """Write the final commit index and fail all waiting requests."""
         self._log_writer.close()
         self.pending.stop()
+
+
+def _only_write_keys(entries: list[Entry]) -> bool:
+    return all(is_key_value_request(entry.data) for entry in entries)

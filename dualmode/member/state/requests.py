@@ -91,6 +91,12 @@ _DELETE_TAG: Final = _TAGS[DELETE_RANGE]
 _REVOKE_TAG: Final = _TAGS[LEASE_REVOKE]
 
 
+def is_key_value_request(data: bytes) -> bool:
+    """Return whether an entry is a Put, a DeleteRange or a Txn, without decoding it."""
+    tag = data[:1]
+    return tag in (_PUT_TAG, _TXN_TAG, _DELETE_TAG)
+
+
 def may_delete_many(data: bytes) -> bool:
     """Return whether an entry might delete many keys: a range deletion, a lease revocation or a deleting transaction.
 

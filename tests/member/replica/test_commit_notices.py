@@ -102,3 +102,9 @@ async def test_clients_of_a_follower_never_wait_for_a_held_notice(tmp_path):
 async def test_followers_apply_the_last_write_after_the_delay(tmp_path):
     async with without_heartbeats(tmp_path, delay_seconds=0.1) as (group, _):
         await group.check_equal()
+
+
+async def test_followers_learn_immediately_of_anything_but_key_value_writes(tmp_path):
+    async with without_heartbeats(tmp_path, delay_seconds=1000) as (group, leader):
+        await ask(leader, requests.LEASE_GRANT, pb.LeaseGrantRequest(ID=7, TTL=60))
+        await group.check_equal()
