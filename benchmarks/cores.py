@@ -2,8 +2,8 @@
 
     python -m benchmarks.cores [--etcd path/to/etcd] [--compiled] [--only put] [--shape 10x10]
 
-The same loads go directly to a member, and through one or two proxies that terminate TLS and forward in plaintext. The
-table shows the combined CPU time of the member and its proxies, and that of the load generator.
+The same loads go directly to a member, and through proxies that terminate TLS and forward in plaintext. The table
+shows the combined CPU time of the member and its proxies, and that of the load generator.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 import click
+import psutil
 
 from benchmarks import report
 from benchmarks.__main__ import possible
@@ -32,31 +33,33 @@ from tests.interop.servers import DUALMODE, Certificates, start_proxy
 
 WORKLOADS: Final = ("Put", "Range", "Range of 1,000")
 SHAPES: Final = ("10x10", "1000x1")
-#: The number of proxies in front of the member, by label.
-WAYS: Final = {"a member": 0, "one proxy": 1, "two proxies": 2}
+#: The number of proxies in front of the member and of workers in each, by label.
+WAYS: Final = {"a member": (0, 0), "one proxy": (1, 1), "two workers": (1, 2), "two proxies": (2, 1)}
 #: A topology that spreads the load over all servers of the target.
 TO_ALL: Final = Topology("", is_spread=True)
 
 
 @dataclass
 class Fronted(Target):
-    """A target of proxies, whose CPU time includes that of the member behind them."""
+    """A target of proxies, whose CPU time includes that of their workers and of the member behind them."""
 
     member: ServerProcess | None = None
 
     def cpu_seconds(self) -> float:
-        return super().cpu_seconds() + (cpu_seconds(self.member.pid) if self.member else 0.0)
+        workers = [child.pid for server in self.servers for child in psutil.Process(server.process.pid).children()]
+        return super().cpu_seconds() + sum(map(cpu_seconds, [*workers, *([self.member.pid] if self.member else [])]))
 
 
 @contextmanager
-def fronted(ours: str, proxies: int, directory: Path, tls: Certificates | None) -> Iterator[Target]:
+def fronted(ours: str, proxies: int, workers: int, directory: Path, tls: Certificates | None) -> Iterator[Target]:
     """Run a member without TLS, and `proxies` proxies in front of it."""
     program = COMPILED_DUALMODE if ours == "compiled" else DUALMODE
     with started(ours, "behind", ONE, directory) as behind, ExitStack() as stack:
         member = behind.servers[0]
         names = [f"proxy-{number}" for number in range(proxies)]
+        flags = (f"--workers={workers}",)
         servers = [
-            stack.enter_context(start_proxy(directory, member.url, tls, name, program=program)) for name in names
+            stack.enter_context(start_proxy(directory, member.url, tls, name, flags, program=program)) for name in names
         ]
         target = Fronted(servers, member=member.process)
         stack.callback(target.close)
@@ -81,11 +84,11 @@ def measure(
         tls = open_certificates(Path(folder) / "tls") if topology.has_tls else None
         benches: dict[str, Bench] = {}
         of_many: dict[tuple[str, str], int] = {}
-        for name, proxies in {**WAYS, **({"etcd": 0} if etcd else {})}.items():
+        for name, (proxies, workers) in {**WAYS, **({"etcd": (0, 0)} if etcd else {})}.items():
             directory = Path(folder) / name.replace(" ", "-")
             directory.mkdir()
             if proxies:
-                target = stack.enter_context(fronted(ours, proxies, directory, tls))
+                target = stack.enter_context(fronted(ours, proxies, workers, directory, tls))
             else:
                 program = etcd if etcd and name == "etcd" else ours
                 target = stack.enter_context(started(program, "alone", topology, directory, tls))

@@ -6,20 +6,17 @@ import contextlib
 import tempfile
 import time
 from pathlib import Path
-from statistics import median
 from typing import Final
 
 import click
 
 from benchmarks import report
 from benchmarks.reference.deployment import Deployment, deployed
-from benchmarks.reference.loads import LOADS, Load
+from benchmarks.reference.loads import LOADS, Load, measure_in_turn
 from benchmarks.reference.table import Figures, markdown, with_table
 from benchmarks.targets import COMPILED, open_files
 
 PAGE: Final = Path(__file__).parents[2] / "docs" / "benchmarks.md"
-#: After the last response, followers still apply entries, and that cost belongs to the run.
-_SETTLE_SECONDS: Final = 0.03
 _ATTEMPTS: Final = 3
 
 
@@ -80,30 +77,12 @@ def measure(load: Load, clusters: dict[str, Deployment], seconds: float, repetit
     """Return the median CPU microseconds per operation of each cluster. Start again if a leader changes."""
     for _ in range(_ATTEMPTS):
         leaders = [cluster.leader() for cluster in clusters.values()]
-        figures = _measure_once(load, clusters, seconds, repetitions)
+        figures = measure_in_turn(load, clusters, seconds, repetitions)
         if leaders == [cluster.leader() for cluster in clusters.values()]:
             return figures
     raise click.ClickException(
         f"{load.name}: the leader changed in each of {_ATTEMPTS} attempts; use a quieter machine"
     )
-
-
-def _measure_once(load: Load, clusters: dict[str, Deployment], seconds: float, repetitions: int) -> Figures:
-    """Run the clusters in turn, in a rotating order, so that changes in the machine's speed affect all of them."""
-    names = list(clusters)
-    samples: dict[str, list[float]] = {name: [] for name in names}
-    with contextlib.ExitStack() as stack:
-        runs = {name: stack.enter_context(load.connected(cluster)) for name, cluster in clusters.items()}
-        for run in runs.values():
-            run(seconds / 5)  # warm-up
-        for _ in range(repetitions):
-            for name in names:
-                before = clusters[name].cpu_seconds()
-                operations = runs[name](seconds)
-                time.sleep(_SETTLE_SECONDS)
-                samples[name].append((clusters[name].cpu_seconds() - before) / operations * 1e6)
-            names.append(names.pop(0))
-    return {name: median(found) for name, found in samples.items()}
 
 
 if __name__ == "__main__":

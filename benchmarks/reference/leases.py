@@ -156,8 +156,7 @@ class Holder:
 
 def storm(targets: list[str], tls: Certificates, connections: int) -> int:
     """Open all connections at the same time, read one key on each, and return how many succeeded."""
-    context = tls.client_context()
-    context.set_alpn_protocols(["h2"])
+    context = client_context(tls)
     deadline = time.monotonic() + _STORM_SECONDS
 
     async def one(target: str) -> bool:
@@ -184,7 +183,7 @@ async def run(
 
     The run continues for at least `settle_seconds` after the storm, so that a neglected lease has time to expire.
     """
-    outcome, context = Outcome(), client_context(cluster)
+    outcome, context = Outcome(), client_context(cluster.tls)
     targets = [member.target for member in cluster.followers()]
     holders = [
         Holder(range(first + 1, leases + 1, clients), ttl, targets, context, outcome) for first in range(clients)

@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from random import Random
+from statistics import median
 from typing import Any, Final
 
 from benchmarks.h2load import LoadFailedError
@@ -21,17 +22,19 @@ from benchmarks.reference.deployment import KEYS, PREFIX, VALUE_BYTES, Deploymen
 from benchmarks.reference.grpc_go import GoLikeConnection
 from benchmarks.workloads import grpc_message
 from dualmode.api import etcdserverpb as pb
-from tests.interop.servers import Server
+from tests.interop.servers import Certificates, Server
 
 OBJECT_BYTES: Final = 2048
 _TIMEOUT_SECONDS: Final = 60.0
+#: After the last response, followers still apply entries, and that cost belongs to the run.
+_SETTLE_SECONDS: Final = 0.03
 _DICE: Final = Random(0)
 _NUMBERS: Final = itertools.count(1)
 
 
-def client_context(deployment: Deployment) -> ssl.SSLContext:
+def client_context(tls: Certificates) -> ssl.SSLContext:
     """Return the TLS settings of a client."""
-    context = deployment.tls.client_context()
+    context = tls.client_context()
     context.set_alpn_protocols(["h2"])
     context.set_ecdh_curve("X25519")  # Go's choice; OpenSSL's depends on the machine's configuration
     return context
@@ -231,7 +234,7 @@ class Load:
         """Connect the clients and yield a function that behaves like `Session.run`."""
         choices = {"leader": lambda: [deployment.leader()], "follower": lambda: deployment.followers()[:1]}
         members = choices.get(self.at, lambda: deployment.members)()
-        context = client_context(deployment)
+        context = client_context(deployment.tls)
         if self.kind is None:
             yield lambda seconds: _reconnect(members, context, seconds)
             return
@@ -256,6 +259,24 @@ def _reconnect(members: Sequence[Server], context: ssl.SSLContext, seconds: floa
             client.prepare()
         count += 1
     return count
+
+
+def measure_in_turn(load: Load, clusters: dict[str, Deployment], seconds: float, repetitions: int) -> dict[str, float]:
+    """Run the clusters in turn, in a rotating order, so that changes in the machine's speed affect all of them."""
+    names = list(clusters)
+    samples: dict[str, list[float]] = {name: [] for name in names}
+    with contextlib.ExitStack() as stack:
+        runs = {name: stack.enter_context(load.connected(cluster)) for name, cluster in clusters.items()}
+        for run in runs.values():
+            run(seconds / 5)  # warm-up
+        for _ in range(repetitions):
+            for name in names:
+                before = clusters[name].cpu_seconds()
+                operations = runs[name](seconds)
+                time.sleep(_SETTLE_SECONDS)
+                samples[name].append((clusters[name].cpu_seconds() - before) / operations * 1e6)
+            names.append(names.pop(0))
+    return {name: median(found) for name, found in samples.items()}
 
 
 LOADS: Final = (

@@ -18,7 +18,7 @@ from typing import Any, Protocol
 import trio
 
 from dualmode import limits
-from dualmode.edge.flusher import Flusher, FlusherMember
+from dualmode.edge.flusher import Flusher
 from dualmode.edge.polling import Polling
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.errors import PeerError
@@ -37,7 +37,6 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
-from dualmode.http.native.client import ClientConnection
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -92,12 +91,12 @@ class SharedRounds:
                 connection.flush()
 
 
-class UpstreamConnection(FlusherMember):
+class UpstreamConnection:
     """An established connection, created by `connect`. It takes new streams while `is_open` is true."""
 
     def __init__(self, socket_stream: SocketStream, http: HttpClientConnection, target: Url, flusher: Flusher) -> None:
-        super().__init__()
         self.target = target
+        self.is_dirty = False
         #: Set when no new stream can be opened, because the server is going away or the connection has closed.
         self.leaving = trio.Event()
         #: Set when the connection has closed.
@@ -105,7 +104,7 @@ class UpstreamConnection(FlusherMember):
         #: Set when the first bytes arrive from the server.
         self.greeted = trio.Event()
         self._socket_stream = socket_stream
-        self._http: ClientConnection | HttpClientConnection = http
+        self._http = http
         self._flusher = flusher
         self._sinks: dict[int, ResponseSink] = {}
         self._is_over = False

@@ -63,7 +63,7 @@ GROUPS: Final = (
                    "Number of applied Raft entries between Raft log compactions. 0 selects the default.",
                    etcd_default="100000 in 3.5, 10000 in 3.6"),
             Option("snapshot-catchup-entries", COUNT, "5000",
-                   "Number of Raft entries retained after a log compaction so that slow followers can catch up "
+                   "Number of applied Raft entries kept in memory so that slow followers can catch up "
                    "without a snapshot.", since="3.5",
                    aliases=("experimental-snapshot-catchup-entries", "experimental-snapshot-catch-up-entries")),
             Option("max-wals", COUNT, str(limits.WAL_SEGMENTS_KEPT),

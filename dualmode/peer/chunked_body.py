@@ -34,10 +34,9 @@ class ChunkedBody:
         if self._rest:
             data, self._rest = self._rest + data, b""
         if not self._is_in_chunk and not self.is_over:
-            start = data.find(_END) + 2
-            content = data[start:-2]
-            if content and data[:start] == b"%x\r\n" % len(content) and data.endswith(_END):
-                return content  # The usual case: exactly one chunk.
+            start, stop = data.find(_END) + 2, len(data) - 2
+            if start < stop and data[:start] == b"%x\r\n" % (stop - start) and data.endswith(_END):
+                return data[start:stop]  # The usual case: exactly one chunk.
         chunks: list[bytes] = []
         position = 0
         while not self.is_over:

@@ -79,16 +79,26 @@ def sync_data(descriptor: int) -> None:
         sync_file(descriptor)
 
 
-def processor_wait_seconds() -> float:
-    """Return how long this thread has been runnable without a processor so far, or 0 if the system does not say."""
-    try:
-        descriptor = os.open("/proc/thread-self/schedstat", os.O_RDONLY)
+class ProcessorWaits:
+    """The scheduler's statistics of the thread that first calls `seconds`."""
+
+    def __init__(self) -> None:
+        self._descriptor: int | None = None
+
+    def seconds(self) -> float:
+        """Return how long the thread has been runnable without a processor, or 0 if the system does not say."""
         try:
-            return int(os.read(descriptor, 128).split()[1]) / 1e9
-        finally:
-            os.close(descriptor)
-    except (OSError, IndexError, ValueError):
-        return 0.0
+            if self._descriptor is None:
+                self._descriptor = os.open("/proc/thread-self/schedstat", os.O_RDONLY)
+            return int(os.pread(self._descriptor, 128, 0).split()[1]) / 1e9
+        except (OSError, IndexError, ValueError):
+            return 0.0
+
+    def close(self) -> None:
+        """Release the descriptor."""
+        if self._descriptor is not None:
+            os.close(self._descriptor)
+            self._descriptor = None
 
 
 def allocate(descriptor: int, size_bytes: int) -> None:

@@ -115,6 +115,7 @@ def test_snapshot_status_reports_update_progress(ok: bool) -> None:
     assert harness.logger.take() == ["DEBUG 1 no progress available for 9"]
 
 
+@pytest.mark.plain  # It replaces a method of a compiled class.
 def test_a_temporarily_unavailable_snapshot_is_retried() -> None:
     harness = _needs_snapshot()
     made = harness.storage.snapshot

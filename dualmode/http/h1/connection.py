@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from http import HTTPStatus
-from typing import Final
+from typing import Any, Final
 
 import h11
 
@@ -375,7 +375,8 @@ class Http1ServerConnection:
         while not self._is_ended:
             event = parser.next_event()
             if isinstance(event, h11.Data):
-                self._on_body(exchange, bytes(event.data))
+                received: Any = event  # h11 declares bytes, which compiled code enforces, but gives a bytearray.
+                self._on_body(exchange, bytes(received.data))
             elif isinstance(event, h11.EndOfMessage):
                 self._input[:0] = parser.trailing_data[0]
                 self._on_request_end(exchange, tuple(event.headers))

@@ -26,7 +26,7 @@ from typing import Final
 import trio
 
 from dualmode.member.replica.disk_watch import DiskWatch
-from dualmode.runtime import platform
+from dualmode.runtime.platform import ProcessorWaits
 from dualmode.runtime.waking import Signal
 
 #: A disk whose WAL syncs are usually shorter than this is synced on the event loop.
@@ -89,9 +89,9 @@ class DiskSync:
         observe: Callable[[float], None],
         quick_seconds: float = INLINE_SYNC_SECONDS,
         bearable_seconds: float = SINGLE_CLIENT_SYNC_SECONDS,
-        processor_wait_seconds: Callable[[], float] = platform.processor_wait_seconds,
+        processor_waits: ProcessorWaits | None = None,
     ) -> None:
-        self._processor_wait_seconds = processor_wait_seconds
+        self._processor_waits = processor_waits or ProcessorWaits()
         self._observe = observe
         self._quick = _Score(quick_seconds, _SLOW_FOR_MANY)
         self._bearable = _Score(bearable_seconds, _SLOW_FOR_ONE)
@@ -117,7 +117,7 @@ class DiskSync:
 
     def sync_inline(self, sync: Callable[[], None]) -> None:
         """Run `sync` on the event loop and record its duration."""
-        waited_seconds = self._processor_wait_seconds() if self._quick.is_in_doubt else None
+        waited_seconds = self._processor_waits.seconds() if self._quick.is_in_doubt else None
         started = self._busy_since = time.perf_counter()
         try:
             sync()
@@ -126,7 +126,7 @@ class DiskSync:
         seconds = time.perf_counter() - started
         self._observe(seconds)
         if waited_seconds is not None and seconds >= self._quick.quick_seconds:
-            seconds = max(seconds - (self._processor_wait_seconds() - waited_seconds), 0.0)
+            seconds = max(seconds - (self._processor_waits.seconds() - waited_seconds), 0.0)
         self._until_probe = SYNCS_BETWEEN_PROBES
         self._quick.note(seconds)
         self._bearable.note(seconds)
@@ -179,6 +179,7 @@ class DiskSync:
     def close(self) -> None:
         """Stop the sync thread and the disk watchdog."""
         self._watch.close()
+        self._processor_waits.close()
         if self._worker is not None:
             self._work.put(None)
             self._worker.join()

@@ -51,9 +51,6 @@ class EndpointOrder:
     def __iter__(self) -> Iterator[Url]:
         return iter(self._targets)
 
-    def __contains__(self, target: Url) -> bool:
-        return target in self._targets
-
     def replace(self, targets: Sequence[Url]) -> None:
         """Replace the endpoints, keeping the order of those that remain."""
         kept = [target for target in self._targets if target in targets]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import threading
+from types import SimpleNamespace
 
 import pytest
 import trio
@@ -49,7 +50,8 @@ async def test_waiting_for_a_slow_disk_is_time_limited(autojump_clock: trio.test
 @pytest.mark.parametrize(("processor_wait_seconds", "is_quick"), [(0, False), (3600, True)])
 def test_waiting_for_a_processor_does_not_make_the_disk_slow(processor_wait_seconds: int, is_quick: bool) -> None:
     waited_seconds = itertools.count(step=processor_wait_seconds)
-    disk = DiskSync(lambda _: None, quick_seconds=1e-9, processor_wait_seconds=lambda: float(next(waited_seconds)))
+    waits = SimpleNamespace(seconds=lambda: float(next(waited_seconds)), close=lambda: None)
+    disk = DiskSync(lambda _: None, quick_seconds=1e-9, processor_waits=waits)
     for _ in range(3):
         disk.sync_inline(lambda: None)
     disk.close()

@@ -103,6 +103,7 @@ async def test_revoking_a_lease_deletes_many_keys_at_one_revision(tmp_path: Path
 
 
 @pytest.mark.parametrize("lease", [0, LEASE])
+@pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_an_interrupted_deletion_completes_after_a_restart(
     tmp_path: Path, start_member: StartMember, lease: int
 ) -> None:
@@ -124,6 +125,7 @@ async def test_an_interrupted_deletion_completes_after_a_restart(
         assert count(member) == 1
 
 
+@pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_a_deletion_does_not_time_out_while_it_is_prepared(tmp_path: Path, start_member: StartMember) -> None:
     async with start_member(tmp_path) as member:
         await fill(member)
@@ -163,6 +165,7 @@ async def test_members_converge_and_watchers_receive_every_deletion(tmp_path: Pa
 
 
 @pytest.mark.slow
+@pytest.mark.plain  # It replaces a method of a compiled class.
 async def test_a_leader_snapshot_cancels_a_deletion_being_prepared(tmp_path: Path) -> None:
     """The snapshot already includes the deletion, and the log continues after it."""
     async with running(tmp_path, snapshot_count=10, snapshot_catch_up_entries=1) as group:
