@@ -18,7 +18,7 @@ from typing import Any, Protocol
 import trio
 
 from dualmode import limits
-from dualmode.edge.flusher import Flusher
+from dualmode.edge.flusher import Flusher, FlusherMember
 from dualmode.edge.polling import Polling
 from dualmode.edge.socket_stream import SocketStream
 from dualmode.errors import PeerError
@@ -37,6 +37,7 @@ from dualmode.http.interface import (
     StreamEnded,
     StreamReset,
 )
+from dualmode.http.native.client import ClientConnection
 from dualmode.runtime import log
 from dualmode.urls import Url
 
@@ -76,27 +77,29 @@ class SharedRounds:
         self.polling = polling
         self._flusher = flusher
         self._deferred: list[UpstreamConnection] = []
+        self._after_round: Callable[[], None] = self._flush_deferred
 
     def defer_flush(self, connection: UpstreamConnection) -> bool:
         """Flush `connection` at the end of the current round. Return False if no round is in progress."""
-        if not self._flusher.call_after_round(self._flush_deferred):
+        if not self._flusher.call_after_round(self._after_round):
             return False
         self._deferred.append(connection)
         return True
 
     def _flush_deferred(self) -> None:
         deferred, self._deferred = self._deferred, []
-        with self._flusher:
-            for connection in deferred:
-                connection.flush()
+        self._flusher.is_gathering = True
+        for connection in deferred:
+            connection.flush()
+        self._flusher.flush()
 
 
-class UpstreamConnection:
+class UpstreamConnection(FlusherMember):
     """An established connection, created by `connect`. It takes new streams while `is_open` is true."""
 
     def __init__(self, socket_stream: SocketStream, http: HttpClientConnection, target: Url, flusher: Flusher) -> None:
+        super().__init__()
         self.target = target
-        self.is_dirty = False
         #: Set when no new stream can be opened, because the server is going away or the connection has closed.
         self.leaving = trio.Event()
         #: Set when the connection has closed.
@@ -104,7 +107,7 @@ class UpstreamConnection:
         #: Set when the first bytes arrive from the server.
         self.greeted = trio.Event()
         self._socket_stream = socket_stream
-        self._http = http
+        self._http: ClientConnection | HttpClientConnection = http
         self._flusher = flusher
         self._sinks: dict[int, ResponseSink] = {}
         self._is_over = False

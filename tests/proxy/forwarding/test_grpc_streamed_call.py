@@ -18,6 +18,9 @@ ANSWER = ((b"content-type", b"application/grpc"),)
 DONE = ((b"grpc-status", b"0"),)
 LATE = (14, TIMEOUT.message)
 
+#: Compiled code rejects `FakeMember` as a connection.
+pytestmark = pytest.mark.plain
+
 
 class FakeMember:
     """A stand-in for both `Upstreams` and its single connection."""
