@@ -27,6 +27,7 @@ from dualmode.config.settings import MemberSettings, ProxySettings
 from dualmode.errors import StartError
 from dualmode.runtime import platform
 from dualmode.runtime.garbage_collection import collector_paused, freeze_memory
+from dualmode.runtime.lazy_imports import skip_httpx_command_line
 
 if TYPE_CHECKING:
     from dualmode.proxy.workers.worker import Worker
@@ -109,6 +110,7 @@ def _check_data_dir_is_not_bypassed(loaded: Loaded, empty_dir: Path) -> None:
 
 def run(settings: MemberSettings | ProxySettings, on_ready: Callable[[], None] = lambda: None) -> int:
     """Run a member or a proxy until it stops, and return the exit code. `on_ready` is called once it serves clients."""
+    skip_httpx_command_line()
     if isinstance(settings, ProxySettings) and settings.workers > 1:
         return _run_workers(settings, on_ready)
     with collector_paused():

@@ -20,3 +20,12 @@ def test_a_member_starts_without_importing_rarely_needed_libraries():
     loaded = set(result.stdout.split())
     assert "dualmode.member.start" in loaded
     assert loaded.isdisjoint({"httpx", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})
+
+
+def test_a_server_does_not_load_the_command_line_of_httpx():
+    program = (
+        "import sys; from dualmode.runtime.lazy_imports import skip_httpx_command_line as skip; skip(); "
+        "import httpx; httpx.Client().close(); print(*sys.modules)"
+    )
+    result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
+    assert set(result.stdout.split()).isdisjoint({"click", "pygments"})

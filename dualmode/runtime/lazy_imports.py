@@ -40,3 +40,9 @@ async def import_in_thread(name: str) -> None:
 def lazily(name: str) -> ModuleType:
     """Return a stand-in for the module `name` that imports it on first use."""
     return _LazyModule(name)
+
+
+def skip_httpx_command_line() -> None:
+    """Keep httpx from loading its command line, which takes 6 MB wherever click, rich and Pygments are installed."""
+    modules: dict[str, Any] = sys.modules
+    modules.setdefault("httpx._main", None)  # This makes the import fail, which httpx expects without those packages.
