@@ -205,6 +205,8 @@ class CoreSettings:
     snapshot_count: int = LOG_SNAPSHOT_ENTRIES
     snapshot_bytes: int = limits.LOG_SNAPSHOT_BYTES
     snapshot_catch_up_entries: int = 5_000
+    #: How long a leader may wait for the next append to carry its commit index. Followers lag by this much more.
+    commit_notice_delay_seconds: float = 0.002
     wal_segments_kept: int = limits.WAL_SEGMENTS_KEPT  #: 0: all
     auto_compaction_mode: str = "periodic"  # periodic or revision
     auto_compaction_seconds: float = 0.0  # retention in periodic mode; 0: disabled

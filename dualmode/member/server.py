@@ -187,6 +187,7 @@ class MemberServer:
             tick_seconds=settings.heartbeat_seconds,
             max_request_bytes=settings.max_request_bytes,
             slow_apply_seconds=settings.slow_apply_seconds,
+            commit_notice_delay_seconds=settings.commit_notice_delay_seconds,
             next_request_id=self.request_ids.next,
             publish=self.watch_hub.publish if self.prefix_quotas is None else self._publish,
             flusher=self.flusher,

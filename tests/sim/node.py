@@ -85,6 +85,7 @@ class Life:
             pre_vote=plan.pre_vote,
             snapshot_count=plan.snapshot_count,
             snapshot_catch_up_entries=plan.catch_up_entries,
+            commit_notice_delay_seconds=0.05,  # Simulated writes are sparse, and would rarely fall within the default.
             wal_segments_kept=plan.segments_kept,
             free_space_bytes=0,
             slow_apply_seconds=1e9,

@@ -15,16 +15,13 @@ from typing import Final
 
 from dualmode.raft import Message, MessageType
 
-#: The longest that a notice is held. Watches and serializable reads on followers can lag by this much more.
-COMMIT_NOTICE_DELAY_SECONDS: Final = 0.002
-
 _APPEND: Final = MessageType.APPEND
 
 
 class CommitNotices:
     """The notices that a leader is holding back. Its owner calls `release` at `deadline`."""
 
-    def __init__(self, delay_seconds: float = COMMIT_NOTICE_DELAY_SECONDS) -> None:
+    def __init__(self, delay_seconds: float) -> None:
         self._delay_seconds = delay_seconds
         self._held: dict[int, Message] = {}
         #: When the held notices are due. Infinite while there are none.

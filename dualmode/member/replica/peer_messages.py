@@ -91,6 +91,7 @@ class PeerMessages:
         snapshots: WantedSnapshots,
         max_arrived: int = ARRIVED_MESSAGES,
         proposal_ticks: int = HELD_PROPOSAL_TICKS,
+        commit_notice_delay_seconds: float = 0.0,
     ) -> None:
         """Other members' proposals are held for up to `proposal_ticks` while no leader accepts them."""
         self._node = node
@@ -107,7 +108,7 @@ class PeerMessages:
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        self.commit_notices = CommitNotices()
+        self.commit_notices = CommitNotices(commit_notice_delay_seconds)
 
     @property
     def has_arrived(self) -> bool:

@@ -124,6 +124,7 @@ class Replica:
         tick_seconds: float,
         max_request_bytes: int,
         slow_apply_seconds: float,
+        commit_notice_delay_seconds: float,
         next_request_id: Callable[[], int],
         publish: Callable[[list[Commit]], None],
         flusher: Flusher,
@@ -182,7 +183,12 @@ class Replica:
         self._notices_due = Alarm()
         #: The interface for the peer transport.
         self.peer_messages = PeerMessages(
-            node, self._wake_up, peers, snapshots, proposal_ticks=max(1, round(request_timeout_seconds / tick_seconds))
+            node,
+            self._wake_up,
+            peers,
+            snapshots,
+            proposal_ticks=max(1, round(request_timeout_seconds / tick_seconds)),
+            commit_notice_delay_seconds=commit_notice_delay_seconds,
         )
         self.peer_messages.take_back = pending.take_back
         self.install = install

@@ -74,13 +74,18 @@ def test_a_probe_is_not_held():
 async def without_heartbeats(directory: Path, delay_seconds: float) -> AsyncIterator[tuple[Group, MemberServer]]:
     """Yield a cluster and its leader after a few writes. No heartbeat delivers the commit index."""
     async with trio.open_nursery() as nursery:
-        group = Group(directory, nursery, heartbeat_seconds=1000, election_seconds=10_000)
+        group = Group(
+            directory,
+            nursery,
+            heartbeat_seconds=1000,
+            election_seconds=10_000,
+            commit_notice_delay_seconds=delay_seconds,
+        )
         members = [await group.start(name) for name in NAMES]
         await until(lambda: all(len(member.replica.conf_state.voters) == 3 for member in members))
         members[0].replica.node.campaign()
         members[0].replica.hurry(0)
         leader = await group.leader()
-        leader.replica.peer_messages.commit_notices = CommitNotices(delay_seconds)
         for _ in range(3):
             await ask(leader, requests.PUT, PUT)
         yield group, leader
