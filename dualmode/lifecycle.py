@@ -17,7 +17,7 @@ import signal
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from types import FrameType
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 
 import trio
 
@@ -42,7 +42,7 @@ def run(start: Start, environ: Mapping[str, str] = os.environ) -> int:
     """Run a mode to completion, log any error, and return the exit code."""
     life = _Run(start, environ.get("NOTIFY_SOCKET", ""))
     try:
-        trio.run(life.live, instruments=[LOOP_MONITOR])
+        trio.run(life.live, instruments=[cast(trio.abc.Instrument, LOOP_MONITOR)])
     except BaseException as error:
         return _report(first_error(error))
     return EXIT_ORDERLY

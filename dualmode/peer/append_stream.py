@@ -11,7 +11,7 @@ ends track the rest. All numbers take eight bytes. Each unit starts with a type 
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from dualmode.errors import PeerError
@@ -27,7 +27,7 @@ _BEAT: Final = 0
 _ENTRIES: Final = 1
 _MESSAGE: Final = 2
 _NUMBER: Final = 8
-_read_number: Final = struct.Struct(">Q").unpack_from
+_read_number: Final[Callable[[bytes | bytearray, int], tuple[int]]] = struct.Struct(">Q").unpack_from
 _NORMAL: Final = EntryType.NORMAL
 #: An encoded normal entry starts with its type field, followed by the tag of its term.
 _PLAIN: Final = b"\x08\x00"
@@ -122,7 +122,7 @@ class AppendDecoder:
             position = end
         if source is buffer:
             del buffer[:position]
-        else:
+        elif position < len(data):
             buffer += data[position:]
         return found
 
@@ -214,8 +214,7 @@ def _end_of_message(source: bytes | bytearray, start: int) -> int:
 
 
 def _number(source: bytes | bytearray, position: int) -> int | None:
-    chunk = source[position : position + _NUMBER]
-    return int.from_bytes(chunk, "big") if len(chunk) == _NUMBER else None
+    return _read_number(source, position)[0] if position + _NUMBER <= len(source) else None
 
 
 def _check_size(size: int) -> None:

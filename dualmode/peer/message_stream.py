@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Callable
 from typing import Final
 
 from dualmode.errors import PeerError, UnknownMessageError
@@ -9,6 +11,7 @@ from dualmode.peer.codec import PEER_MESSAGE_BYTES, decode_message, encode_messa
 from dualmode.raft import Message, MessageType
 
 _LENGTH: Final = 8
+_read_length: Final[Callable[[bytes, int], tuple[int]]] = struct.Struct(">Q").unpack_from
 _BEAT: Final = encode_message(Message(MessageType.HEARTBEAT))
 #: The link heartbeat, which only shows that the connection is alive.
 HEARTBEAT: Final = len(_BEAT).to_bytes(_LENGTH, "big") + _BEAT
@@ -29,30 +32,39 @@ class MessageDecoder:
     """An incremental decoder of one message stream."""
 
     def __init__(self) -> None:
+        #: An incomplete message, and the size at which it can be examined again.
         self._buffer = bytearray()
+        self._needed_bytes = _LENGTH
 
     def feed(self, data: bytes) -> list[Message]:
         """Return the messages that `data` completes, skipping link heartbeats and unknown types. Raises `PeerError`."""
         buffer = self._buffer
-        buffer += data
+        if buffer:
+            buffer += data
+            if len(buffer) < self._needed_bytes:
+                return []
+            data = bytes(buffer)
+            buffer.clear()
         found: list[Message] = []
-        position, end = 0, len(buffer)
+        position, end = 0, len(data)
+        self._needed_bytes = _LENGTH
         while end - position >= _LENGTH:
-            size = int.from_bytes(buffer[position : position + _LENGTH], "big")
+            size = _read_length(data, position)[0]
             if size > PEER_MESSAGE_BYTES:
                 raise PeerError(f"a message of {size} bytes exceeds the limit of {PEER_MESSAGE_BYTES}")
             start = position + _LENGTH
             if end - start < size:
+                self._needed_bytes = _LENGTH + size
                 break
             position = start + size
             try:
-                message = decode_message(bytes(buffer[start:position]))
+                message = decode_message(data[start:position])
             except UnknownMessageError:
                 continue
             if message.type is MessageType.SNAPSHOT:
                 raise PeerError("unexpected MsgSnap on a stream, which cannot carry the database")
             if message.type is not MessageType.HEARTBEAT or message.to or message.sender:
                 found.append(message)
-        if position:
-            del buffer[:position]
+        if position < end:
+            buffer += data[position:]
         return found

@@ -11,8 +11,6 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-import trio
-
 from dualmode.runtime import log
 
 #: Iterations longer than this are logged. It equals etcd's default heartbeat interval.
@@ -28,7 +26,7 @@ LARGE_REQUEST_BYTES: Final = 64 * 1024
 _log = log.get("loop")
 
 
-class LoopMonitor(trio.abc.Instrument):
+class LoopMonitor:
     """A trio instrument that times the iterations of its event loop, starting when `begin` is called."""
 
     def __init__(self, clock: Callable[[], float] = time.perf_counter) -> None:

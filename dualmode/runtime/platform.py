@@ -73,7 +73,8 @@ def sync_file(descriptor: int) -> None:
 
 def sync_data(descriptor: int) -> None:
     """Wait until the content of a file is on stable storage, without its timestamps if the system allows that."""
-    if _are_syncs_enabled and hasattr(os, "fdatasync") and not hasattr(fcntl, "F_FULLFSYNC"):
+    # A failing `hasattr` on a module formats an error message, and this runs for every write.
+    if _are_syncs_enabled and hasattr(os, "fdatasync") and "F_FULLFSYNC" not in vars(fcntl):
         os.fdatasync(descriptor)
     else:
         sync_file(descriptor)
