@@ -36,7 +36,9 @@ def client_context(tls: Certificates) -> ssl.SSLContext:
     """Return the TLS settings of a client."""
     context = tls.client_context()
     context.set_alpn_protocols(["h2"])
-    context.set_ecdh_curve("X25519")  # Go's choice; OpenSSL's depends on the machine's configuration
+    # OpenSSL's default depends on the machine's configuration. P-256 costs about as much as Go's X25519, and unlike
+    # that it can be the only curve with TLS 1.2, which etcd 3.5.1 uses.
+    context.set_ecdh_curve("prime256v1")
     return context
 
 

@@ -8,8 +8,9 @@ from pathlib import Path
 
 import hpack
 import pytest
+from click.testing import CliRunner
 
-from benchmarks.reference import leases
+from benchmarks.reference import leases, proxy
 from benchmarks.reference.__main__ import PAGE
 from benchmarks.reference.deployment import deployed
 from benchmarks.reference.grpc_go import GoLikeConnection
@@ -53,3 +54,11 @@ def test_every_load_runs_and_leases_survive_a_leader_kill(tmp_path: Path) -> Non
         assert asyncio.run(
             leases.run(cluster, leases=600, clients=3, ttl=600, seconds=0, storm_size=9, settle_seconds=0)
         )
+
+
+@pytest.mark.slow
+def test_the_proxy_benchmark_measures_every_load() -> None:
+    result = CliRunner().invoke(proxy.main, ["--plain", "--seconds=0.05", "--repetitions=1"], catch_exceptions=False)
+    rows = [line.split(" | ") for line in result.output.splitlines()[2:]]
+    assert [row[0] for row in rows] == [f"| {load.name}" for load in proxy.LOADS]
+    assert all(float(row[3]) > 0 for row in rows)
