@@ -20,7 +20,11 @@ class Leader(Protocol):
 
     @property
     def is_confirmed(self) -> bool:
-        """Whether a quorum has confirmed this member as leader within the last election timeout."""
+        """Whether a quorum has confirmed this member as leader within the last election timeout.
+
+        An early election or a transfer may have replaced it since. That is safe for renewals, because a new leader
+        extends all leases by an election timeout, but not for reporting that a lease does not exist.
+        """
 
     @property
     def is_caught_up(self) -> bool:

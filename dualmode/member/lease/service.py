@@ -206,8 +206,8 @@ class LeaseService:
         is_current = False
         with trio.move_on_after(LEADER_WAIT_SECONDS):
             try:
-                # An unknown lease may be committed, and acknowledged by a follower, but not yet applied here.
-                if not is_confirmed or not (self._leader.is_caught_up or all(map(lessor.has, remaining))):
+                # An unknown lease may not be applied here yet, or a new leader may have granted it.
+                if not is_confirmed or not all(map(lessor.has, remaining)):
                     await self._leader.confirm()
                 is_current = True
                 await self._clear_checkpoints(remaining)
@@ -258,8 +258,9 @@ class LeaseService:
         Raises LEASE_NOT_FOUND, or another `RpcError` if the query should be retried.
         """
         self._check_primary()
-        # A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet.
-        if not (self._leader.is_confirmed and self._leader.is_caught_up):
+        # A follower may already have acknowledged a grant, a revocation or a put that is not applied here yet,
+        # and a new leader may have granted an unknown lease.
+        if not (self._leader.is_confirmed and self._leader.is_caught_up and self._lessor.has(lease_id)):
             with trio.move_on_after(LEADER_WAIT_SECONDS) as scope:
                 await self._leader.confirm()
             if scope.cancelled_caught:

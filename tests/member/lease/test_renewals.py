@@ -122,13 +122,23 @@ async def test_a_forwarded_ttl_query_sees_keys_that_the_leader_has_yet_to_attach
     assert list((await scene.service.time_to_live_as_leader(9, True)).keys) == [b"a"]
 
 
-async def test_a_leader_that_is_caught_up_needs_no_quorum_to_deny_a_lease(autojump_clock: Any) -> None:
+async def test_a_leader_that_is_caught_up_needs_no_quorum_for_a_lease_that_it_knows(autojump_clock: Any) -> None:
     scene = Scene()
     scene.leader.is_caught_up = True
     scene.lessor.grant(9, 60, 0.0)
-    assert await scene.service.renew_as_leader([10]) == [NOT_FOUND]
+    assert await scene.service.renew_as_leader([9]) == [60]
     assert (await scene.service.time_to_live_as_leader(9, False)).TTL == 60
     assert scene.leader.confirmations == 0
+
+
+async def test_a_replaced_leader_does_not_deny_a_lease_that_its_successor_may_have_granted(autojump_clock: Any) -> None:
+    """An early election or a transfer replaces a leader while its last confirmation is still recent."""
+    scene = Scene()
+    scene.leader.is_caught_up, scene.leader.confirmation = True, errors.LEADER_CHANGED
+    assert await scene.service.renew_as_leader([10]) == [RETRY]
+    with pytest.raises(errors.RpcError) as caught:
+        await scene.service.time_to_live_as_leader(10, False)
+    assert caught.value == errors.LEADER_CHANGED
 
 
 async def test_a_leader_that_is_slow_to_apply_keeps_leases_alive(autojump_clock: Any) -> None:
