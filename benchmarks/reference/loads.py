@@ -36,8 +36,8 @@ def client_context(tls: Certificates) -> ssl.SSLContext:
     """Return the TLS settings of a client."""
     context = tls.client_context()
     context.set_alpn_protocols(["h2"])
-    # OpenSSL's default depends on the machine's configuration. P-256 costs about as much as Go's X25519, and unlike
-    # that it can be the only curve with TLS 1.2, which etcd 3.5.1 uses.
+    # OpenSSL's default depends on the machine's configuration. Go offers X25519, but that cannot be the only curve
+    # with TLS 1.2 and a P-256 certificate, and etcd 3.5.1 uses TLS 1.2.
     context.set_ecdh_curve("prime256v1")
     return context
 
