@@ -426,7 +426,7 @@ class MemberServer:
         replica = self.replica
         checked = [guarded(method, self.access) for service in services for method in service.methods()]
         return [
-            after_pending_login(method, self.access, lambda: replica.store.applied_index, replica.pending.when_readable)
+            after_pending_login(method, self.access, lambda: replica.store.applied_index, replica.pending)
             for method in checked
         ]
 

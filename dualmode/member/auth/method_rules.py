@@ -13,9 +13,9 @@ from dualmode.api.methods import METHODS, Caller
 from dualmode.errors import RpcError
 from dualmode.member.auth.call_access import Access
 from dualmode.member.auth.simple_tokens import login_index
-from dualmode.rpc.calls import ClientCall, Kind, Method, Reply, ServerStream, UnaryCall
+from dualmode.member.replica.pending_requests import PendingRequests
+from dualmode.rpc.calls import ClientCall, Kind, Method, ServerStream, UnaryCall
 from dualmode.rpc.decode import decode
-from dualmode.rpc.local_calls import AwaitableReply
 
 #: The value of `AlarmRequest.action` that only lists alarms.
 _GET: Final = 0
@@ -30,36 +30,30 @@ def caller_of(method: Method) -> Caller:
 
 
 def after_pending_login(
-    method: Method,
-    access: Access,
-    applied_index: Callable[[], int],
-    when_readable: Callable[[Callable[[], None], Reply], None],
+    method: Method, access: Access, applied_index: Callable[[], int], pending: PendingRequests
 ) -> Method:
     """Return `method` such that a call waits for the login of a simple token that another member has just issued.
 
-    etcd waits too. Its client spreads calls over the members, and gives a watch up for good if the token is refused.
+    etcd also waits. Its client spreads calls over the members, and does not retry a watch whose token is refused.
     """
     handler: Any = method.handler
 
     def is_pending(call: ClientCall) -> bool:
-        if not access.is_on or access.name_of(call):
-            return False
-        index = login_index(call.metadata.token or "")
-        return index is not None and index > applied_index()
+        token = call.metadata.token
+        index = None if token is None else login_index(token)
+        return index is not None and index > applied_index() and access.is_on and not access.name_of(call)
 
     def unary(call: UnaryCall, message: bytes) -> None:
-        if call.metadata.token is None or not is_pending(call):
+        if not is_pending(call):
             handler(call, message)
             return
         call.on_disconnect(lambda: None)  # A task that the handler spawns later must still end when the client leaves.
-        when_readable(lambda: handler(call, message) if call.is_awaited else None, call)
+        pending.when_readable(lambda: handler(call, message) if call.is_awaited else None, call)
 
     async def stream(server_stream: ServerStream) -> None:
         if is_pending(server_stream):
-            readable = AwaitableReply()
             with trio.move_on_after(_LOGIN_WAIT_SECONDS), suppress(RpcError):
-                when_readable(lambda: readable.reply(b""), readable)
-                await readable.result()
+                await pending.wait_until_readable()
         await handler(server_stream)
 
     return replace(method, handler=unary if method.kind is Kind.UNARY else stream)

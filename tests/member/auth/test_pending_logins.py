@@ -16,7 +16,12 @@ PENDING = "a" * 16 + ".10"
 def wrapped(kind: Kind, serve, user: str, when_readable):
     access = SimpleNamespace(is_on=True, name_of=lambda call: user)
     method = Method("etcdserverpb.KV", "Put", kind, pb.PutRequest, pb.PutResponse, serve)
-    return after_pending_login(method, access, lambda: 10, when_readable).handler
+
+    async def wait_until_readable():
+        when_readable(lambda: None, None)
+
+    pending = SimpleNamespace(when_readable=when_readable, wait_until_readable=wait_until_readable)
+    return after_pending_login(method, access, lambda: 10, pending).handler
 
 
 def call_with(token: str | None):
