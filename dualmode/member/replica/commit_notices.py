@@ -1,4 +1,4 @@
-"""Letting a leader's next append carry the commit index, instead of a message of its own.
+"""Commit notices that a leader holds back, so that its next append can carry the commit index instead.
 
 Raft announces each new commit index with an append that has no entries, which wakes every follower a second time per
 write. While writes follow each other closely, such a notice is held back, and the next append makes it unnecessary. A
@@ -26,7 +26,7 @@ class CommitNotices:
         self._held: dict[int, Message] = {}
         #: When the held notices are due. Infinite while there are none.
         self.deadline = math.inf
-        #: For each follower, the index of its last forwarded entry, until it has been told that this is committed.
+        #: For each follower, the index of its last forwarded entry, until it is notified that this entry is committed.
         self._awaited: dict[int, int] = {}
         self._noticed_at = -math.inf
         #: Whether the last entries were sent within the delay after a notice, as the next ones probably will be.
@@ -37,7 +37,7 @@ class CommitNotices:
         self._awaited[member_id] = index
 
     def filter(self, messages: list[Message], may_hold: bool, now: float) -> list[Message]:
-        """Return the messages to send now. `may_hold` means that appends without entries are notices."""
+        """Return the messages to send now. With `may_hold`, appends without entries may be held back."""
         held, awaited = self._held, self._awaited
         due: list[Message] = []
         for message in messages:

@@ -6,9 +6,12 @@ messages are merged and sent without waiting. Snapshots are left to the snapshot
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Final
+
+import trio
 
 from dualmode.errors import OtherHistoryError
 from dualmode.member.replica.commit_notices import CommitNotices
@@ -18,6 +21,7 @@ from dualmode.member.replica.wanted_snapshots import WantedSnapshots
 from dualmode.peer.data_dir_identity import REPLACE
 from dualmode.raft import BrokenInvariant, Entry, Message, MessageType, ProposalDropped, RaftError, RawNode
 from dualmode.runtime import log
+from dualmode.runtime.waking import Alarm
 
 _APPEND: Final = MessageType.APPEND
 _ACKNOWLEDGEMENT: Final = MessageType.APPEND_RESPONSE
@@ -108,7 +112,8 @@ class PeerMessages:
         self.dropped = 0
         #: The term and index last acknowledged to each member since the last tick.
         self._acknowledged: dict[int, tuple[int, int]] = {}
-        self.commit_notices = CommitNotices(commit_notice_delay_seconds)
+        self._notices = CommitNotices(commit_notice_delay_seconds)
+        self._notices_due = Alarm()
 
     @property
     def has_arrived(self) -> bool:
@@ -166,7 +171,7 @@ class PeerMessages:
             try:
                 node.step(message)
                 if message.type is _PROPOSAL:
-                    self.commit_notices.note_forwarded(message.sender, node.last_index)
+                    self._notices.note_forwarded(message.sender, node.last_index)
             except ProposalDropped:
                 self.return_proposal(message)
             except RaftError as error:
@@ -186,11 +191,11 @@ class PeerMessages:
         self._acknowledged.clear()
         self._held.tick()
 
-    def send(self, messages: list[Message], commit_moved: bool = False, now: float | None = None) -> None:
+    def send(self, messages: list[Message], commit_moved: bool = False, may_delay: bool = False) -> None:
         """Send the messages of a Ready, merging or omitting redundant ones.
 
-        `commit_moved` means that the Ready also has a new hard state. A leader passes the time as `now` if its commit
-        notices may be held back.
+        `commit_moved` means that the Ready also has a new hard state. With `may_delay`, a leader's commit notices may
+        be held back, and `run` sends those that no append supersedes.
         """
         to_peers: list[Message] = []
         for message in merged(messages):
@@ -199,16 +204,23 @@ class PeerMessages:
                 self._snapshots.want(message)
             elif kind is not _ACKNOWLEDGEMENT or not self._is_redundant(message, commit_moved):
                 to_peers.append(message)
-        if now is None:
-            self.send_commit_notices()
+        if may_delay:
+            to_peers = self._notices.filter(to_peers, commit_moved, trio.current_time())
+            if self._notices.deadline != math.inf:  # Clearing the alarm would cost more than a rare needless wake-up.
+                self._notices_due.set(self._notices.deadline)
         else:
-            to_peers = self.commit_notices.filter(to_peers, commit_moved, now)
+            self._send_held_notices()
         if to_peers:
             self._peers.send(to_peers)
 
-    def send_commit_notices(self) -> None:
-        """Send the commit notices that are being held back, if any."""
-        due = self.commit_notices.release()
+    async def run(self) -> None:
+        """Send held commit notices when they are due, until cancelled."""
+        while True:
+            await self._notices_due.wait()
+            self._send_held_notices()
+
+    def _send_held_notices(self) -> None:
+        due = self._notices.release()
         if due:
             self._peers.send(due)
 

@@ -49,7 +49,7 @@ from dualmode.raft import (
 )
 from dualmode.rpc.calls import Reply
 from dualmode.runtime import log
-from dualmode.runtime.waking import Alarm, WakeUp
+from dualmode.runtime.waking import WakeUp
 from dualmode.storage.mvcc.changes import Commit
 from dualmode.storage.mvcc.store import Store
 
@@ -180,7 +180,6 @@ class Replica:
         self._writes_until_single_client = 0
         self._round_callback: Callable[[], None] = self._process_inline
         self._wake = WakeUp()
-        self._notices_due = Alarm()
         #: The interface for the peer transport.
         self.peer_messages = PeerMessages(
             node,
@@ -193,7 +192,6 @@ class Replica:
         self.peer_messages.take_back = pending.take_back
         self.install = install
         self._ticks_due = 0
-        self._now: Callable[[], float] = trio.current_time
         self._ticked_at = 0.0
         self._space_checked_at = -math.inf
 
@@ -269,10 +267,9 @@ class Replica:
 
     async def run(self) -> None:
         """Drive consensus until cancelled. Raises `StorageError` if the disk fails."""
-        self._now = trio.lowlevel.current_clock().current_time  # The same time, without looking up the runner.
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._tick)
-            nursery.start_soon(self._send_commit_notices)
+            nursery.start_soon(self.peer_messages.run)
             try:
                 # The node does not know that it is a voter until the committed entries have been applied.
                 await self._work()
@@ -320,12 +317,6 @@ class Replica:
             self._ticks_due = max(self._ticks_due, 1)
             self.leadership.tick()
             self._process_inline()
-
-    async def _send_commit_notices(self) -> None:
-        while True:
-            await self._notices_due.wait()
-            with self._flusher:
-                self.peer_messages.send_commit_notices()
 
     # --- The write path ----------------------------------------------------------------------------------------
 
@@ -508,12 +499,8 @@ class Replica:
         # Only a leader sends before it writes. Followers check calls against their own users, tokens and leases, so
         # they learn of such changes immediately.
         may_delay = batch.send_stage == _BEFORE_WRITE and _only_write_keys(ready.committed_entries)
-        now = self._now() if may_delay else None
-        self.peer_messages.send(ready.messages, ready.hard_state is not None, now)
+        self.peer_messages.send(ready.messages, ready.hard_state is not None, may_delay)
         self._flusher.flush()
-        deadline = self.peer_messages.commit_notices.deadline
-        if deadline != math.inf:  # Otherwise the alarm stays set, because moving it costs more than a rare wake-up.
-            self._notices_due.set(deadline)
 
     @property
     def _may_change_members(self) -> bool:
