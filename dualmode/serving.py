@@ -23,14 +23,13 @@ from dualmode.edge.flusher import Flusher
 from dualmode.edge.http_date import HttpClock
 from dualmode.edge.listener import Listener, bind_all
 from dualmode.edge.mux import Guard, PartialMux
-from dualmode.edge.options import ServerOptions
+from dualmode.edge.options import ServerOptions, new_http1_engine
 from dualmode.edge.polling import Polling
 from dualmode.edge.readiness import Readiness
 from dualmode.edge.server import Server
 from dualmode.edge.tls import ServerTls, TlsOptions
 from dualmode.edge.tls.monitor import CertificateMonitor
 from dualmode.http.engines import ENGINES
-from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.options import Http2Options
 from dualmode.http.routing import Mux
 from dualmode.rpc.audit.writer import AuditLog
@@ -80,7 +79,7 @@ class Serving:
         self._admission = Admission(settings.max_connections, settings.max_connections_per_address)
         self._options = ServerOptions(
             http2=lambda classify: engine(classify, http2_options),
-            http1=partial(Http1ServerConnection, date=http2_options.date),
+            http1=partial(new_http1_engine, date=http2_options.date),
             tls=tls,
             enforces_revocation=settings.enforces_revocation,
             max_age_seconds=settings.max_connection_age_seconds,

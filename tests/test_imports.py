@@ -19,7 +19,7 @@ def test_a_member_starts_without_importing_rarely_needed_libraries():
     result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True, timeout=60)
     loaded = set(result.stdout.split())
     assert "dualmode.member.start" in loaded
-    assert loaded.isdisjoint({"httpx", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})
+    assert loaded.isdisjoint({"httpx", "h11", "h2", "wsproto", "prometheus_client", "bcrypt", "jwt", "yaml"})
 
 
 def test_a_server_does_not_load_the_command_line_of_httpx():

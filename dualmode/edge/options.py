@@ -5,15 +5,17 @@ from __future__ import annotations
 import resource
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import TYPE_CHECKING, Any, Final
 
 from dualmode import limits
 from dualmode.edge.admission import Admission
 from dualmode.edge.tls import ServerTls
 from dualmode.errors import StartError
-from dualmode.http.h1 import Http1ServerConnection
 from dualmode.http.interface import Classifier, HttpServerConnection
 from dualmode.http.native import ServerConnection
+
+if TYPE_CHECKING:
+    from dualmode.http.h1 import Http1ServerConnection
 
 #: The time limit from accepting a connection to the end of its TLS handshake.
 HANDSHAKE_TIMEOUT_SECONDS: Final = 10.0
@@ -36,6 +38,13 @@ def connection_limit(getrlimit: Callable[[int], tuple[int, int]] = resource.getr
     return soft - RESERVED_DESCRIPTORS
 
 
+def new_http1_engine(classify: Classifier, scheme: bytes, **options: Any) -> Http1ServerConnection:
+    """Create the engine of an HTTP/1.1 connection. It is imported on first use, because h11 is slow to import."""
+    from dualmode.http.h1 import Http1ServerConnection
+
+    return Http1ServerConnection(classify, scheme, **options)
+
+
 @dataclass(frozen=True, slots=True)
 class ServerOptions:
     """The options of a `Server`, with dualmode's defaults."""
@@ -43,7 +52,7 @@ class ServerOptions:
     #: Creates the engine of an HTTP/2 connection, as selected by `--http2-engine`.
     http2: Callable[[Classifier], HttpServerConnection] = ServerConnection
     #: Creates the engine of an HTTP/1.1 connection, given the scheme of its requests.
-    http1: Callable[[Classifier, bytes], Http1ServerConnection] = Http1ServerConnection
+    http1: Callable[[Classifier, bytes], Http1ServerConnection] = new_http1_engine
     #: Required if a listener accepts TLS.
     tls: ServerTls | None = None
     connections: int = field(default_factory=connection_limit)
