@@ -8,7 +8,6 @@ All proxies forward to the same etcd, with mutual TLS on both sides. The table s
 from __future__ import annotations
 
 import contextlib
-import socket
 import tempfile
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -21,7 +20,7 @@ from benchmarks.reference.deployment import KEYS, VALUE_BYTES, Deployment, key
 from benchmarks.reference.loads import Load, Putter, Reader, measure_in_turn
 from benchmarks.targets import COMPILED_DUALMODE
 from tests.interop.grpc_client import connect
-from tests.interop.processes import ServerProcess, free_port
+from tests.interop.processes import ServerProcess, free_port, is_listening
 from tests.interop.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_member
 
 LOADS: Final = (
@@ -46,11 +45,7 @@ def grpc_proxy(
         *(f"--trusted-ca-file={tls.authority}", *flags),
     ]
 
-    def is_listening() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with ServerProcess(name, command, directory, is_listening) as process:
+    with ServerProcess(name, command, directory, lambda: is_listening(port)) as process:
         yield Deployment([Server(name, f"https://127.0.0.1:{port}", directory, process, tls)], [], tls)
 
 

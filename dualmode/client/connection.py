@@ -77,21 +77,19 @@ class SharedRounds:
         self.polling = polling
         self._flusher = flusher
         self._deferred: list[UpstreamConnection] = []
-        self._after_round: Callable[[], None] = self._flush_deferred
 
     def defer_flush(self, connection: UpstreamConnection) -> bool:
         """Flush `connection` at the end of the current round. Return False if no round is in progress."""
-        if not self._flusher.call_after_round(self._after_round):
+        if not self._flusher.call_after_round(self._flush_deferred):
             return False
         self._deferred.append(connection)
         return True
 
     def _flush_deferred(self) -> None:
         deferred, self._deferred = self._deferred, []
-        self._flusher.is_gathering = True
-        for connection in deferred:
-            connection.flush()
-        self._flusher.flush()
+        with self._flusher:
+            for connection in deferred:
+                connection.flush()
 
 
 class UpstreamConnection(FlusherMember):
@@ -269,12 +267,9 @@ class UpstreamConnection(FlusherMember):
         if data == b"":  # TLS has no complete record yet
             return True
         self.received_at = now
-        self._flusher.is_gathering = True
-        try:
+        with self._flusher:
             self._handle(self._http.receive(data or b"", now))
             self._flusher.mark(self)
-        finally:
-            self._flusher.flush()
         if data is None or self._socket_stream.is_finishing:
             return False
         if not self._is_greeted:

@@ -35,8 +35,6 @@ CACHED_MEMBER_IDS: Final = 256
 #: Enum members by wire value.
 _ENTRY_TYPES: Final = {kind.value: kind for kind in EntryType}
 _MESSAGE_TYPES: Final = {kind.value: kind for kind in MessageType}
-#: Frequent responses have no entries. Reading an empty repeated field costs as much as parsing the message.
-_WITHOUT_ENTRIES: Final = frozenset({MessageType.APPEND_RESPONSE, MessageType.HEARTBEAT_RESPONSE})
 #: Field 9 of a message without a snapshot: an empty configuration, index 0 and term 0.
 _NO_SNAPSHOT: Final = b"\x4a\x0a\x12\x08\x0a\x02\x28\x00\x10\x00\x18\x00"
 
@@ -99,7 +97,7 @@ def decode_message(data: bytes) -> Message:
             raise UnknownMessageError(f"unknown Raft message type {read.type}")
         if kind in LOCAL_MESSAGES:
             raise UnknownMessageError(f"{kind.printed} from another member")
-        entries = [] if kind in _WITHOUT_ENTRIES else [_entry(one) for one in read.entries]
+        entries = [_entry(one) for one in read.entries]
     except (DecodeError, KeyError) as error:
         raise PeerError(f"not a Raft message: {error}") from None
     return Message(

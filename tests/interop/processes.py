@@ -88,6 +88,12 @@ def free_port() -> int:
         return port
 
 
+def is_listening(port: int) -> bool:
+    """Return whether `port` accepts connections on loopback."""
+    with socket.socket() as probe:
+        return probe.connect_ex(("127.0.0.1", port)) == 0
+
+
 def is_http_ok(host: str, port: int, path: str, context: ssl.SSLContext | None = None) -> bool:
     """Return whether a GET request for `path` gets status 200."""
     connection: http.client.HTTPConnection

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import ssl
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -16,7 +15,7 @@ from dualmode.config.settings import UpstreamTls
 from dualmode.proxy.endpoints.tls import EndpointTls
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerProcess, free_port, is_http_ok
+from tests.interop.processes import ServerProcess, free_port, is_http_ok, is_listening
 from tests.interop.servers import DUALMODE, ETCD, Certificates, Server, make_certificates, start_dualmode, start_etcd
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow]
@@ -41,11 +40,9 @@ def members(tmp_path_factory: pytest.TempPathFactory, tls: Certificates) -> Iter
 
 @contextmanager
 def running(program: str, directory: Path, port: int, line: str) -> Iterator[ServerProcess]:
-    def is_listening() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with ServerProcess(f"{program}-{port}", [*PROGRAMS[program], *line.split()], directory, is_listening) as process:
+    with ServerProcess(
+        f"{program}-{port}", [*PROGRAMS[program], *line.split()], directory, lambda: is_listening(port)
+    ) as process:
         yield process
 
 

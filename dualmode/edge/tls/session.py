@@ -73,7 +73,7 @@ class TlsSession:
             return b""
         plaintext = self._read_record()
         # OpenSSL takes one record at a time from the buffer. Checking for more is cheaper than a read that raises.
-        if not plaintext or (data and not self._incoming.pending):
+        if not plaintext or not self._has_input():
             return plaintext
         records = [plaintext]
         while plaintext and self._has_input():

@@ -6,7 +6,6 @@ import json
 import os
 import re
 import signal
-import socket
 import subprocess
 from pathlib import Path
 
@@ -16,7 +15,7 @@ import pytest
 from dualmode.errors import ConfigError
 from tests.interop.clusters.cluster import eventually
 from tests.interop.grpc_client import Client
-from tests.interop.processes import ServerFailedError
+from tests.interop.processes import ServerFailedError, is_listening
 from tests.interop.servers import DUALMODE, Server, start_proxy
 from tests.proxy.test_start import settings_of
 
@@ -40,9 +39,8 @@ def calls_by_worker(proxy: Server) -> dict[str, int]:
     return {worker: int(count) for worker, count in found}
 
 
-def is_listening(proxy: Server) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", int(proxy.target.rpartition(":")[2]))) == 0
+def port_of(proxy: Server) -> int:
+    return int(proxy.target.rpartition(":")[2])
 
 
 def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, etcd: Server) -> None:
@@ -63,7 +61,7 @@ def test_workers_share_the_port_and_a_crashed_one_is_replaced(tmp_path: Path, et
         assert (second.returncode, "already in use" in second.stderr) == (1, True)
 
         assert proxy.stop() == 0
-        assert not is_listening(proxy)
+        assert not is_listening(port_of(proxy))
 
 
 def test_a_signal_to_all_processes_is_one_graceful_shutdown(tmp_path: Path, etcd: Server) -> None:
@@ -80,7 +78,7 @@ def test_workers_exit_when_the_supervisor_is_killed(tmp_path: Path, etcd: Server
     with start_proxy(tmp_path, etcd.url, flags=(*TWO, f"--mode={mode}")) as proxy:
         worker_pids(proxy, 2)
         proxy.kill()
-        eventually(lambda: not is_listening(proxy), "the workers close the port")
+        eventually(lambda: not is_listening(port_of(proxy)), "the workers close the port")
 
 
 def test_a_start_up_error_is_reported_once(tmp_path: Path) -> None:
