@@ -43,6 +43,6 @@ def lazily(name: str) -> ModuleType:
 
 
 def skip_httpx_command_line() -> None:
-    """Keep httpx from loading its command line, which takes 6 MB wherever click, rich and Pygments are installed."""
+    """Keep httpx from loading its command line, which takes 2 MB wherever click, rich and Pygments are installed."""
     modules: dict[str, Any] = sys.modules
     modules.setdefault("httpx._main", None)  # This makes the import fail, which httpx expects without those packages.

@@ -87,7 +87,7 @@ class ProcessorWaits:
         self._descriptor: int | None = None
 
     def seconds(self) -> float:
-        """Return how long the thread has been runnable without a processor, or 0 if the system does not say."""
+        """Return how long the thread has been runnable without a processor, or 0 if that is not available."""
         try:
             if self._descriptor is None:
                 self._descriptor = os.open("/proc/thread-self/schedstat", os.O_RDONLY)

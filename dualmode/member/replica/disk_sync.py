@@ -6,8 +6,8 @@ ms it would delay watches and reads.
 
 A score selects the method. A slow inline sync raises it sharply and a fast one lowers it slightly, so a single stall
 changes nothing but two in quick succession do. Timings from the thread include waiting for the GIL and are not used.
-Instead, an occasional sync is tried inline to see whether the disk has recovered. Time spent waiting for a
-processor is not the disk's, and the thread would wait just as long, so it is deducted once a sync has been slow.
+Instead, an occasional sync is tried inline to see whether the disk has recovered. After a slow sync, time spent
+waiting for a processor is deducted, because the thread would wait just as long.
 
 A single writing client gains nothing from a free loop, and the hand-over adds more than 50% to the cost of its Put. For
 that case, a second score with a higher threshold applies.
