@@ -2,7 +2,8 @@
 
 A connection that has output is only marked here. All marked connections are flushed together:
 
-* at the end of a `with flusher:` block, which surrounds the handling of one read;
+* at the end of a `with flusher:` block;
+* after every few reads of a round, and at its end (`flush_soon`);
 * at the end of an apply batch, which responds to parked calls on many connections;
 * otherwise by the flusher's own task, which the first mark wakes. A task can therefore send many messages without
   awaiting anything.
@@ -13,10 +14,14 @@ The flusher also tells the replica when a round of reads is over, so that the ro
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 import trio
 from outcome import Value
+
+#: The connections whose output `flush_soon` collects. Waking the client is most of the cost of a small write, and a
+#: client process with several connections is still awake if the writes follow each other directly.
+CONNECTIONS_PER_FLUSH: Final = 16
 
 
 class Flushable(Protocol):
@@ -46,7 +51,8 @@ class Flusher:
     def __init__(self) -> None:
         self._dirty: list[FlusherMember | Flushable] = []
         self._sleeper: trio.lowlevel.Task | None = None
-        #: While true, `mark` does not wake the flusher's task. Code that sets this must call `flush`.
+        #: While true, `mark` does not wake the flusher's task. Code that sets this must call `flush` or
+        #: `flush_soon`.
         self.is_gathering = False
         self._is_running = False
         self._is_in_round = False
@@ -72,6 +78,13 @@ class Flusher:
                 connection.flush()
         self.is_gathering = False
 
+    def flush_soon(self) -> None:
+        """Flush the marked connections by the end of the current round of reads, or now if there is no round."""
+        if self._is_in_round and len(self._dirty) < CONNECTIONS_PER_FLUSH:
+            self.is_gathering = False
+        else:
+            self.flush()
+
     def __enter__(self) -> None:
         """Hold back output until the block ends. The block must not await."""
         self.is_gathering = True
@@ -93,7 +106,8 @@ class Flusher:
         return self._is_in_round
 
     def end_round(self) -> None:
-        """End a round of socket reads and run the callback that was deferred to this point."""
+        """End a round of socket reads: flush, then run the callback that was deferred to this point."""
+        self.flush()  # within the round, because flushing may serve pipelined requests
         self._is_in_round = False
         callback = self._after_round
         if callback is not None:

@@ -3,7 +3,7 @@
 import trio
 import trio.testing
 
-from dualmode.edge.flusher import Flusher
+from dualmode.edge.flusher import CONNECTIONS_PER_FLUSH, Flusher
 
 
 class Recorder:
@@ -114,3 +114,28 @@ def test_a_deferred_callback_runs_once_at_the_end_of_the_round() -> None:
             assert calls == []
         flusher.end_round()
     assert calls == ["inside"]
+
+
+def test_flush_soon_flushes_immediately_outside_a_round() -> None:
+    notes: list[str] = []
+    flusher = Flusher()
+    flusher.mark(Recorder("a", notes))
+    flusher.flush_soon()
+    assert notes == ["a"]
+
+
+def test_a_round_flushes_connections_in_groups_and_the_rest_before_its_callback() -> None:
+    """The callback may sync the disk, and finished responses must not wait for that."""
+    notes: list[str] = []
+    flusher = Flusher()
+    names = [str(number) for number in range(CONNECTIONS_PER_FLUSH + 2)]
+    flusher.begin_round()
+    flusher.call_after_round(lambda: notes.append("callback"))
+    for count, name in enumerate(names, 1):
+        flusher.is_gathering = True
+        flusher.mark(Recorder(name, notes))
+        flusher.flush_soon()
+        assert not flusher.is_gathering
+        assert notes == ([] if count < CONNECTIONS_PER_FLUSH else names[:CONNECTIONS_PER_FLUSH])
+    flusher.end_round()
+    assert notes == [*names, "callback"]
