@@ -34,7 +34,7 @@ TRIGGER_ROW: Final = b"bell"
 MARKS_MEMTABLE_BYTES: Final = 64 * 1024
 
 #: The size at which a memtable is flushed if there is disk space. Up to three exist while flushes lag.
-STORE_MEMTABLE_BYTES: Final = 24 * 1024 * 1024
+STORE_MEMTABLE_BYTES: Final = 16 * 1024 * 1024
 #: The size at which RocksDB itself would flush. Without disk space a memtable may grow to half of this.
 STORE_HELD_MEMTABLE_BYTES: Final = 192 * 1024 * 1024
 #: The size of level 1 and of its files. Each flush rewrites this level, so a larger one increases write amplification.

@@ -19,7 +19,7 @@ from dualmode.storage.mvcc.head_cache import head_rows
 from dualmode.storage.mvcc.interval import FROM_KEY
 from dualmode.storage.view import View
 
-#: Each view can keep a memtable of 24 MiB alive.
+#: Each view can keep a memtable alive.
 MAX_PINNED_VIEWS: Final = 4
 #: A view is closed if no page has been read from it for this long.
 PINNED_VIEW_SECONDS: Final = 10.0
