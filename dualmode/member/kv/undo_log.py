@@ -42,6 +42,8 @@ class UndoLog:
     def forget(self, revision: int) -> None:
         """Discard all changes and restart at `revision`."""
         self.start = revision
+        if not self._size_bytes:
+            return
         self._size_bytes = 0
         self._sorted.clear()
         self._fresh.clear()
