@@ -386,7 +386,8 @@ class MemberServer:
 
     def _make_lease_services(self) -> None:
         settings, replica = self.settings, self.replica
-        leader = ClusterLeader(replica, self.peer_client, settings.election_seconds)
+        now = trio.lowlevel.current_clock().current_time  # cheaper than trio.current_time, and read for each keep-alive
+        leader = ClusterLeader(replica, self.peer_client, settings.election_seconds, now)
         self.lease_expiry = LeaseExpiry(
             self.lessor,
             leader,
@@ -405,6 +406,7 @@ class MemberServer:
             header_field=lambda: self.headers.field(self.store.revision),
             next_lease_id=self.request_ids.next_lease,
             request_timeout_seconds=settings.request_timeout_seconds,
+            now=now,
             guard=self.access,
         )
 

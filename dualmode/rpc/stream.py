@@ -118,7 +118,10 @@ class StreamBase:
 
         def offered(messages: list[bytes]) -> int:
             answered = respond(messages)
-            received(answered, sum(map(len, messages[:answered])))
+            size_bytes = 0
+            for position in range(answered):
+                size_bytes += len(messages[position])
+            received(answered, size_bytes)
             return answered
 
         self.inbox.at_once = offered

@@ -27,11 +27,18 @@ class LeaseClient(Protocol):
 class ClusterLeader:
     """The implementation of `lease.interface.Leader` on top of the replica and the peer client."""
 
-    def __init__(self, replica: Replica, client: LeaseClient, confirmed_seconds: float) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        client: LeaseClient,
+        confirmed_seconds: float,
+        now: Callable[[], float] = trio.current_time,
+    ) -> None:
         """`confirmed_seconds` is how long a confirmation by a quorum stays valid: one election timeout."""
         self._replica = replica
         self._client = client
         self._confirmed_seconds = confirmed_seconds
+        self._now = now
         self._confirmed_at = -float("inf")
         self._confirmed_term = 0
         self._calls: set[trio.CancelScope] = set()
@@ -44,14 +51,14 @@ class ClusterLeader:
             return True
         if not replica.is_leader or self._confirmed_term != replica.node.term:
             return False
-        return trio.current_time() - self._confirmed_at < self._confirmed_seconds
+        return self._now() - self._confirmed_at < self._confirmed_seconds
 
     @property
     def is_caught_up(self) -> bool:
         return self._replica.store.applied_index >= self._replica.node.committed
 
     async def confirm(self) -> None:
-        requested_at, term = trio.current_time(), self._replica.node.term
+        requested_at, term = self._now(), self._replica.node.term
         await self._replica.pending.wait_until_readable()
         if not self._replica.is_leader or self._replica.node.term != term:
             raise errors.LEADER_CHANGED

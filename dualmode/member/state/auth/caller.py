@@ -5,19 +5,35 @@ Both are written into a proposal's RequestHeader, so that every member authorize
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Final
 
 #: The name of the user and of the role that have all permissions.
 ROOT: Final = "root"
 
 
-@dataclass(frozen=True, slots=True)
 class Caller:
-    """An authenticated user. Auth revisions start at 1, so revision 0 marks an anonymous caller."""
+    """An authenticated user. Auth revisions start at 1, so revision 0 marks an anonymous caller.
 
-    username: str
-    auth_revision: int
+    This is not a frozen dataclass, whose constructor would be a significant part of the cost of a small request.
+    """
+
+    __slots__ = ("auth_revision", "username")
+
+    def __init__(self, username: str, auth_revision: int) -> None:
+        self.username: Final = username
+        self.auth_revision: Final = auth_revision
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Caller) and (self.username, self.auth_revision) == (
+            other.username,
+            other.auth_revision,
+        )
+
+    def __hash__(self) -> int:
+        return hash((self.username, self.auth_revision))
+
+    def __repr__(self) -> str:
+        return f"Caller({self.username!r}, {self.auth_revision})"
 
 
 #: An anonymous caller. While authentication is disabled, every caller is anonymous.
