@@ -59,7 +59,7 @@ class Reader:
         self._has_cache = "cache" not in disabled
         self.caches: Any = ReadCaches(store)
         if "undo" in disabled:
-            self.caches.past.start, self.caches.past.on_change = 1 << 62, lambda commits: None
+            self.caches.past.start, self.caches.past.on_change = 1 << 62, lambda commits, is_idle: None
         if "views" in disabled:
             self.caches.views.begin = lambda limit: None
         store.on_change = self.caches.on_change

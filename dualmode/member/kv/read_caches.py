@@ -34,10 +34,10 @@ class ReadCaches:
         """Update the caches after an apply batch. None means that the changes are unknown, and clears them."""
         self.counts.on_change(commits)
         if commits is None:
+            self.past.forget(self._store.revision)
             self.views.close()
-        if commits is None or not (self.records.size_bytes or self.keys.size_bytes):
-            self.past.forget(self._store.revision)  # it only serves to undo changes in cached segments
         else:
-            self.past.on_change(commits)
+            # The undo log only serves to undo changes in cached segments.
+            self.past.on_change(commits, is_idle=not (self.records.size_bytes or self.keys.size_bytes))
         self.records.on_change(commits)
         self.keys.on_change(commits)

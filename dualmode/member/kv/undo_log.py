@@ -19,6 +19,10 @@ from dualmode.storage.mvcc.changes import Commit
 _CHANGE_OVERHEAD_BYTES: Final = 250
 #: Above this number of new keys, sorting the whole index is cheaper than inserting each.
 _SORTED_TOGETHER: Final = 64
+#: An idle log keeps a quarter of its budget, which still lets the first read of a recent revision avoid the history.
+_IDLE_DIVISOR: Final = 4
+#: How much a log that has become idle shrinks per apply batch, because removing indexed changes is slow.
+_SHRINK_STEP_BYTES: Final = 64 * 1024
 
 _revision_of: Final = itemgetter(0)
 
@@ -42,8 +46,6 @@ class UndoLog:
     def forget(self, revision: int) -> None:
         """Discard all changes and restart at `revision`."""
         self.start = revision
-        if not self._size_bytes:
-            return
         self._size_bytes = 0
         self._sorted.clear()
         self._fresh.clear()
@@ -51,10 +53,13 @@ class UndoLog:
         self._keys.clear()
         self._newest = array("q")
 
-    def on_change(self, commits: Iterable[Commit]) -> None:
-        """Record the commits of an apply batch."""
+    def on_change(self, commits: Iterable[Commit], is_idle: bool = False) -> None:
+        """Record the commits of an apply batch. `is_idle` means that nothing is likely to read the log soon."""
         fresh = self._fresh
         size_bytes = self._size_bytes
+        limit_bytes = self._budget_bytes
+        if is_idle:
+            limit_bytes = min(limit_bytes, max(limit_bytes // _IDLE_DIVISOR, size_bytes - _SHRINK_STEP_BYTES))
         for commit in commits:
             revision = commit.revision
             for change in commit.changes:
@@ -62,8 +67,8 @@ class UndoLog:
                 fresh.append((revision, change.key, before))
                 size_bytes += len(change.key) + len(before) + _CHANGE_OVERHEAD_BYTES
         self._size_bytes = size_bytes
-        if size_bytes > self._budget_bytes:
-            self._evict()
+        if size_bytes > limit_bytes:
+            self._evict(limit_bytes)
 
     def between(self, low: bytes, high: bytes | None, revision: int) -> dict[bytes, bytes]:
         """Return the keys in [low, high) that changed after `revision`, with their KeyValues at that revision.
@@ -108,14 +113,14 @@ class UndoLog:
                 keys.insert(place, key)
                 newest.insert(place, by_key[key][-1][0])
 
-    def _evict(self) -> None:
+    def _evict(self, limit_bytes: int) -> None:
         """Discard the oldest changes: a quarter of them if none are indexed, and otherwise just the excess."""
         if not self._sorted:
             removed = self._fresh[: len(self._fresh) // 4 + 1]
             del self._fresh[: len(removed)]
             self.start = removed[-1][0]
             self._size_bytes -= sum([len(key) + len(before) + _CHANGE_OVERHEAD_BYTES for _, key, before in removed])
-        while self._size_bytes > self._budget_bytes and self._sorted:
+        while self._size_bytes > limit_bytes and self._sorted:
             revision, key, before = self._sorted.popleft()
             self.start = revision
             self._size_bytes -= len(key) + len(before) + _CHANGE_OVERHEAD_BYTES

@@ -1,15 +1,17 @@
-"""The undo log only holds previous values while a range is cached, and older revisions are exact either way."""
+"""The undo log is smaller while no range is cached, and older revisions are exact either way."""
 
 from random import Random
 
 import pytest
 
 from dualmode.api import etcdserverpb as pb
-from dualmode.member.kv.read_caches import ReadCaches
+from dualmode.member.kv.read_caches import UNDO_LOG_BYTES, ReadCaches
 from dualmode.storage.backend import Backend
 from dualmode.storage.mvcc.store import Store
 
 KEYS = [b"%02d" % number for number in range(20)]
+VALUE_BYTES = 100_000
+FULL_CHANGES = UNDO_LOG_BYTES // VALUE_BYTES
 
 
 @pytest.fixture
@@ -39,26 +41,32 @@ def listed(cache, revision):
     return {kv.key: kv.mod_revision for kv in pb.RangeResponse.FromString(b"".join(chunks)).kvs}
 
 
-@pytest.mark.parametrize("cache", ["records", "keys"])
-def test_changes_are_recorded_from_the_first_cached_range(store, caches, cache):
-    put(store, KEYS[0], b"first")
-    put(store, KEYS[0], b"second")
-    revision = store.revision
-    assert caches.past.start == revision
-    listed(getattr(caches, cache), 0)
-    put(store, KEYS[0], b"third")
-    assert caches.past.start == revision
+def changes_kept_after_many_puts(store, caches):
+    for _ in range(2 * FULL_CHANGES):
+        put(store, b"unlisted", bytes(VALUE_BYTES))
+    return store.revision - caches.past.start
+
+
+@pytest.mark.parametrize("name", ["records", "keys"])
+def test_the_undo_log_has_its_full_size_only_while_a_range_is_cached(store, caches, name):
+    cache = getattr(caches, name)
+    assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
+    listed(cache, 0)
+    assert FULL_CHANGES / 2 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES
+    cache.on_change(None)  # as if its segments were evicted
+    assert FULL_CHANGES / 8 < changes_kept_after_many_puts(store, caches) <= FULL_CHANGES / 4
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_older_revisions_are_exact_while_recording_starts_and_stops(store, caches, seed):
+def test_older_revisions_are_exact_while_the_undo_log_grows_and_shrinks(store, caches, seed):
     dice, states, state = Random(seed), {}, {}
-    for _ in range(300):
+    for _ in range(400):
         key = dice.choice(KEYS)
-        put(store, key, dice.randbytes(8))
+        put(store, key, b"small")
         state = states[store.revision] = state | {key: store.revision}
-        if dice.random() < 0.1:
-            caches.records.on_change(None)  # as if its segments were evicted
-        if dice.random() < 0.2:
-            revision = dice.choice(list(states)[-15:])
+        put(store, b"unlisted", bytes(VALUE_BYTES))
+        if dice.random() < 0.05:
+            caches.records.on_change(None)
+        if dice.random() < 0.05:
+            revision = dice.choice(list(states)[-FULL_CHANGES:])
             assert listed(caches.records, revision) == states[revision]
