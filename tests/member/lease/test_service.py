@@ -13,6 +13,7 @@ from dualmode import errors, limits
 from dualmode.api import etcdserverpb as pb
 from dualmode.errors import Code, RpcError
 from dualmode.member.state import requests
+from dualmode.member.state.auth.caller import Caller
 from dualmode.rpc.local_calls import AwaitableReply
 from tests.member.lease.fakes import FakeCall, FakeStream, Scene
 
@@ -335,7 +336,8 @@ async def test_leases_are_listed_in_expiry_order(autojump_clock: Any) -> None:
 class Reader:
     """Access checks with authentication enabled, for a caller that may read keys that begin with "a"."""
 
-    def check_user(self, call: Any) -> None: ...
+    def check_user(self, call: Any) -> Caller:
+        return Caller("reader", 1)
 
     def check_readable(self, call: Any, keys: Iterable[bytes]) -> None:
         if not all(key.startswith(b"a") for key in keys):
