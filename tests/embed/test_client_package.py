@@ -54,6 +54,7 @@ def installed(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.slow
+@pytest.mark.plain  # The wheel is built from a source checkout.
 def test_the_client_package_works_standalone(installed: Path) -> None:
     with dualmode.Member() as member:
         program = f"import sys; sys.path.insert(0, {str(installed)!r})\n{USES}"

@@ -12,7 +12,7 @@ import pytest
 
 from tests.embed.examples import ROOT, RUNNER, write_examples
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.plain]  # The wheel is built from a source checkout.
 
 
 @pytest.fixture(scope="module")
