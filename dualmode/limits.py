@@ -57,8 +57,8 @@ CONNECT_TIMEOUT_SECONDS: Final = 5.0
 
 # --- Disk ----------------------------------------------------------------------------------------------------
 
-#: Writes are refused below this much free space, so that logged entries can still be flushed: three memtables of 24 MiB
-#: and a WAL segment. A small disk has a smaller reserve.
+#: Writes are refused below this much free space, so that logged entries can still be flushed: three memtables and a WAL
+#: segment. A small disk has a smaller reserve.
 FREE_SPACE_BYTES: Final = 160 * MIB
 #: The interval between attempts to write to a full disk.
 DISK_FULL_RETRY_SECONDS: Final = 0.2
