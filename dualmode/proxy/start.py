@@ -13,6 +13,7 @@ from typing import Final
 
 import trio
 
+from dualmode.client.allowed_addresses import EndpointRule
 from dualmode.client.connection import SharedRounds
 from dualmode.config.option import Mode
 from dualmode.config.settings import ProxySettings
@@ -22,7 +23,6 @@ from dualmode.http.engines import ENGINES
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.options import Http2Options
 from dualmode.peer.client import PeerClient
-from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
 from dualmode.proxy.endpoints.cluster_file import ClusterFile
 from dualmode.proxy.endpoints.connecting import EndpointConnector, HttpTransports
 from dualmode.proxy.endpoints.failover import Upstreams

@@ -8,6 +8,7 @@ from typing import Any
 
 import trio
 
+from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.channel import Channel, open_channel
 from dualmode.client.connecting import connect
 from dualmode.client.connection import SharedRounds
@@ -18,7 +19,6 @@ from dualmode.edge.polling import Polling
 from dualmode.edge.server import Server
 from dualmode.http.interface import HttpClientConnection
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.connecting import HttpTransports, Opened
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer

@@ -18,6 +18,7 @@ from typing import Any, Final, Protocol
 import httpx
 import trio
 
+from dualmode.client.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
 from dualmode.client.connecting import connect
 from dualmode.client.connection import SharedRounds, UpstreamConnection
 from dualmode.config.settings import UpstreamTls
@@ -26,7 +27,6 @@ from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.httpx_clients import new_transport
 from dualmode.http.interface import HttpClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import DRAINING, EndpointInfo, EndpointRule
 from dualmode.proxy.endpoints.extra_connections import limit_cancellations
 from dualmode.proxy.endpoints.probing import is_draining, probe_endpoint
 from dualmode.proxy.endpoints.tls import EndpointTls

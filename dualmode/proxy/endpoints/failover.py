@@ -18,10 +18,10 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 
 import trio
 
+from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.connection import UpstreamConnection
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.proxy.endpoints.extra_connections import ExtraConnections
 from dualmode.proxy.endpoints.load_balancing import LoadBalancer

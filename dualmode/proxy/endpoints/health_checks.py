@@ -16,9 +16,9 @@ from typing import Final
 
 import trio
 
+from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.client.connection import UpstreamConnection
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.status.responses import TEXT, HttpResponse
 

@@ -18,16 +18,16 @@ from typing import Final
 
 import trio
 
+from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule, dialable
 from dualmode.client.discovery_url import RegistryQuery, registered_peers
 from dualmode.client.srv import RecordLookup, look_up_records
 from dualmode.config.settings import ProxySettings
 from dualmode.errors import PeerError, StartError, StorageError
 from dualmode.peer.client import PeerClient
 from dualmode.peer.member import Member
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule
 from dualmode.proxy.endpoints.cluster_file import ClusterFile, KnownCluster
 from dualmode.proxy.endpoints.failover import Upstreams
-from dualmode.proxy.endpoints.member_list import Asker, MemberList, dialable
+from dualmode.proxy.endpoints.member_list import Asker, MemberList
 from dualmode.proxy.endpoints.srv import by_records, in_order
 from dualmode.proxy.limits import RETRY_SECONDS
 from dualmode.runtime import log

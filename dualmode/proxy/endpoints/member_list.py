@@ -7,23 +7,22 @@ that client could also do.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Final, Protocol
 
 import trio
 
 from dualmode.api import etcdserverpb
+from dualmode.client.allowed_addresses import counts, own_urls
 from dualmode.client.calls import UnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.peer.member import Member
-from dualmode.proxy.endpoints.allowed_addresses import counts
 from dualmode.proxy.endpoints.probing import MARK, marks, request_head
 from dualmode.proxy.endpoints.same_address import addresses_of
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.runtime import log
-from dualmode.urls import Url, parse_url
+from dualmode.urls import Url
 
 _log = log.get("proxy")
 _MEMBER_LIST: Final = b"/etcdserverpb.Cluster/MemberList"
@@ -91,20 +90,5 @@ class MemberList:
 
 async def _advertises_target(requested: Url, response: etcdserverpb.MemberListResponse) -> bool:
     """Return whether the responding member advertises the URL `requested`. If not, an intermediary is in between."""
-    members = {one.ID: one for one in response.members if one.ID}
-    itself = members.get(response.header.member_id)
-    own = dialable(itself.clientURLs) if itself is not None else ()
+    own = own_urls(response)
     return requested in own or counts(await addresses_of(requested), [await addresses_of(url) for url in own])
-
-
-def dialable(texts: Sequence[str]) -> tuple[Url, ...]:
-    """Return the distinct URLs among `texts` that can be dialled. Members may advertise invalid ones."""
-    found: list[Url] = []
-    for text in texts:
-        try:
-            url = parse_url(text)
-        except ValueError:
-            continue
-        if (url.is_unix or url.host) and url not in found:
-            found.append(url)
-    return tuple(found)

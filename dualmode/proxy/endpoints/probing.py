@@ -17,12 +17,12 @@ import trio
 
 from dualmode import errors
 from dualmode.api import etcdserverpb
+from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.client.calls import ClientStream, UnaryCall
 from dualmode.client.connection import UpstreamConnection
 from dualmode.client.status import CallError
 from dualmode.errors import Code
 from dualmode.http.interface import Fields, Pairs
-from dualmode.proxy.endpoints.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.proxy.limits import CALL_TIMEOUT_SECONDS
 from dualmode.urls import Url
 

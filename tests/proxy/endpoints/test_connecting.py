@@ -8,10 +8,10 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dualmode.client.allowed_addresses import EndpointRule
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
 from dualmode.http.native import ClientConnection
-from dualmode.proxy.endpoints.allowed_addresses import EndpointRule
 from dualmode.proxy.endpoints.connecting import EndpointConnector
 from dualmode.urls import parse_url
 from tests.proxy.mock_members import NO_TLS

@@ -10,9 +10,9 @@ import pytest
 import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
+from dualmode.client.allowed_addresses import EndpointInfo
 from dualmode.edge.flusher import Flusher
 from dualmode.errors import PeerError
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo
 from dualmode.proxy.endpoints.connecting import Opened
 from dualmode.proxy.endpoints.failover import Upstreams
 from dualmode.proxy.endpoints.health_checks import SILENCE_SECONDS, HealthChecker

@@ -10,8 +10,8 @@ import trio
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from dualmode.api import etcdserverpb as pb
+from dualmode.client.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.peer.member import Member
-from dualmode.proxy.endpoints.allowed_addresses import A_LEARNER, NO_LEADER, EndpointInfo
 from dualmode.proxy.endpoints.internal_calls import EndpointCalls
 from dualmode.proxy.endpoints.member_list import MemberList
 from dualmode.proxy.endpoints.probing import MARK, probe_endpoint

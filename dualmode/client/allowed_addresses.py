@@ -16,9 +16,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
-from dualmode.urls import Url
+from dualmode.urls import Url, parse_url
+
+if TYPE_CHECKING:
+    from dualmode.api.etcdserverpb import MemberListResponse
 
 NO_LEADER: Final = "it has no leader"
 A_LEARNER: Final = "it is a learner"
@@ -126,3 +129,23 @@ def counts(requested: Sequence[str], advertised: Iterable[Sequence[str]]) -> boo
     `requested` and each item of `advertised` hold the resolved addresses of one URL (see `same_address.addresses_of`).
     """
     return any(not set(requested).isdisjoint(one) for one in advertised)
+
+
+def own_urls(response: MemberListResponse) -> tuple[Url, ...]:
+    """Return the client URLs of the member that returned a member list."""
+    members = {one.ID: one for one in response.members if one.ID}
+    itself = members.get(response.header.member_id)
+    return dialable(itself.clientURLs) if itself is not None else ()
+
+
+def dialable(texts: Sequence[str]) -> tuple[Url, ...]:
+    """Return the distinct URLs among `texts` that can be dialled. Members may advertise invalid ones."""
+    found: list[Url] = []
+    for text in texts:
+        try:
+            url = parse_url(text)
+        except ValueError:
+            continue
+        if (url.is_unix or url.host) and url not in found:
+            found.append(url)
+    return tuple(found)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dualmode.proxy.endpoints.allowed_addresses import EndpointInfo, EndpointRule, counts
+from dualmode.client.allowed_addresses import EndpointInfo, EndpointRule, counts
 from dualmode.urls import Url, parse_url
 
 PLAIN, SECURE, OTHER = (parse_url(text) for text in ("http://a:1", "https://b:1", "https://c:1"))
