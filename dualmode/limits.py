@@ -85,11 +85,11 @@ WATCHERS_PER_STREAM: Final = 100_000
 
 #: The default of `--max-learners`, as in etcd.
 MAX_LEARNERS: Final = 1
-#: The timeout for connecting to a peer, as in etcd.
+#: The timeout for connecting to a peer is this plus the election timeout, as in etcd.
 PEER_DIAL_SECONDS: Final = 1.0
 #: The default timeout of each read and write on a peer connection, as in etcd.
 PEER_READ_SECONDS: Final = 5.0
-#: The timeout of a unary peer request, such as those for members, versions and leases.
+#: The minimum timeout of a unary peer request, such as those for members, versions and leases.
 PEER_CALL_SECONDS: Final = 5.0
 #: The delay before retrying an operation that needs a leader while there is none.
 LEADER_RETRY_SECONDS: Final = 0.05

@@ -44,7 +44,10 @@ def new_client(
     timeout: httpx.Timeout | float | None = None,
     idle_connections: int = IDLE_CONNECTIONS,
     local_address: str | None = None,
+    unix_path: str | None = None,
 ) -> httpx.AsyncClient:
     """Return a client on a new transport. Without `timeout`, the caller must limit the duration of each request."""
-    transport = new_transport(context, idle_connections=idle_connections, local_address=local_address)
+    transport = new_transport(
+        context, idle_connections=idle_connections, local_address=local_address, unix_path=unix_path
+    )
     return httpx.AsyncClient(transport=transport, timeout=timeout, trust_env=False)

@@ -35,6 +35,7 @@ from dualmode.member.state.cluster.membership import Membership
 from dualmode.member.state.identity import member_id
 from dualmode.member.watch.revocation import WatchRevoker
 from dualmode.peer.client import PeerClient
+from dualmode.peer.dial import Dialer
 from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.local_address import local_address
 from dualmode.peer.tls import peer_client_tls
@@ -72,8 +73,8 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
             lambda text: _log.warning(text),
             server_name,
         )
-        address = _source_address(cluster)
-        client = PeerClient(call_tls, local_address=address)
+        dialer = Dialer(settings.core.election_seconds, _source_address(cluster))
+        client = PeerClient(call_tls, dialer=dialer)
         bootstrap = await _bootstrap(settings, client)
         claim(settings.data_dir, Mode.MEMBER)
         tracker = DataDirTracker(settings.member_dir)
@@ -99,7 +100,7 @@ async def _run(settings: MemberSettings, lock: DirectoryLock | None, ready: Call
             call_tls=call_tls,
             read_seconds=settings.core.peer_read_seconds,
             write_seconds=settings.core.peer_write_seconds,
-            local_address=address,
+            dialer=dialer,
         )
         member = MemberServer(core, opened, flusher, peers=transport, peer_client=client)
         remotes = bootstrap.joined.members if bootstrap.joined is not None else ()

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import trio
 from google.protobuf.message import DecodeError
 
-from dualmode import errors, limits
+from dualmode import errors
 from dualmode.api import etcdserverpb, leasepb
-from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.tls import ClientTls, ClientTlsOptions
 from dualmode.errors import Code, PeerError, RpcError, reason_of
-from dualmode.http.httpx_clients import new_client
 from dualmode.peer import renewal_batches
+from dualmode.peer.dial import DEFAULT_DIALER, Dialer
+from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import CLUSTER, parse_id
 from dualmode.peer.interface import KvHash
 from dualmode.peer.lease_connections import LeaseConnections, Response
@@ -66,28 +66,29 @@ class PeerClient:
     def __init__(
         self,
         tls: ClientTls | None,
-        timeout_seconds: float = limits.PEER_CALL_SECONDS,
+        timeout_seconds: float | None = None,
         max_response_bytes: int = PEER_RESPONSE_BYTES,
-        local_address: str | None = None,
+        dialer: Dialer = DEFAULT_DIALER,
     ) -> None:
-        """Connections originate from `local_address`, or from the system's default if it is None."""
+        """`timeout_seconds` limits each call, and defaults to the dialer's `call_seconds`."""
+        self.dialer = dialer
         self._max_response_bytes = max_response_bytes
-        self._tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
-        self._lease_connections = LeaseConnections(self._tls, local_address, max_response_bytes)
+        tls = tls or ClientTls(ClientTlsOptions(protocols=("http/1.1",)))
+        self._lease_connections = LeaseConnections(tls, dialer, max_response_bytes)
         self._renewal_slots = trio.Semaphore(CONCURRENT_RENEWALS)
         self._unbatched_url, self._unbatched_until = "", 0.0
         self._call_slots = trio.Semaphore(CONCURRENT_CALLS)
-        self._connections = ReloadingPool(lambda context: new_client(context, local_address=local_address))
-        self._timeout_seconds = timeout_seconds
+        self._clients = PeerHttpClients(tls, dialer)
+        self._timeout_seconds = dialer.call_seconds if timeout_seconds is None else timeout_seconds
 
     async def close(self) -> None:
         """Close all connections, even if the caller is cancelled."""
         self._lease_connections.close()
-        await self._connections.close()
+        await self._clients.close()
 
     async def members(self, url: str) -> tuple[int, list[Member]]:
         """Return the cluster ID and the member list of the peer at `url`."""
-        response = await self._call("GET", f"{url}/members")
+        response = await self._call("GET", url, "/members")
         cluster_id = parse_id(response.cluster_id.encode())
         if response.status_code != 200 or cluster_id is None:
             raise PeerError(f"{url}/members: {_describe(response)}")
@@ -95,7 +96,7 @@ class PeerClient:
 
     async def version(self, url: str) -> dict[str, str]:
         """Return the fields of the peer's /version response: etcdserver, etcdcluster and storage."""
-        response = await self._call("GET", f"{url}/version")
+        response = await self._call("GET", url, "/version")
         fields = _json(response) if response.status_code == 200 else None
         if not isinstance(fields, dict):
             raise PeerError(f"{url}/version: {_describe(response)}")
@@ -103,7 +104,7 @@ class PeerClient:
 
     async def is_downgrade_enabled(self, url: str) -> bool:
         """Return whether the peer reports a downgrade in progress."""
-        response = await self._call("GET", f"{url}/downgrade/enabled")
+        response = await self._call("GET", url, "/downgrade/enabled")
         return response.status_code == 200 and response.text.strip() == "true"
 
     async def keep_alive(self, url: str, lease_ids: list[int]) -> list[int]:
@@ -185,7 +186,7 @@ class PeerClient:
         """
         body = json.dumps({"revision": revision}).encode()
         headers = {**(caller or {}), "X-Etcd-Cluster-ID": f"{cluster_id:x}", "Content-Type": "application/json"}
-        response = await self._call("GET", f"{url}/members/hashkv", body, headers, extra_seconds)
+        response = await self._call("GET", url, "/members/hashkv", body, headers, extra_seconds)
         text = response.text
         for refusal in (errors.COMPACTED, errors.FUTURE_REVISION, errors.CLUSTER_ID_MISMATCH):
             if response.status_code != 200 and refusal.message.removeprefix("etcdserver: ") in text:
@@ -203,27 +204,27 @@ class PeerClient:
 
     async def state(self, url: str) -> MemberState | None:
         """Return a member's state, or None if it lacks the endpoint, as etcd does."""
-        fields = await self._get_optional(url + STATE_PATH)
+        fields = await self._get_optional(url, STATE_PATH)
         return None if fields is None else _parsed(lambda: MemberState.from_json(fields), url)
 
     async def metrics(self, client_url: str) -> str:
         """Return the Prometheus metrics that a member serves at one of its client URLs."""
-        response = await self._call("GET", f"{client_url}/metrics")
+        response = await self._call("GET", client_url, "/metrics")
         if response.status_code != 200:
             raise PeerError(f"{client_url}/metrics: {_describe(response)}")
         return response.text
 
     async def watches(self, url: str) -> list[ClientWatches] | None:
         """Return the watches of a member's clients, or None if it lacks the endpoint, as etcd does."""
-        listed = await self._get_optional(url + WATCHES_PATH)
+        listed = await self._get_optional(url, WATCHES_PATH)
         return None if listed is None else _parsed(lambda: [ClientWatches.from_json(one) for one in listed], url)
 
-    async def _get_optional(self, url: str) -> Any:
-        response = await self._call("GET", url)
+    async def _get_optional(self, url: str, path: str) -> Any:
+        response = await self._call("GET", url, path)
         if response.status_code == 404:
             return None
         if response.status_code != 200:
-            raise PeerError(f"{url}: {_describe(response)}")
+            raise PeerError(f"{response.url}: {_describe(response)}")
         return _json(response)
 
     async def promote(self, url: str, member_id: int, token: str | None = None) -> list[Member]:
@@ -232,7 +233,7 @@ class PeerClient:
         Raises MEMBER_NOT_FOUND, MEMBER_NOT_LEARNER or LEARNER_NOT_READY.
         """
         headers = {"Authorization": token} if token else None
-        response = await self._call("POST", f"{url}/members/promote/{member_id}", headers=headers)
+        response = await self._call("POST", url, f"/members/promote/{member_id}", headers=headers)
         if response.status_code == 200:
             return _members(response)
         if response.status_code == 404:
@@ -247,7 +248,7 @@ class PeerClient:
         etcd before 3.5.28 and 3.6.8 ignores a token that is sent to its peer port.
         """
         body = json.dumps({"ID": str(member_id)}).encode()
-        response = await self._call("POST", f"{url}/v3/cluster/member/promote", body, {"Authorization": token or ""})
+        response = await self._call("POST", url, "/v3/cluster/member/promote", body, {"Authorization": token or ""})
         fields = _json(response)
         try:
             if response.status_code == 200:
@@ -260,20 +261,22 @@ class PeerClient:
     async def _call(
         self,
         method: str,
-        url: str,
+        peer_url: str,
+        path: str,
         body: bytes = b"",
         headers: dict[str, str] | None = None,
         extra_seconds: float = 0.0,
     ) -> _Response:
         timeout_seconds = self._timeout_seconds + extra_seconds
-        # A plaintext call can use any pool, which avoids the slow loading of the system's CAs.
-        context = self._tls.context(trio.current_time()) if url.startswith("https:") else self._connections.context
+        url = peer_url + path
         try:
-            async with self._connections.for_call(context) as http:
+            async with self._clients.to(peer_url) as http:
                 with trio.fail_after(timeout_seconds):
                     async with (
                         self._call_slots,
-                        http.stream(method, url, content=body or None, headers=headers) as response,
+                        http.stream(
+                            method, request_url(peer_url, path), content=body or None, headers=headers
+                        ) as response,
                     ):
                         return await _read(url, response, self._max_response_bytes)
         except trio.TooSlowError:

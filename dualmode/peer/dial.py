@@ -1,6 +1,6 @@
-"""Opening a stream from a peer: an HTTP/1.1 GET whose response never ends.
+"""Connecting to a peer, and opening a stream from it: an HTTP/1.1 GET whose response never ends.
 
-It uses h11 and a raw socket instead of an HTTP client library, so that the poller can read the body directly (see
+A stream uses h11 and a raw socket instead of an HTTP client library, so that the poller can read the body directly (see
 `inbound_stream`).
 """
 
@@ -9,7 +9,8 @@ from __future__ import annotations
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
 
 import trio
 
@@ -33,6 +34,51 @@ else:
 
 class RefusedConnectionError(UnreachableError):
     """The host is reachable, but no process listens on the port."""
+
+
+@dataclass(frozen=True, slots=True)
+class Dialer:
+    """The way in which a member connects to its peers."""
+
+    election_seconds: float = 1.0
+    #: The source address of TCP connections, or None for the system's default.
+    local_address: str | None = None
+
+    @property
+    def timeout_seconds(self) -> float:
+        """The time allowed for resolving a name and connecting."""
+        return limits.PEER_DIAL_SECONDS + self.election_seconds
+
+    @property
+    def call_seconds(self) -> float:
+        """The time allowed for a unary request, including its connection."""
+        return max(limits.PEER_CALL_SECONDS, 2 * self.timeout_seconds)
+
+    async def connect(self, target: Url) -> socket.socket:
+        """Open a connection to `target`. Raises `UnreachableError`."""
+        try:
+            with trio.fail_after(self.timeout_seconds):
+                if target.is_unix:
+                    stream = await trio.open_unix_socket(target.path)
+                else:
+                    stream = await trio.open_tcp_stream(target.host, target.port, local_address=self.local_address)
+        except trio.TooSlowError:
+            raise UnreachableError(
+                f"no connection to {target.address} within {self.timeout_seconds:g} s: its machine is down, a firewall "
+                "drops the packets, or DNS or the network is slow and needs a longer --election-timeout"
+            ) from None
+        except OSError as error:
+            kind = RefusedConnectionError if _is_refused(error) else UnreachableError
+            raise kind(f"no connection to {target.address}: {reason_of(error)}") from None
+        return socket.socket(fileno=stream.socket.detach())
+
+
+DEFAULT_DIALER: Final = Dialer()
+
+
+def host_header(target: Url) -> str:
+    """Return the value of the Host header for a request to `target`."""
+    return "localhost" if target.is_unix else target.address
 
 
 class _H11Body:
@@ -91,14 +137,13 @@ async def opened_stream(
     fields: list[tuple[str, str]],
     start_task: Callable[..., Any],
     read_seconds: float,
-    local_address: str | None = None,
+    dialer: Dialer,
 ) -> AsyncIterator[OpenedStream]:
     """Connect, send the request and yield the response, whose headers must arrive within `read_seconds`.
 
-    The connection originates from `local_address`, or from the system's default if it is None. Raises `PeerError` or
-    `OSError`.
+    Raises `PeerError` or `OSError`.
     """
-    socket_stream = SocketStream(await connect(target, local_address), start_task, lambda: None)
+    socket_stream = SocketStream(await dialer.connect(target), start_task, lambda: None)
     try:
         connection = h11.Connection(h11.CLIENT)
         try:
@@ -107,7 +152,7 @@ async def opened_stream(
                     rest = await client_handshake(socket_stream, tls, target, wants_http2=False)
                     if rest:
                         connection.receive_data(rest)
-                request = h11.Request(method="GET", target=path, headers=[("host", target.address), *fields])
+                request = h11.Request(method="GET", target=path, headers=[("host", host_header(target)), *fields])
                 socket_stream.send(connection.send(request) or b"")
                 socket_stream.send(connection.send(h11.EndOfMessage()) or b"")
                 response = await _response(socket_stream, connection)
@@ -119,22 +164,6 @@ async def opened_stream(
         yield OpenedStream(socket_stream, connection, response)
     finally:
         socket_stream.abort()
-
-
-async def connect(target: Url, local_address: str | None) -> socket.socket:
-    """Open a TCP connection to `target`. Raises `UnreachableError`."""
-    try:
-        with trio.fail_after(limits.PEER_DIAL_SECONDS):
-            stream = await trio.open_tcp_stream(target.host, target.port, local_address=local_address)
-    except trio.TooSlowError:
-        raise UnreachableError(
-            f"no connection to {target.address} within {limits.PEER_DIAL_SECONDS:g} s: its machine is down, or a "
-            "firewall drops the packets"
-        ) from None
-    except OSError as error:
-        kind = RefusedConnectionError if _is_refused(error) else UnreachableError
-        raise kind(f"no connection to {target.address}: {reason_of(error)}") from None
-    return socket.socket(fileno=stream.socket.detach())
 
 
 def _is_refused(error: BaseException) -> bool:

@@ -18,7 +18,7 @@ from dualmode.edge.socket_stream import SocketStream
 from dualmode.edge.tls import ClientTls
 from dualmode.edge.tls.client_handshake import client_handshake
 from dualmode.errors import PeerError, reason_of
-from dualmode.peer.dial import connect
+from dualmode.peer.dial import Dialer, host_header
 from dualmode.urls import Url, parse_url
 
 #: Maximum size of a response head or of a chunk header.
@@ -46,7 +46,7 @@ class LeaseConnection:
 
     def __init__(self, target: Url, stream: SocketStream, writers: list[Any], max_body_bytes: int) -> None:
         """`writers` is the list in which `stream` leaves the function that finishes a partial write."""
-        self._host = target.address.encode()
+        self._host = host_header(target).encode()
         self._stream = stream
         self._writers = writers
         self._max_body_bytes = max_body_bytes
@@ -121,9 +121,9 @@ class LeaseConnections:
     The pool holds as many connections as there have been concurrent calls, so callers must limit their concurrency.
     """
 
-    def __init__(self, tls: ClientTls, local_address: str | None, max_body_bytes: int) -> None:
+    def __init__(self, tls: ClientTls, dialer: Dialer, max_body_bytes: int) -> None:
         self._tls = tls
-        self._local_address = local_address
+        self._dialer = dialer
         self._max_body_bytes = max_body_bytes
         self._idle: list[LeaseConnection] = []
         #: The URL and the TLS context of the idle connections. The context changes when certificates are reloaded.
@@ -134,7 +134,7 @@ class LeaseConnections:
 
         The request must be idempotent: it is repeated if the peer closed an idle connection, as etcd does after 5 s.
         """
-        key = (url, self._tls.context(trio.current_time()) if url.startswith("https:") else None)
+        key = (url, self._tls.context(trio.current_time()) if url.startswith(("https:", "unixs:")) else None)
         if key != self._key:
             self.close()
             self._key = key
@@ -169,7 +169,7 @@ class LeaseConnections:
     async def _connect(self, target: Url) -> LeaseConnection:
         # Requests are written before responses are read, so the calling task finishes partial writes itself.
         writers: list[Any] = []
-        stream = SocketStream(await connect(target, self._local_address), writers.append, lambda: None)
+        stream = SocketStream(await self._dialer.connect(target), writers.append, lambda: None)
         try:
             if target.is_tls:
                 await client_handshake(stream, self._tls, target, wants_http2=False)

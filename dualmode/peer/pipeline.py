@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Final, Protocol
 
 from dualmode.errors import PeerError, reason_of
 from dualmode.peer.codec import encode_message
 from dualmode.peer.data_dir_identity import HEADER
+from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PeerIdentity
 from dualmode.peer.peer_counters import PeerCounters
@@ -60,18 +60,18 @@ class Peer(Protocol):
 
 
 class Pipeline:
-    """The POST workers and queue for one peer. `client` provides the HTTP client for each request."""
+    """The POST workers and queue for one peer."""
 
     def __init__(
         self,
         peer: Peer,
         identity: PeerIdentity,
-        client: Callable[[], AbstractAsyncContextManager[httpx.AsyncClient]],
+        clients: PeerHttpClients,
         start_task: Callable[..., bool],
     ) -> None:
         self._peer = peer
         self._identity = identity
-        self._client = client
+        self._clients = clients
         self._start_task = start_task
         self._in_flight = 0
         self._waiting: deque[Message] = deque()
@@ -122,8 +122,8 @@ class Pipeline:
         failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
             try:
-                async with self._client() as http:
-                    response = await http.post(f"{url}/raft", content=body, headers=fields)
+                async with self._clients.to(url) as http:
+                    response = await http.post(request_url(url, "/raft"), content=body, headers=fields)
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:
                 peer.avoid(url)
                 failure = error

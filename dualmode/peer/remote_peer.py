@@ -9,8 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
-from contextlib import AbstractAsyncContextManager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import trio
 
@@ -18,6 +17,8 @@ from dualmode import limits
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.peer.data_dir_identity import MISMATCH, Conflict
+from dualmode.peer.dial import DEFAULT_DIALER, Dialer
+from dualmode.peer.http_clients import PeerHttpClients
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
 from dualmode.peer.outbound_stream import APPEND, MESSAGE, OutboundStream
 from dualmode.peer.peer_counters import PeerCounters
@@ -26,9 +27,6 @@ from dualmode.peer.refusals import ADDRESSEE_MISMATCH, describe_refusal, is_remo
 from dualmode.peer.stream_reader import StreamReader
 from dualmode.raft import Message, MessageType
 from dualmode.runtime import log
-
-if TYPE_CHECKING:
-    import httpx
 
 #: The minimum interval between warnings of one kind about a peer.
 PEER_WARNING_INTERVAL_SECONDS: Final = 30.0
@@ -49,12 +47,12 @@ class RemotePeer:
         receiver: RaftReceiver,
         polling: Polling,
         tls: ClientTls | None,
-        client: Callable[[], AbstractAsyncContextManager[httpx.AsyncClient]],
+        clients: PeerHttpClients,
         start_task: Callable[..., bool],
         *,
         is_remote: bool = False,
         read_seconds: float = limits.PEER_READ_SECONDS,
-        local_address: str | None = None,
+        dialer: Dialer = DEFAULT_DIALER,
     ) -> None:
         self.member_id = member_id
         self.peer_urls = peer_urls
@@ -73,8 +71,8 @@ class RemotePeer:
         self.active_since: float | None = None
         self._identity = identity
         self._receiver = receiver
-        self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, local_address)
-        self._pipeline = Pipeline(self, identity, client, start_task)
+        self._reader = StreamReader(self, identity, receiver, polling, tls, start_task, read_seconds, dialer)
+        self._pipeline = Pipeline(self, identity, clients, start_task)
         self._attached: dict[str, OutboundStream] = {}
         self._reading = 0
         self._failed_urls = 0

@@ -13,7 +13,7 @@ from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, UnreachableError, reason_of
 from dualmode.peer.append_stream import AppendDecoder
 from dualmode.peer.data_dir_identity import HEADER
-from dualmode.peer.dial import RefusedConnectionError, opened_stream
+from dualmode.peer.dial import Dialer, RefusedConnectionError, opened_stream
 from dualmode.peer.identity_headers import VERSION, request_fields
 from dualmode.peer.inbound_stream import InboundStream
 from dualmode.peer.interface import PeerIdentity, RaftReceiver
@@ -68,7 +68,7 @@ class StreamReader:
         tls: ClientTls | None,
         start_task: Callable[..., object],
         read_seconds: float,
-        local_address: str | None,
+        dialer: Dialer,
     ) -> None:
         self._peer = peer
         self._identity = identity
@@ -77,7 +77,7 @@ class StreamReader:
         self._tls = tls
         self._start_task = start_task
         self._read_seconds = read_seconds
-        self._local_address = local_address
+        self._dialer = dialer
 
     async def run(self, kind: str) -> None:
         """Keep the stream of type `kind` open until cancelled."""
@@ -102,9 +102,7 @@ class StreamReader:
         path = f"/raft/stream/{kind}/{self._identity.member_id:x}"
         fields = request_fields(self._identity, self._peer.member_id)
         fields += self._identity.data_dirs.fields(self._peer.member_id).items()
-        opened = opened_stream(
-            target, self._tls, path, fields, self._start_task, self._read_seconds, self._local_address
-        )
+        opened = opened_stream(target, self._tls, path, fields, self._start_task, self._read_seconds, self._dialer)
         async with opened as stream:
             self._peer.dialled(is_connected=True)
             version = stream.get(VERSION)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
-from contextlib import AbstractAsyncContextManager, aclosing
+from contextlib import aclosing
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, Any, Final
 import trio
 
 from dualmode import limits
-from dualmode.edge.connection_pool import ReloadingPool
 from dualmode.edge.polling import Polling
 from dualmode.edge.tls import ClientTls
 from dualmode.errors import PeerError, reason_of
-from dualmode.http.httpx_clients import new_client
 from dualmode.peer.append_stream import EntryBlocks
 from dualmode.peer.codec import encode_message
+from dualmode.peer.dial import DEFAULT_DIALER, Dialer
+from dualmode.peer.http_clients import PeerHttpClients, request_url
 from dualmode.peer.identity_headers import request_fields
 from dualmode.peer.interface import PeerIdentity, RaftReceiver, SnapshotSource
 from dualmode.peer.pipeline import data_dir_of
@@ -85,12 +85,9 @@ class PeerTransport:
         read_seconds: float = limits.PEER_READ_SECONDS,
         write_seconds: float = limits.PEER_READ_SECONDS,
         unsent_bytes: int = PEER_UNSENT_BYTES,
-        local_address: str | None = None,
+        dialer: Dialer = DEFAULT_DIALER,
     ) -> None:
-        """`read_seconds` and `write_seconds` are the I/O timeouts.
-
-        Connections originate from `local_address`, or from the system's default if it is None.
-        """
+        """`read_seconds` and `write_seconds` are the I/O timeouts."""
         self.identity = identity
         self.refused_requests = RefusedRequests(identity)
         #: The receiver of incoming messages, set by `run`.
@@ -103,14 +100,19 @@ class PeerTransport:
         self.entry_blocks = EntryBlocks()
         self._polling = polling
         self._stream_tls = stream_tls
-        self._call_tls = call_tls
         self._read_seconds = read_seconds
         self._write_seconds = write_seconds
-        self._local_address = local_address
+        self._dialer = dialer
         self._tasks = TaskOwner()
         #: The stream readers of peers that were added before `run` started.
         self._readers: list[Callable[[], Awaitable[None]]] = []
-        self._connections = ReloadingPool(self._make_client)
+        self._clients = PeerHttpClients(
+            call_tls,
+            dialer,
+            read_seconds=read_seconds,
+            write_seconds=write_seconds,
+            idle_connections=PEER_IDLE_CONNECTIONS,
+        )
 
     # --- Membership ------------------------------------------------------------------------------------------
 
@@ -143,11 +145,11 @@ class PeerTransport:
             self.receiver,
             self._polling,
             self._stream_tls,
-            self._client,
+            self._clients,
             self.start_soon,
             is_remote=is_remote,
             read_seconds=self._read_seconds,
-            local_address=self._local_address,
+            dialer=self._dialer,
         )
         self.peers[member_id] = peer
         return peer
@@ -237,8 +239,10 @@ class PeerTransport:
         failure: Exception = PeerError("the member has no peer URLs")
         for url in peer.urls:
             try:
-                async with aclosing(body()) as content, self._client() as http:
-                    response = await http.post(f"{url}/raft/snapshot", content=content, headers=fields, timeout=timeout)
+                async with aclosing(body()) as content, self._clients.to(url) as http:
+                    response = await http.post(
+                        request_url(url, "/raft/snapshot"), content=content, headers=fields, timeout=timeout
+                    )
             except (httpx.ConnectError, httpx.ConnectTimeout) as error:  # `source` is still unread.
                 peer.avoid(url)
                 failure = error
@@ -271,7 +275,7 @@ class PeerTransport:
                 nursery.start_soon(self._probe)
                 task_status.started()
         finally:
-            await self._connections.close()
+            await self._clients.close()
 
     def start_soon(self, function: Callable[..., Awaitable[Any]], *args: Any) -> bool:
         """Start a task that ends with the transport. Return False if the transport is not running."""
@@ -296,21 +300,10 @@ class PeerTransport:
         began, url = trio.current_time(), peer.urls[0]
         try:
             requested_at = time.time()
-            async with self._client() as http:
-                response = await http.get(f"{url}/raft/probing")
+            async with self._clients.to(url) as http:
+                response = await http.get(request_url(url, "/raft/probing"))
             peer.compare_clock(clock_difference(response.content, requested_at, time.time()))
         except (httpx.HTTPError, OSError, ValueError):
             peer.avoid(url)
             return
         peer.counters.round_trip_seconds.observe(trio.current_time() - began)
-
-    def _client(self) -> AbstractAsyncContextManager[httpx.AsyncClient]:
-        """Return a context manager that provides the HTTP client for one request."""
-        context = False if self._call_tls is None else self._call_tls.context(trio.current_time())
-        return self._connections.for_call(context)
-
-    def _make_client(self, context: Any) -> httpx.AsyncClient:
-        timeout = httpx.Timeout(self._read_seconds, write=self._write_seconds, connect=limits.PEER_DIAL_SECONDS)
-        return new_client(
-            context, timeout=timeout, idle_connections=PEER_IDLE_CONNECTIONS, local_address=self._local_address
-        )

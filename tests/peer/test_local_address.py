@@ -10,6 +10,7 @@ import trio
 
 from dualmode.errors import PeerError
 from dualmode.peer.client import PeerClient
+from dualmode.peer.dial import Dialer
 from dualmode.peer.local_address import local_address
 from dualmode.raft import Message, MessageType
 from dualmode.urls import parse_url
@@ -37,13 +38,13 @@ async def test_streams_posts_and_calls_use_the_local_address(tmp_path: Path) -> 
         callers[head.split(b" ")[1]] = stream.socket.getpeername()[0]
         await stream.send_all(b"HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n")
 
-    async with trio.open_nursery() as nursery, speaking(0xA, tmp_path, local_address="127.0.0.2") as end:
+    async with trio.open_nursery() as nursery, speaking(0xA, tmp_path, dialer=Dialer(local_address="127.0.0.2")) as end:
         [listener] = await nursery.start(partial(trio.serve_tcp, answer, 0, host="127.0.0.1"))
         url = f"http://127.0.0.1:{listener.socket.getsockname()[1]}"
         end.transport.add_peer(0xB, (url,))
         end.transport.send([Message(MessageType.HEARTBEAT, to=0xB, sender=0xA, term=1)])
         with pytest.raises(PeerError):
-            await PeerClient(None, local_address="127.0.0.2").version(url)
+            await PeerClient(None, dialer=Dialer(local_address="127.0.0.2")).version(url)
         wanted = {b"/raft/stream/message/a", b"/raft/stream/msgapp/a", b"/raft", b"/version"}
         with trio.fail_after(15):
             while not wanted <= set(callers):  # noqa: ASYNC110  # the code under test sets no event

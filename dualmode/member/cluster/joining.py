@@ -11,7 +11,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 import trio
 
-from dualmode import limits
 from dualmode.errors import PeerError, StartError
 from dualmode.member.cluster.peer_urls import Resolve, describe_mismatch, initial_urls_of, resolve_host
 from dualmode.member.replica.open_member import JoinedCluster
@@ -247,7 +246,7 @@ async def _urls_that_know(own_id: int, urls: Sequence[str], client: PeerClient) 
 
     async def query(url: str) -> None:
         try:
-            with trio.fail_after(limits.PEER_DIAL_SECONDS):
+            with trio.fail_after(client.dialer.timeout_seconds):
                 _, members = await client.members(url)
         except (PeerError, trio.TooSlowError):
             return

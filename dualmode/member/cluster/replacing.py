@@ -120,7 +120,7 @@ class LostMemberReplacer:
         async def probe(member: Member) -> None:
             for url in member.peer_urls:
                 # This process already listens on the lost member's port but does not respond yet, hence the timeout.
-                with trio.move_on_after(limits.PEER_DIAL_SECONDS):
+                with trio.move_on_after(self._peers.dialer.timeout_seconds):
                     try:
                         await self._peers.version(url)
                     except PeerError:
