@@ -24,6 +24,7 @@ import trio
 from dualmode.errors import DualmodeError
 from dualmode.rpc.loop_monitor import LOOP_MONITOR
 from dualmode.runtime import log
+from dualmode.runtime.name_lookups import SharedLookups
 
 EXIT_ORDERLY: Final = 0
 EXIT_ERROR: Final = 1
@@ -79,6 +80,7 @@ class _Run:
 
     async def live(self) -> None:
         """Run the mode until it stops or a signal cancels it."""
+        trio.socket.set_custom_hostname_resolver(SharedLookups())
         try:
             with trio.open_signal_receiver(*_SIGNALS) as signals:
                 async with trio.open_nursery() as nursery:
