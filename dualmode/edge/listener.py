@@ -7,6 +7,7 @@ import os
 import socket
 import stat
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -21,6 +22,8 @@ from dualmode.urls import Url
 LISTEN_BACKLOG: Final = 1024
 #: The interval of TCP keepalive probes on idle connections, as in etcd. They detect peers that have vanished.
 TCP_KEEPALIVE_SECONDS: Final = 30
+
+_ANY_IPV4: Final = "0.0.0.0"  # noqa: S104
 
 _REASONS = {
     errno.EADDRINUSE: "the address is already in use by another process",
@@ -56,11 +59,13 @@ class Listener:
 
 def bind_all(wanted: Iterable[ListenSocket], *, reuse_port: bool = False) -> list[Listener]:
     """Bind all sockets or none. Raises StartError naming the URL that failed."""
+    wanted = list(wanted)
+    ipv6_ports = {one.target.port for one in wanted if ":" in one.target.host}
     listeners: list[Listener] = []
     try:
         for listen_socket in wanted:
-            # the list must be complete for the cleanup
-            listeners.append(bind(listen_socket, reuse_port=reuse_port))  # noqa: PERF401
+            adds_ipv6 = listen_socket.target.port not in ipv6_ports
+            listeners.append(bind(listen_socket, reuse_port=reuse_port, adds_ipv6=adds_ipv6))
     except BaseException:
         for listener in listeners:
             listener.close()
@@ -68,20 +73,26 @@ def bind_all(wanted: Iterable[ListenSocket], *, reuse_port: bool = False) -> lis
     return listeners
 
 
-def bind(listen_socket: ListenSocket, *, reuse_port: bool = False) -> Listener:
-    """Bind one socket, with SO_REUSEADDR so that a restart need not wait for old connections. Raises StartError."""
+def bind(listen_socket: ListenSocket, *, reuse_port: bool = False, adds_ipv6: bool = True) -> Listener:
+    """Bind one socket, with SO_REUSEADDR so that a restart need not wait for old connections. Raises StartError.
+
+    With `adds_ipv6`, 0.0.0.0 also accepts IPv6 as in Go, if the machine has IPv6 and the port is free there.
+    """
+    target = listen_socket.target
     try:
-        if listen_socket.target.is_unix:
+        if target.is_unix:
             return _bind_unix(listen_socket)
-        return _bind_tcp(listen_socket, reuse_port)
+        if adds_ipv6 and target.host == _ANY_IPV4:
+            with suppress(OSError):
+                return _bind_tcp(listen_socket, socket.AF_INET6, ("::", target.port), reuse_port)
+        return _bind_tcp(listen_socket, *_resolve(target), reuse_port)
     except OSError as error:
         reason = _REASONS.get(error.errno or 0) or error.strerror or str(error)
         raise StartError(f"cannot listen on {' and '.join(listen_socket.urls)}: {reason}") from error
 
 
-def _bind_tcp(listen_socket: ListenSocket, reuse_port: bool) -> Listener:
+def _bind_tcp(listen_socket: ListenSocket, family: int, address: tuple[object, ...], reuse_port: bool) -> Listener:
     target = listen_socket.target
-    family, address = _resolve(target)
     sock = socket.socket(family, socket.SOCK_STREAM)
     try:
         sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)

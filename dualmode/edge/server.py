@@ -274,5 +274,5 @@ def _address_text(address: Any) -> str:
     """Format a socket address as `host:port`, or as `@` for the unnamed client of a Unix socket."""
     if not isinstance(address, tuple):
         return "@"
-    host, port = address[:2]
+    host, port = host_of(address) or "", address[1]
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

@@ -9,6 +9,7 @@ import pytest
 from dualmode.edge.address import ListenSocket, listen_sockets
 from dualmode.edge.listener import TCP_KEEPALIVE_SECONDS, bind, bind_all
 from dualmode.errors import StartError
+from tests.interop.processes import free_port
 
 
 def one(url: str) -> ListenSocket:
@@ -149,3 +150,35 @@ def test_one_socket_serves_both_schemes() -> None:
         assert len(both) == 1
     finally:
         both[0].close()
+
+
+def has_ipv6_loopback() -> bool:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        return False
+    return True
+
+
+needs_ipv6 = pytest.mark.skipif(not has_ipv6_loopback(), reason="this machine has no IPv6")
+
+
+@needs_ipv6
+def test_the_ipv4_wildcard_also_accepts_ipv6() -> None:
+    listener = bind(one("http://0.0.0.0:0"))
+    try:
+        assert listener.listen_socket.target.host == "0.0.0.0"
+        assert listener.sock.getsockname()[0] == "::"
+        assert not listener.sock.getsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY)
+    finally:
+        listener.close()
+
+
+@needs_ipv6
+def test_the_ipv4_wildcard_leaves_ipv6_to_another_url_with_its_port() -> None:
+    port = free_port()
+    listeners = bind_all(listen_sockets([f"http://0.0.0.0:{port}", f"https://[::1]:{port}"]))
+    families = [listener.sock.family for listener in listeners]
+    for listener in listeners:
+        listener.close()
+    assert families == [socket.AF_INET, socket.AF_INET6]
