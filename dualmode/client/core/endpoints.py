@@ -28,9 +28,14 @@ class Server:
 
 
 def endpoint_url(endpoint: str, tls_files: Iterable[str], insecure_transport: bool = True) -> str:
-    """Add a scheme to a `host:port` endpoint as etcdctl does: https if a TLS file is given or TLS is required."""
+    """Add a scheme to a `host:port` endpoint as etcdctl does: https if a TLS file is given or TLS is required.
+
+    `:port` means this machine.
+    """
     if "://" in endpoint:
         return endpoint
+    if endpoint.startswith(":") and endpoint[1:].isdigit():
+        endpoint = "localhost" + endpoint
     is_secure = any(tls_files) or not insecure_transport
     return f"{'https' if is_secure else 'http'}://{endpoint}"
 

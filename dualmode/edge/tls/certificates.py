@@ -6,13 +6,14 @@ Import this module only when it is needed: `cryptography` is slow to import, and
 from __future__ import annotations
 
 import base64
-import ipaddress
 import re
 from collections.abc import Iterable
 from contextlib import suppress
 
 from cryptography import x509
 from cryptography.x509.oid import NameOID
+
+from dualmode.edge.tls.host_names import is_valid_for
 
 _PEM_LIST = re.compile(rb"-----BEGIN X509 CRL-----.*?-----END X509 CRL-----", re.DOTALL)
 _PEM_CERTIFICATE = re.compile(rb"-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----(.*?)-----END", re.DOTALL)
@@ -35,22 +36,7 @@ def is_for_any(der: bytes, hosts: Iterable[str]) -> bool:
         return False
     patterns = names.value.get_values_for_type(x509.DNSName)
     addresses = set(map(str, names.value.get_values_for_type(x509.IPAddress)))
-    return any(_as_address(host) in addresses or any(_matches(pattern, host) for pattern in patterns) for host in hosts)
-
-
-def _as_address(host: str) -> str:
-    try:
-        return str(ipaddress.ip_address(host.strip("[]")))
-    except ValueError:
-        return ""
-
-
-def _matches(pattern: str, host: str) -> bool:
-    """Match a host name case-insensitively. `*` matches the whole first label (RFC 6125 section 6.4.3)."""
-    wanted, given = (name.lower().removesuffix(".").split(".") for name in (pattern, host))
-    if wanted[0] == "*" and len(wanted) > 1 and given[0]:
-        wanted[0] = given[0]
-    return wanted == given
+    return any(is_valid_for(host, patterns, addresses) for host in hosts)
 
 
 def common_name(pem: bytes) -> str:

@@ -248,11 +248,12 @@ def _load_server(settings: TlsOptions) -> _Loaded:
 
 
 def _load_client(settings: ClientTlsOptions) -> _Loaded:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    from dualmode.edge.tls.host_names import ClientContext
+
+    context = ClientContext(ssl.PROTOCOL_TLS_CLIENT)
     _apply_common(context, settings)
     context.set_alpn_protocols(settings.protocols)
     if settings.insecure_skip_verify:
-        context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     elif settings.trusted_ca_file:
         _load_authorities(context, settings.trusted_ca_file)

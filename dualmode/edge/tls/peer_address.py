@@ -7,20 +7,23 @@ matches reverse names with any number of leading labels, and is never resolved.
 
 from __future__ import annotations
 
-import ipaddress
 import socket
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final
 
 import trio
 
+from dualmode.edge.tls.host_names import alternative_names, is_valid_for, normalized_address
 from dualmode.errors import PeerError
 
 #: Threads for DNS lookups. Peers keep retrying while DNS is down, and must not exhaust trio's shared threads.
 _THREADS: Final = 4
+_REVERSE_LOOKUP_SECONDS: Final = 3.0
 
 #: A blocking lookup from an address to its names, or from a name to its addresses. The result may be empty.
-Lookup = Callable[[str], Sequence[str]]
+Lookup = Callable[[str], Iterable[str]]
 
 
 def names_to_verify(certificate: Mapping[str, Any], host: str) -> tuple[str, ...]:
@@ -28,10 +31,9 @@ def names_to_verify(certificate: Mapping[str, Any], host: str) -> tuple[str, ...
 
     `certificate` is in the form of `getpeercert()`. Raises PeerError if it is only for other addresses.
     """
-    named: Sequence[tuple[str, str]] = certificate.get("subjectAltName", ())
-    names = tuple(value for kind, value in named if kind == "DNS")
-    addresses = [value.strip() for kind, value in named if kind == "IP Address"]
-    if _plain(host) in map(_plain, addresses):
+    names = tuple(alternative_names(certificate, "DNS"))
+    addresses = alternative_names(certificate, "IP Address")
+    if leads_to(host, addresses):
         return ()
     if addresses and not names:
         raise PeerError(refusal(host, addresses))
@@ -49,7 +51,7 @@ def is_one_of(names: Iterable[str], found: Iterable[str]) -> bool:
 
 def leads_to(host: str, addresses: Iterable[str]) -> bool:
     """Return whether `addresses` include the peer's address `host`."""
-    return _plain(host) in map(_plain, addresses)
+    return is_valid_for(host, (), addresses)
 
 
 def refusal(host: str, owners: Iterable[str]) -> str:
@@ -60,22 +62,31 @@ def refusal(host: str, owners: Iterable[str]) -> str:
     )
 
 
-def _plain(address: str) -> str:
-    """Normalize an address. A dual-stack socket reports IPv4 addresses in the form ::ffff:10.0.0.1."""
-    try:
-        found = ipaddress.ip_address(address)
-    except ValueError:
-        return address
-    return str(getattr(found, "ipv4_mapped", None) or found)
+def names_of(address: str) -> Iterator[str]:
+    """Yield the names of an address, querying DNS directly only if the caller needs more than the first ones.
 
-
-def names_of(address: str) -> Sequence[str]:
-    """Return the names of an address according to the system resolver, including /etc/hosts."""
+    The C library returns only the first line of /etc/hosts or the first PTR record. A pod has one for each Service.
+    """
+    address = normalized_address(address) or address
+    with suppress(OSError):
+        yield from names_in_hosts_file(Path("/etc/hosts").read_text(errors="replace"), address)
     try:
-        name, others, _ = socket.gethostbyaddr(address)
+        name, aliases, _ = socket.gethostbyaddr(address)
     except OSError:
-        return ()
-    return (name, *others)
+        return
+    yield from (name, *aliases)
+    import dns.exception  # Slow to import.
+    import dns.resolver
+
+    with suppress(dns.exception.DNSException, OSError, ValueError):
+        records = dns.resolver.Resolver().resolve_address(address, lifetime=_REVERSE_LOOKUP_SECONDS)
+        yield from [record.target.to_text() for record in records]
+
+
+def names_in_hosts_file(text: str, address: str) -> list[str]:
+    """Return the names on all lines of a hosts file that are for the normalized `address`."""
+    lines = (line.partition("#")[0].split() for line in text.splitlines())
+    return [name for words in lines if words and normalized_address(words[0]) == address for name in words[1:]]
 
 
 def addresses_of(name: str) -> Sequence[str]:

@@ -83,7 +83,7 @@ async def test_a_name_matches_by_forward_or_reverse_dns() -> None:
 def test_the_systems_resolver_knows_this_machine() -> None:
     assert "localhost" in names_of("127.0.0.1")
     assert "127.0.0.1" in addresses_of("localhost")
-    assert names_of("not an address") == addresses_of("a..b") == ()
+    assert tuple(names_of("not an address")) == addresses_of("a..b") == ()
 
 
 def member(certs: Certificates, directory: Path, *hosts: str) -> tuple[str, str]:

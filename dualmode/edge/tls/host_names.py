@@ -1,0 +1,117 @@
+"""The check that a server's certificate is for the host that was dialled, following the rules of Go's `crypto/x509`.
+
+OpenSSL verifies the chain. Its own host name check is switched off, because it refuses names that etcd accepts and that
+Kubernetes and Docker Compose produce: `*.SERVICE`, an underscore under a wildcard, and a trailing dot.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import ssl
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+_LABEL: Final = r"[a-z0-9_][a-z0-9_-]*"
+_HOST_NAME: Final = re.compile(rf"{_LABEL}(\.{_LABEL})*", re.ASCII | re.IGNORECASE)
+#: OpenSSL's X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH.
+_HOSTNAME_MISMATCH: Final = 62
+_ADDRESS_MISMATCH: Final = 64
+#: The number of a certificate's names that an error lists.
+_LISTED_NAMES: Final = 8
+
+
+def normalized_address(host: str) -> str | None:
+    """Return the canonical text of an IP address without its zone, or None if `host` is not one.
+
+    An IPv4-mapped address such as ::ffff:10.0.0.1 equals its IPv4 address.
+    """
+    try:
+        address = ipaddress.ip_address(host.strip().removeprefix("[").removesuffix("]").partition("%")[0])
+    except ValueError:
+        return None
+    return str(getattr(address, "ipv4_mapped", None) or address)
+
+
+def is_valid_for(host: str, names: Iterable[str], addresses: Iterable[str]) -> bool:
+    """Return whether a certificate for the DNS `names` and the IP `addresses` is valid for `host`."""
+    if address := normalized_address(host):
+        return address in map(normalized_address, addresses)
+    return any(_matches(name, host) for name in names)
+
+
+def _matches(pattern: str, host: str) -> bool:
+    """Match a host name without regard to ASCII case. `*` stands for exactly the first label."""
+    if not (host.isascii() and pattern.isascii() and host.strip(".")):
+        return False
+    pattern, host = pattern.lower(), host.lower()
+    name = host.removesuffix(".")
+    if not _HOST_NAME.fullmatch(name):
+        return pattern == host
+    return pattern in (host, name) or ("." in name and pattern == "*." + name.partition(".")[2])
+
+
+def alternative_names(certificate: Mapping[str, Any], kind: str) -> list[str]:
+    """Return the "DNS" or "IP Address" names of a certificate in the form of `getpeercert()`."""
+    return [value.strip() for found, value in certificate.get("subjectAltName", ()) if found == kind]
+
+
+def check_host(certificate: Mapping[str, Any], host: str) -> None:
+    """Raise `ssl.SSLCertVerificationError` unless a certificate in the form of `getpeercert()` is valid for `host`.
+
+    As in OpenSSL, and unlike in Go, the common name counts if the certificate has no DNS names.
+    """
+    addresses = alternative_names(certificate, "IP Address")
+    names = alternative_names(certificate, "DNS") or [
+        value for part in certificate.get("subject", ()) for field, value in part if field == "commonName"
+    ]
+    if is_valid_for(host, names, addresses):
+        return
+    kind, code = ("IP address", _ADDRESS_MISMATCH) if normalized_address(host) else ("Hostname", _HOSTNAME_MISMATCH)
+    listed = ", ".join([*names, *addresses][:_LISTED_NAMES]) or "no host"
+    message = f"{kind} mismatch, certificate is not valid for {host!r} but for {listed}"
+    error = ssl.SSLCertVerificationError(
+        ssl.SSL_ERROR_SSL, f"[SSL: CERTIFICATE_VERIFY_FAILED] certificate verify failed: {message}"
+    )
+    error.library, error.reason = "SSL", "CERTIFICATE_VERIFY_FAILED"
+    error.verify_code, error.verify_message = code, message
+    raise error
+
+
+def _check_server(connection: ssl.SSLObject | ssl.SSLSocket) -> None:
+    if connection.context.verify_mode != ssl.CERT_NONE:
+        check_host(connection.getpeercert() or {}, connection.server_hostname or "")
+
+
+class _CheckedObject(ssl.SSLObject):
+    def do_handshake(self) -> None:
+        super().do_handshake()
+        _check_server(self)
+
+
+class _CheckedSocket(ssl.SSLSocket):
+    def do_handshake(self, block: bool = False) -> None:
+        super().do_handshake(block)
+        _check_server(self)
+
+
+class ClientContext(ssl.SSLContext):
+    """A client's context that applies `check_host` at the end of `do_handshake`, also when httpx uses it."""
+
+    sslobject_class = _CheckedObject
+    sslsocket_class = _CheckedSocket
+
+    def __init__(self, protocol: int) -> None:
+        self.check_hostname = False
+
+    def wrap_bio(
+        self,
+        incoming: ssl.MemoryBIO,
+        outgoing: ssl.MemoryBIO,
+        server_side: bool = False,
+        server_hostname: str | bytes | None = None,
+        session: ssl.SSLSession | None = None,
+    ) -> ssl.SSLObject:
+        """Create a connection. A trailing dot is left out of the server name, because Go's servers refuse it."""
+        name = server_hostname.decode("ascii") if isinstance(server_hostname, bytes) else server_hostname
+        return super().wrap_bio(incoming, outgoing, server_side, name and name.removesuffix("."), session)

@@ -1,0 +1,88 @@
+"""The check of a server's certificate against the host that was dialled."""
+
+import socket
+import ssl
+
+import pytest
+import trustme
+
+from dualmode.edge.tls import ClientTls, ClientTlsOptions
+from dualmode.edge.tls.host_names import check_host
+from dualmode.edge.tls.peer_address import names_in_hosts_file
+
+
+def certificate(*names, common_name="unrelated"):
+    kinds = [("IP Address", name[3:]) if name.startswith("ip ") else ("DNS", name) for name in names]
+    return {"subject": ((("commonName", common_name),),), "subjectAltName": tuple(kinds)}
+
+
+@pytest.mark.parametrize(
+    ("name", "host"),
+    [
+        ("*.headless", "m1.headless"),
+        ("*.example.test", "my_member.example.test"),
+        ("Exact.Example.test", "exact.EXAMPLE.test."),
+        ("ip 0:0:0:0:0:0:0:1", "::1"),
+        ("ip 10.0.0.1", "::ffff:10.0.0.1"),
+        ("ip FE80:0:0:0:0:0:0:1", "fe80::1%eth0"),
+    ],
+)
+def test_matching_hosts_are_accepted(name, host):
+    check_host(certificate("other.test", name), host)
+
+
+@pytest.mark.parametrize(
+    ("name", "host"),
+    [
+        ("*", "m1"),
+        ("*.", "m1"),
+        ("*.headless", "headless"),
+        ("*.headless", ".headless"),
+        ("*.headless", "a.b.headless"),
+        ("m*.headless", "m1.headless"),
+        ("a.*.test", "a.b.test"),
+        ("*.0.0.1", "10.0.0.1"),
+        ("10.0.0.1", "10.0.0.1"),
+        ("ip 10.0.0.1", "10.0.0.2"),
+        ("good.test\0.evil.test", "good.test"),
+        ("\N{KELVIN SIGN}.test", "k.test"),
+        ("", ""),
+    ],
+)
+def test_other_hosts_are_refused(name, host):
+    with pytest.raises(ssl.SSLCertVerificationError, match="mismatch, certificate is not valid for"):
+        check_host(certificate(name), host)
+
+
+def test_the_common_name_counts_only_without_dns_names():
+    check_host(certificate("ip 10.0.0.1", common_name="m1.test"), "m1.test")
+    with pytest.raises(ssl.SSLCertVerificationError, match=r"not valid for 'm1\.test' but for m2\.test"):
+        check_host(certificate("m2.test", common_name="m1.test"), "m1.test")
+
+
+@pytest.mark.parametrize(("host", "is_valid"), [("m1.test", True), ("m2.test", False), (None, False)])
+def test_a_context_that_wraps_a_socket_checks_the_host_too(tmp_path, host, is_valid):
+    ca, server_context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    ca.issue_cert("m1.test").configure_cert(server_context)
+    ca.cert_pem.write_to_path(tmp_path / "ca.pem")
+    context = ClientTls(ClientTlsOptions(trusted_ca_file=str(tmp_path / "ca.pem"))).context(0)
+    ends = socket.socketpair()
+    for end in ends:
+        end.setblocking(False)
+    with (
+        context.wrap_socket(ends[0], server_hostname=host, do_handshake_on_connect=False) as client,
+        server_context.wrap_socket(ends[1], server_side=True, do_handshake_on_connect=False) as server,
+    ):
+        for end in (client, server):
+            with pytest.raises(ssl.SSLWantReadError):
+                end.do_handshake()
+        if is_valid:
+            client.do_handshake()
+        else:
+            with pytest.raises(ssl.SSLCertVerificationError):
+                client.do_handshake()
+
+
+def test_every_line_of_a_hosts_file_counts():
+    text = "10.0.0.1 a b # c\r\n\n# 10.0.0.1 d\n10.0.0.2 e\n\t10.0.0.1\tf\n"
+    assert names_in_hosts_file(text, "10.0.0.1") == ["a", "b", "f"]
